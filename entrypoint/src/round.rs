@@ -1,28 +1,23 @@
 //! The loop of one task: observe, decide, report, act, until a signal ends it.
 
+mod dispatch;
 mod planner_settings;
 mod publish;
+mod start;
 
 pub use planner_settings::long_sleep;
-use planner_settings::{controller_settings, settings};
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
 use planner::alarms::{AlarmName, Raised};
 use planner::backup::verify::plan::VerificationOrder;
-use planner::decision::{Action, Decision, Phase};
-use planner::ids::{GenerationId, PeerId};
+use planner::decision::{Action, Decision};
+use planner::ids::GenerationId;
 use planner::membership::memory::{ElapsedTime, TaskMemory};
-use planner::observation::{Child as ChildView, Disk as DiskView, Observation};
-use planner::observed::Observed;
-use planner::records::backup::ids::BackupId;
-use planner::records::{FORMAT, MemberRecord, NodeDetails, NodeReport, NodeState};
-use planner::repair::cluster_view::Peer;
+use planner::observation::{Disk as DiskView, Observation};
+use planner::records::{FORMAT, MemberRecord, NodeState};
 use planner::settings::Settings;
-use qdrant_api::ClusterInfo;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -30,30 +25,22 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::aws::keep_protected::ProtectionKeeper;
 use crate::aws::wanted_service::Wanted as WantedByEcs;
 use crate::backup::current_work::CurrentWork;
-use crate::backup::restore::Restorer;
-use crate::backup::retention_settings;
-use crate::backup::scheduler::{self, BackupScheduler};
 use crate::backup::store::BackupStore;
-use crate::backup::verify::{self, Verification};
-use crate::backup::worker::{BackupCall, BackupWorker};
-use crate::canary::{self, Canary};
+use crate::backup::verify::Verification;
 use crate::config::Config;
 use crate::decision_log;
 use crate::discovery::waiting_tasks::WaitingTasks;
 use crate::disk::{Disk, DiskError};
 use crate::events;
-use crate::http::status::{Board, Status};
+use crate::http::status::Board;
 use crate::identity::Identity;
 use crate::membership::act::ActionRunner;
 use crate::membership::wakefulness::Wakefulness;
 use crate::observe::{Observer, Wanted};
 use crate::qdrant::Qdrant;
 use crate::qdrant::process::StopBudget;
-use crate::repair::{
-    self, Comparer, Controller, ControllerPlace, PeerLook, PeerWatch, StaleRecordRemover,
-};
+use crate::repair::{ControllerPlace, PeerWatch};
 use crate::store::records::StoreRecords;
-use crate::vitals::Sampler;
 
 /// The controller's task reads the store's members once in so many settled rounds.
 const MEMBERS_EVERY: u32 = 10;
@@ -147,205 +134,6 @@ pub(crate) struct BackupHandles {
 }
 
 impl Task {
-    /// A task that has not looked at anything yet, and the board that it writes.
-    pub fn new(parts: TaskParts) -> (Self, watch::Receiver<Board>, canary::Asking) {
-        let TaskParts {
-            config,
-            identity,
-            disk,
-            ledger,
-            qdrant,
-            observer,
-            stop_budget,
-            protection,
-            wanted,
-            waiting_tasks,
-            wakefulness,
-            backup_store,
-        } = parts;
-        let settings = settings(&config, &identity);
-        // Until the disk was looked at it may hold anything.
-        let state = NodeState::HoldsData;
-        let status = Status {
-            format: FORMAT,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            service: settings.service.clone(),
-            store_id: None,
-            task: settings.task.clone(),
-            address: settings.address,
-            uri: qdrant.uri().to_owned(),
-            zone: identity.zone.clone(),
-            details: NodeDetails {
-                revision: identity.revision.clone(),
-                qdrant: qdrant.release().map(str::to_owned),
-                created: identity.created,
-                size: Some(config.cluster_size),
-                repository: true,
-                ..NodeDetails::default()
-            },
-            phase: "starting".to_owned(),
-            reason: "the first round has not ended".to_owned(),
-            since: Timestamp::now(),
-            generation: None,
-            state,
-            quarantined: false,
-            peer_id: None,
-            role: None,
-            is_voter: None,
-            peers: Vec::new(),
-            ready: false,
-            ready_reason: "the first round has not ended".to_owned(),
-            verified: false,
-            alarms: Vec::new(),
-            raised: Vec::new(),
-            vitals: Default::default(),
-            canary: None,
-            seen: Default::default(),
-            lost_log_lines: 0,
-            plan: serde_json::Value::Null,
-            divergence: serde_json::Value::Null,
-            diverged: Vec::new(),
-            lacks: Default::default(),
-            concerns: Vec::new(),
-            hears: Default::default(),
-            backup: None,
-            backups: String::new(),
-            kept: None,
-            sets_wrong: None,
-            restore: String::new(),
-            verifications: None,
-            verification: String::new(),
-            verifications_wrong: None,
-            planned: None,
-            restore_wrong: None,
-            filling: None,
-            oldest_qdrant: Observed::Unknown("the first round has not ended".to_owned()),
-            complete: false,
-            shut: None,
-            child: qdrant.describe(),
-            decision: serde_json::Value::Null,
-        };
-        let (board, reader) = watch::channel(Board {
-            status,
-            turned: Instant::now(),
-        });
-        let healing = controller_settings(&config);
-        let controller = Controller::new(
-            qdrant.client().clone(),
-            healing.clone(),
-            config.heal,
-            board.clone(),
-        );
-        let sweeper = StaleRecordRemover::new(
-            qdrant.client().clone(),
-            ledger.beside(),
-            observer.prober().clone(),
-            config.heal,
-            config.loss_timeout,
-        );
-        let (posts, posted) = watch::channel(None);
-        let comparer = Comparer::new(
-            qdrant.client().clone(),
-            config.divergence_interval,
-            board.clone(),
-        );
-        let (swept, compared) = (posted.clone(), posted.clone());
-        let (calls, called) = CurrentWork::new();
-        // Also where no backups are made: there may be some of before.
-        let restorer = Restorer::new(
-            qdrant.client().clone(),
-            backup_store.clone(),
-            board.clone(),
-            posted.clone(),
-            config.control_port,
-            config.qdrant.api_key.clone(),
-            config.heal,
-        );
-        let (orders, ordered) = CurrentWork::new();
-        let verifications = verify::start(
-            &config,
-            verify::Parts {
-                backup_store: backup_store.clone(),
-                client: qdrant.client().clone(),
-                task: settings.task.clone(),
-                board: board.clone(),
-                calls: called.clone(),
-            },
-            posted.clone(),
-            ordered,
-        );
-        let backups = retention_settings(&config).map(|kept| {
-            let scheduler = BackupScheduler::new(
-                scheduler::Settings {
-                    kept,
-                    mode: config.heal,
-                    task: settings.task.clone(),
-                    repository: config.uses_repository(),
-                    stop_leaves: stop_budget.hand_over_left(Duration::ZERO),
-                },
-                qdrant.client().clone(),
-                backup_store.clone(),
-                board.clone(),
-            );
-            let worker = BackupWorker::new(
-                backup_store.clone(),
-                qdrant.client().clone(),
-                settings.task.clone(),
-                config.qdrant.storage_path.clone(),
-            );
-            BackupHandles {
-                _scheduler: AbortOnDropHandle::new(tokio::spawn(scheduler.run(posted.clone()))),
-                _worker: AbortOnDropHandle::new(tokio::spawn(worker.run(called))),
-            }
-        });
-        let vitals = Sampler::new(&config, board.clone());
-        let (canary, flying) = Canary::new(
-            qdrant.client().clone(),
-            config.canary,
-            board.clone(),
-            posted.clone(),
-        );
-        let task = Self {
-            config,
-            identity,
-            settings,
-            memory: TaskMemory::default(),
-            disk,
-            ledger,
-            qdrant,
-            observer,
-            board,
-            state,
-            ending: false,
-            generation: None,
-            lease: 0,
-            probe_commit: false,
-            last_round: None,
-            wakefulness,
-            stirred: Instant::now(),
-            stop_budget,
-            journal: decision_log::Journal::default(),
-            watch: PeerWatch::new(healing),
-            posts,
-            protection,
-            wanted,
-            waiting_tasks,
-            members_read: 0,
-            controller: AbortOnDropHandle::new(tokio::spawn(controller.run(posted))),
-            _sweeper: AbortOnDropHandle::new(tokio::spawn(sweeper.run(swept))),
-            _comparer: AbortOnDropHandle::new(tokio::spawn(comparer.run(compared))),
-            calls,
-            backups,
-            backup_store,
-            orders,
-            _verifications: verifications,
-            restorer: AbortOnDropHandle::new(tokio::spawn(restorer.run())),
-            _vitals: AbortOnDropHandle::new(tokio::spawn(vitals.run())),
-            _canary: AbortOnDropHandle::new(tokio::spawn(canary.run())),
-        };
-        (task, reader, flying)
-    }
-
     /// Rounds without end.
     pub async fn run(&mut self) -> std::convert::Infallible {
         loop {
@@ -514,105 +302,6 @@ impl Task {
         }
     }
 
-    /// Counts on who lives, in every member; hands over to the controller where Qdrant leads.
-    fn look_after_peers(
-        &mut self,
-        seen: &Observation,
-        decision: &Decision,
-        passed: ElapsedTime,
-        heartbeats: bool,
-    ) {
-        let (ChildView::Running(Observed::Known(qdrant)), Some(listed), Some(generation)) =
-            (&seen.child, self.qdrant.last(), &decision.generation)
-        else {
-            self.posts.send_replace(None);
-            self.watch.blind();
-            self.tell_of_peers(None);
-            match seen.child {
-                // It did not answer for a moment.
-                ChildView::Running(_) => {
-                    self.calls.hear(None);
-                    self.orders.hear(None);
-                }
-                _ => {
-                    self.calls.end();
-                    self.orders.end();
-                }
-            }
-            return;
-        };
-        let peers = self.watch.look(PeerLook {
-            step: (passed.time <= self.settings.gap).then_some(passed.time),
-            generation,
-            listed,
-            seen,
-            heartbeats,
-        });
-        self.tell_of_peers(Some(&peers));
-        let well = decision.phase == Phase::Member
-            && decision.state == NodeState::Member
-            && self.memory.verified
-            && qdrant.leads
-            && qdrant.commits != Some(false)
-            && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
-        let ourselves = {
-            let zone = self.identity.zone.as_deref();
-            let said = self.board.borrow().report().details;
-            repair::peer_liveness::ourselves(&self.settings.task, zone, self.qdrant.uri(), said)
-        };
-        let service = &self.settings.service;
-        let leads = well.then(|| self.board.borrow().status.backup);
-        let call = called(leads, listed, seen, service, generation);
-        let ordered = match leads {
-            Some(_) => self
-                .board
-                .borrow()
-                .status
-                .details
-                .verification
-                .order
-                .clone(),
-            None => leader(listed, seen, service, generation)
-                .and_then(|leader| leader.details.verification.order.clone()),
-        };
-        let ordered = ordered.filter(|order| order.peer == PeerId(listed.peer_id));
-        let known = decision.state == NodeState::Member && self.memory.verified;
-        let shut = self.board.borrow().status.shut.is_some();
-        match known && (!self.ending || shut) {
-            true => self.calls.hear(call),
-            false => self.calls.end(),
-        }
-        match known && !self.ending {
-            true => self.orders.hear(ordered),
-            false => self.orders.end(),
-        }
-        if shut {
-            // Nobody who goes by this has anything to do any more.
-            return;
-        }
-        let began = seen.disk.label.as_ref().is_some_and(|label| label.restore);
-        let restoring = began && qdrant.restored != Observed::Known(true);
-        let ids = listed.peers.keys().map(|id| PeerId(*id)).collect();
-        let outside = repair::service_view::outside(seen, service, &ids);
-        let others = repair::service_view::node_reports(seen, service);
-        let wanted = repair::service_view::wanted(&self.settings.task, &ourselves.details, others);
-        self.posts.send_replace(
-            well.then_some(ControllerPlace {
-                ourselves,
-                peers,
-                outside,
-                wanted_revision: wanted.revision,
-                told: wanted.told,
-                full: wanted.full,
-                restoring,
-                wanted_tasks: usize::try_from(wanted.tasks.unwrap_or(self.config.cluster_size))
-                    .unwrap_or(usize::MAX),
-                at: Instant::now(),
-                fresh_for: self.settings.gap,
-            }),
-        );
-    }
-
     async fn act(&mut self, action: &Action, seen: &Observation) -> bool {
         if *action == Action::Wait {
             return false;
@@ -635,14 +324,6 @@ impl Task {
                 false
             }
         }
-    }
-
-    /// For metrics and the page, which nobody has to be woken for.
-    fn tell_of_peers(&self, peers: Option<&BTreeMap<PeerId, Peer>>) {
-        self.board.send_if_modified(|board| {
-            board.status.seen.peers = peers.cloned().map(Arc::new);
-            false
-        });
     }
 
     async fn heartbeat(&mut self, disk: &DiskView) {
@@ -674,34 +355,4 @@ impl Task {
         }
         self.journal.store("renew our lease", trouble);
     }
-}
-
-/// The backup that is being made, by the word of whoever leads: our own controller, with `leads`,
-/// or the task that our Qdrant takes for the leader's.
-fn called(
-    leads: Option<Option<BackupId>>,
-    listed: &ClusterInfo,
-    seen: &Observation,
-    service: &str,
-    generation: &GenerationId,
-) -> Option<BackupCall> {
-    let backup = leads.unwrap_or_else(|| leader(listed, seen, service, generation)?.backup)?;
-    Some(BackupCall {
-        backup,
-        generation: generation.clone(),
-        peer: PeerId(listed.peer_id),
-    })
-}
-
-/// The node report of the task that our Qdrant takes for the leader's.
-fn leader<'a>(
-    listed: &ClusterInfo,
-    seen: &'a Observation,
-    service: &'a str,
-    generation: &GenerationId,
-) -> Option<&'a NodeReport> {
-    let leader = listed.raft.leader.map(PeerId);
-    repair::service_view::node_reports(seen, service).find(|report| {
-        report.leads && report.peer_id == leader && report.generation.as_ref() == Some(generation)
-    })
 }

@@ -3,7 +3,7 @@
 //! Upstream: lib/collection/src/operations/types.rs:215-433, lib/collection/src/config.rs:93-150,
 //! lib/collection/src/shards/replica_set/replica_set_state.rs:100-133.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -79,7 +79,7 @@ pub struct Replica<'a> {
 pub struct ShardTransfer {
     /// Which shard.
     pub shard_id: u32,
-    /// The shard it becomes, when that is another one (resharding only).
+    /// The shard it becomes, when that is another one (resharding and `replicate_points`).
     #[serde(default)]
     pub to_shard_id: Option<u32>,
     /// The source's peer id.
@@ -204,14 +204,49 @@ pub enum Distance {
     Manhattan,
 }
 
+impl ShardTransfer {
+    /// Whether it is `replicate_points`, which copies a tenant from a shared shard key to one of its own.
+    #[must_use]
+    pub fn is_promotion(&self) -> bool {
+        self.to_shard_id.is_some() && self.method.as_deref() == Some("stream_records")
+    }
+}
+
 impl CollectionCluster {
+    /// Takes out the shards that `replicate_points` is filling, and gives their keys. Until they are Active, what
+    /// they get is in the shard that it comes from as well.
+    pub fn take_promoted(&mut self) -> Vec<ShardKey> {
+        let promotions = self
+            .transfers
+            .iter()
+            .filter(|transfer| transfer.is_promotion());
+        let mut ids: BTreeSet<u32> = promotions
+            .filter_map(|transfer| transfer.to_shard_id)
+            .collect();
+        ids.retain(|id| {
+            !self
+                .replicas()
+                .any(|copy| copy.shard_id == *id && copy.state.is_active())
+        });
+        let keys = ids
+            .iter()
+            .filter_map(|id| self.shard_keys().remove(id))
+            .collect();
+        self.local_shards
+            .retain(|shard| !ids.contains(&shard.shard_id));
+        self.remote_shards
+            .retain(|shard| !ids.contains(&shard.shard_id));
+        self.shard_count = self.shard_count.map(|all| all.saturating_sub(ids.len()));
+        keys
+    }
+
     /// Whether the number of its shards is being changed.
     pub fn is_resharding(&self) -> bool {
         self.reshardings.iter().flatten().next().is_some()
             || self
                 .transfers
                 .iter()
-                .any(|transfer| transfer.to_shard_id.is_some())
+                .any(|transfer| transfer.to_shard_id.is_some() && !transfer.is_promotion())
             || self.replicas().any(|replica| {
                 matches!(
                     replica.state,
@@ -453,6 +488,22 @@ mod tests {
             state(r#""Sparkling""#),
             ReplicaState::Unknown("Sparkling".into())
         );
+    }
+
+    #[test]
+    fn a_key_that_is_being_filled_is_no_resharding_and_no_shard_yet() {
+        let filled = r#"{"peer_id":1,"shard_count":2,
+            "local_shards":[{"shard_id":1,"shard_key":"all","points_count":9,"state":"Active"}],
+            "remote_shards":[{"shard_id":2,"shard_key":7,"peer_id":2,"state":"Partial"}],
+            "shard_transfers":[{"shard_id":1,"to_shard_id":2,"from":1,"to":2,"sync":true,"method":"stream_records"}]}"#;
+        let read = |text: &str| serde_json::from_str::<CollectionCluster>(text).unwrap();
+        let mut there = read(filled);
+        assert!(!there.is_resharding());
+        assert_eq!(there.take_promoted(), [ShardKey::Number(7)]);
+        assert_eq!((there.shard_count, there.replicas().count()), (Some(1), 1));
+        for (old, new) in [("Partial", "Active"), ("stream_", "resharding_stream_")] {
+            assert_eq!(read(&filled.replace(old, new)).take_promoted(), []);
+        }
     }
 
     #[test]

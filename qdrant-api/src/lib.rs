@@ -21,6 +21,7 @@ mod key;
 mod lenient;
 mod metadata;
 mod points;
+mod quotas;
 mod recovery_point;
 mod recreate;
 mod request;

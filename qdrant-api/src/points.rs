@@ -149,6 +149,19 @@ impl Client {
     /// # Errors
     /// [`Error`]; 500 when it holds no copy of that shard.
     pub async fn count_local(&self, collection: &str, shard: u32) -> Result<u64, Error> {
+        self.count_copy(collection, shard, true).await
+    }
+
+    /// The same, or the node's estimate.
+    ///
+    /// # Errors
+    /// As [`Client::count_local`].
+    pub async fn count_copy(
+        &self,
+        collection: &str,
+        shard: u32,
+        exact: bool,
+    ) -> Result<u64, Error> {
         let shard = shard.to_string();
         let path = [
             "collections",
@@ -159,7 +172,7 @@ impl Client {
             "count",
         ];
         let request = Request::new(Method::POST, &path);
-        let counted: Counted = self.ask(request.json(&json!({ "exact": true }))).await?;
+        let counted: Counted = self.ask(request.json(&json!({ "exact": exact }))).await?;
         Ok(counted.count)
     }
 

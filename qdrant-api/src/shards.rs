@@ -111,7 +111,18 @@ impl Client {
         route: Route,
         timeout_secs: u64,
     ) -> Result<(), Error> {
-        let body = json!({"abort_transfer": route.json()});
+        // One into another shard is found only by the number of that shard.
+        let transfers = self.collection_cluster(collection).await?.transfers;
+        let same = transfers
+            .iter()
+            .find(|it| (it.shard_id, it.from, it.to) == (route.shard_id, route.from, route.to));
+        let mut abort = route.json();
+        if let (Some(shard), Some(fields)) =
+            (same.and_then(|it| it.to_shard_id), abort.as_object_mut())
+        {
+            fields.insert("to_shard_id".to_owned(), shard.into());
+        }
+        let body = json!({"abort_transfer": abort});
         self.change_shards(collection, &body, timeout_secs).await
     }
 
@@ -160,7 +171,24 @@ impl Client {
         shards: u32,
         timeout_secs: u64,
     ) -> Result<(), Error> {
-        let body = json!({ "shard_key": key, "shards_number": shards });
+        self.create_shard_key_with_copies(collection, key, shards, None, timeout_secs)
+            .await
+    }
+
+    /// The same with a replication factor of the key's own.
+    ///
+    /// # Errors
+    /// As [`Client::create_shard_key`].
+    pub async fn create_shard_key_with_copies(
+        &self,
+        collection: &str,
+        key: &ShardKey,
+        shards: u32,
+        copies: Option<usize>,
+        timeout_secs: u64,
+    ) -> Result<(), Error> {
+        let body =
+            json!({ "shard_key": key, "shards_number": shards, "replication_factor": copies });
         let request = Request::new(Method::PUT, &["collections", collection, "shards"]).json(&body);
         self.ask_done(waiting(request, timeout_secs)).await
     }

@@ -64,6 +64,23 @@ impl Repository {
     /// # Errors
     /// Whatever was done until then is safe, and the next one goes on.
     pub fn prune(&self, now: Timestamp, patience: Patience) -> Result<Pruned, Error> {
+        self.prune_into(Some(Packer::new()), now, patience)
+    }
+
+    /// The same for a place that is full: it writes no pack, so those stay of which anything is needed.
+    ///
+    /// # Errors
+    /// As [`Repository::prune`].
+    pub fn prune_in_place(&self, now: Timestamp, patience: Patience) -> Result<Pruned, Error> {
+        self.prune_into(None, now, patience)
+    }
+
+    fn prune_into(
+        &self,
+        mut packer: Option<Packer>,
+        now: Timestamp,
+        patience: Patience,
+    ) -> Result<Pruned, Error> {
         let (read, mut all) = self.every_index()?;
         self.mark_unlisted(&mut all)?;
         let needed = self.needed()?;
@@ -88,7 +105,6 @@ impl Repository {
         all.packs_to_delete
             .sort_by_key(|pack| doubted.contains(&pack.id));
         let mut plan = Plan::default();
-        let mut packer = Packer::new();
         let mut known = BTreeSet::new();
         let mut there = HashSet::new();
         for pack in all.packs {
@@ -97,7 +113,7 @@ impl Repository {
                 continue;
             }
             there.extend(pack.blobs.iter().map(|blob| blob.id));
-            self.judge(pack, &needed, now, patience, &mut packer, &mut plan)?;
+            self.judge(pack, &needed, now, patience, packer.as_mut(), &mut plan)?;
         }
         for mut pack in all.packs_to_delete {
             if !known.insert(pack.id) {
@@ -118,7 +134,7 @@ impl Repository {
                 plan.marked.push(pack);
             }
         }
-        packer.finish(self)?;
+        packer.map(|packer| packer.finish(self)).transpose()?;
         let index = Index {
             packs: plan.packs,
             packs_to_delete: plan.marked,
@@ -151,7 +167,7 @@ impl Repository {
         needed: &HashSet<Id>,
         now: Timestamp,
         patience: Patience,
-        packer: &mut Packer,
+        packer: Option<&mut Packer>,
         plan: &mut Plan,
     ) -> Result<(), Error> {
         let since = now.duration_since(*pack.time.get_or_insert(now));
@@ -162,7 +178,8 @@ impl Repository {
                 .filter(|blob| all || needed.contains(&blob.id));
             blobs.map(|blob| u64::from(blob.length)).sum()
         };
-        if since < patience.young || size(false) * WASTE >= size(true) {
+        let stuck = packer.is_none() && size(false) > 0;
+        if stuck || since < patience.young || size(false) * WASTE >= size(true) {
             plan.packs.push(pack);
             return Ok(());
         }
@@ -178,8 +195,10 @@ impl Repository {
                 Err(other) => return Err(other),
             };
         }
-        for (id, (of, plain)) in left {
-            packer.again(self, of, id, &plain)?;
+        if let Some(packer) = packer {
+            for (id, (of, plain)) in left {
+                packer.again(self, of, id, &plain)?;
+            }
         }
         pack.time = Some(now);
         plan.pruned.marked += 1;

@@ -99,6 +99,23 @@ impl Repository {
         Ok(all)
     }
 
+    /// A [`Node::File`] at the root of a snapshot; `None`: there is none.
+    ///
+    /// # Errors
+    /// Those of the place; [`Error::Damaged`].
+    pub fn small_file(&self, snapshot: Id, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        let Some(record) = self.load::<Record>(Kind::Snapshot, snapshot)? else {
+            return Ok(None);
+        };
+        let file = self
+            .tree(record.tree)?
+            .nodes
+            .into_iter()
+            .find(|entry| entry.is_named(name));
+        let chunk = file.and_then(|file| file.content?.pop());
+        chunk.map(|chunk| self.sure(chunk)).transpose()
+    }
+
     /// Gives up a snapshot. What only it needed stays until somebody prunes.
     ///
     /// # Errors

@@ -51,6 +51,10 @@ impl Entry {
         }
     }
 
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.name == escaped(name)
+    }
+
     pub(crate) fn folder(name: &str, subtree: Id) -> Self {
         Self {
             name: escaped(name),

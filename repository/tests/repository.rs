@@ -241,6 +241,14 @@ fn packs_that_are_needed_in_part_are_written_anew() {
     let gone = keep(&ours, "first", first.tree);
     keep(&ours, "second", second.tree);
     ours.forget(gone).unwrap();
+    let full = size(dir.path());
+    assert!(
+        ours.prune_in_place(later(25), Patience::default())
+            .unwrap()
+            .marked
+            > 0
+    );
+    assert_eq!(size(dir.path()), full);
     prune(&ours, 25);
     prune(&ours, 80);
     assert!(size(dir.path()) < 6 * MIB as u64, "{}", size(dir.path()));

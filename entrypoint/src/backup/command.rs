@@ -47,13 +47,13 @@ pub async fn list(config: &Config, json: bool) -> u8 {
         Ok(backups) if json => match serde_json::to_string_pretty(&backups) {
             Ok(text) => println!("{text}"),
             Err(error) => {
-                eprintln!("entrypoint: snapshots: write them as JSON: {error}");
+                eprintln!("entrypoint: backup: write them as JSON: {error}");
                 return WRONG;
             }
         },
         Ok(backups) => print!("{}", shown(&backups, table::width())),
         Err(why) => {
-            eprintln!("entrypoint: snapshots: {why}");
+            eprintln!("entrypoint: backup: {why}");
             return UNREAD;
         }
     }
@@ -72,7 +72,7 @@ fn shown(backups: &[Judged], width: u16) -> String {
 pub async fn prune(config: &Config, dry_run: bool) -> u8 {
     if !dry_run {
         eprintln!(
-            "entrypoint: snapshots: the controller's task deletes by itself what is not kept; \
+            "entrypoint: backup: the controller's task deletes by itself what is not kept; \
              `backup prune --dry-run` says what that would be"
         );
         return EX_CONFIG;
@@ -87,7 +87,7 @@ pub async fn prune(config: &Config, dry_run: bool) -> u8 {
             0
         }
         Err(why) => {
-            eprintln!("entrypoint: snapshots: {why}");
+            eprintln!("entrypoint: backup: {why}");
             UNREAD
         }
     }
@@ -158,7 +158,7 @@ pub async fn checked(config: &Config, copy: Option<PathBuf>, backup: Option<Back
     match done {
         Ok(code) => code,
         Err(why) => {
-            eprintln!("entrypoint: snapshots: {why}");
+            eprintln!("entrypoint: backup: {why}");
             UNREAD
         }
     }

@@ -45,7 +45,7 @@ pub async fn take(config: &Config, wish: &RequestedBackup, wait: bool) -> u8 {
             0
         }
         Err(why) => {
-            eprintln!("entrypoint: snapshots: {}", why.trim_end());
+            eprintln!("entrypoint: backup: {}", why.trim_end());
             1
         }
     }

@@ -50,7 +50,8 @@ async fn one(
         client.collection_cluster(&name.0)
     );
     let described = described.map_err(|error| chain(&error))?;
-    let placed = placed.map_err(|error| chain(&error))?;
+    let mut placed = placed.map_err(|error| chain(&error))?;
+    placed.take_promoted();
     let sharding = match described.config.pointer("/params/sharding_method") {
         None | Some(Value::Null) => Sharding::Auto,
         Some(Value::String(method)) if method == "auto" => Sharding::Auto,
@@ -91,4 +92,12 @@ async fn one(
         shards,
         copies: described.params.replication_factor,
     })
+}
+
+/// A key of a backup as Qdrant takes it.
+pub(super) fn api_key(key: &ShardKey) -> qdrant_api::ShardKey {
+    match key {
+        ShardKey::Number(number) => qdrant_api::ShardKey::Number(*number),
+        ShardKey::Word(word) => qdrant_api::ShardKey::Keyword(word.clone()),
+    }
 }

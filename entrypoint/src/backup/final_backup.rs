@@ -10,7 +10,6 @@ use planner::backup::create::manifest::{ClusterAtEnd, create_manifest, outstandi
 use planner::backup::create::plan::{BackupOrder, CollectionDescriptions, plan_backup};
 use planner::backup::folder::RecordRead;
 use planner::backup::request;
-use planner::backup::restore::deleted_collections::deleted;
 use planner::backup::schedule::Interval;
 use planner::ids::{PeerId, TaskId};
 use planner::names::ShardRef;
@@ -18,7 +17,7 @@ use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupPlan, BackupScope, BackupSource, REPOSITORY_FORMAT,
+    BackupManifest, BackupOrigin, BackupPlan, BackupSource, REPOSITORY_FORMAT,
 };
 use planner::records::{DataLabel, NodeDetails};
 use planner::repair::cluster_view::{ClusterView, ServiceView};
@@ -28,10 +27,12 @@ use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
 use super::catalog::{BackupCatalog, Known, look};
+use super::cluster_settings::ClusterSettings;
 use super::describe_collection::describe;
+use super::order::OrderSources;
 use super::scheduler::{failed, tell};
 use super::worker::{BackupCall, BackupWorker};
-use super::{BackupStore, now, restore_request};
+use super::{BackupStore, now};
 use crate::events;
 use crate::http::status::Board;
 use crate::log::chain;
@@ -113,37 +114,31 @@ impl FinalBackup<'_> {
         let now = now().ok_or("the wall clock says no time that a backup could be named after")?;
         let latest = there.seen().iter().map(|seen| seen.id).max();
         let backup = request::requested_backup_id(now, latest, self.interval);
-        let view = self.view().await?;
-        let described = self.described(&view).await;
-        let unfinished = restore_request::unfinished(self.client, &described).await;
-        let there_now = view.known().map(|(name, _)| name.clone());
-        let present = there_now
-            .filter(|name| !unfinished.contains(name))
-            .collect();
-        let generation = &source.generation;
-        let accepted = restore_request::accepted(self.client, generation).await;
+        let mut view = self.view().await?;
+        let mut described = self.described(&view).await;
+        let sources = OrderSources {
+            client: self.client,
+            backup_store: self.backup_store,
+            catalog: there,
+        };
+        let shut = self.party.iter().map(|(peer, shut)| (*peer, shut.since));
         let order = BackupOrder {
-            backup,
             origin: BackupOrigin::Stop,
-            asked: None,
-            scope: BackupScope::All,
-            source: source.clone(),
             repository: self.repository,
-            now,
-            unfinished,
             failed_before: failed.clone(),
-            shut: self
-                .party
-                .iter()
-                .map(|(peer, shut)| (*peer, shut.since))
-                .collect(),
-            deleted: deleted(there.seen(), backup, generation, &present, &accepted),
+            shut: shut.collect(),
+            ..sources
+                .order(backup, source.clone(), now, &mut view, &mut described)
+                .await
         };
         let plan = plan_backup(&order, &view, &described)
             .map_err(|why| format!("backup {backup}: {why}"))?;
-        // Of several it is complete or not at all: nothing is copied in vain.
+        // Of several it has all that can be had, or is tried again: nothing is copied in vain.
         let lacks = plan.collections.iter().find_map(|there| {
-            let missing = there.missing.first()?;
+            let missing = there
+                .missing
+                .iter()
+                .find(|missing| final_backup::may_be_had(&view, &there.name, missing))?;
             Some(format!("{} cannot be whole: {missing}", there.name))
         });
         if let Some(lacks) = lacks.filter(|_| !self.alone) {
@@ -206,13 +201,19 @@ impl FinalBackup<'_> {
         };
         let manifest = create_manifest(plan, &parts, end).map_err(|why| why.to_string())?;
         // There are other copies, and older backups that have everything.
-        let lacks = manifest.collections.iter().find(|there| !there.complete);
+        let lacks = manifest.collections.iter().find(|there| {
+            there
+                .missing
+                .iter()
+                .any(|missing| final_backup::may_be_had(&view, &there.name, missing))
+        });
         if let Some(lacks) = lacks.filter(|_| !self.alone) {
             let missing = lacks.missing.first();
             let why = missing.map_or_else(String::new, |missing| format!(": {missing}"));
             return Err(format!("{} is not whole{why}", lacks.name));
         }
-        let kept = self.backup_store.keep(&manifest).await;
+        let settings = ClusterSettings::of(&self.storage, &view);
+        let kept = self.backup_store.keep(&manifest, &settings).await;
         kept.map_err(|error| chain(&error))?;
         let created = self.backup_store.create(&manifest).await;
         match created.map_err(|error| chain(&error))? {

@@ -19,6 +19,9 @@
 //! | [`restore_request`] | what people ask for about restores, in Qdrant's key map |
 //! | [`request`] | a request for a backup, in Qdrant's key map |
 //! | `announced_wait` | what somebody waits for, logged once in a while |
+//! | `order` | what the plan of any backup is made from |
+//! | `cluster_settings` | quotas and numbers of copies, which no collection's description has |
+//! | `idle` | no questions for requests while Raft stands still |
 //! | `cluster_view` | the cluster as scheduler and restorer see it |
 //! | [`prune`] | which backups go, and how |
 //! | `repository` | the backup repository in the store, which holds the shards where that is chosen |
@@ -55,9 +58,12 @@ pub mod verify;
 pub mod worker;
 
 mod announced_wait;
+mod cluster_settings;
 mod cluster_view;
 mod describe_collection;
+mod idle;
 mod increment;
+mod order;
 mod record_blobs;
 mod repository;
 mod repository_snapshots;
@@ -75,7 +81,7 @@ use planner::time::Utc;
 pub use self::error::{BackupStoreError, FileError};
 pub use self::file::{FileReader, FileWriter};
 pub use self::folder::{Circumstances, Records};
-pub use self::repository::BackupRepository;
+pub use self::repository::{BackupBytes, BackupRepository};
 pub use self::store::{BackupFiles, BackupStore};
 pub use ::repository::OPEN;
 

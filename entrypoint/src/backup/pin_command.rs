@@ -56,7 +56,7 @@ fn end(done: Result<String, String>) -> u8 {
             0
         }
         Err(why) => {
-            eprintln!("entrypoint: snapshots: {why}");
+            eprintln!("entrypoint: backup: {why}");
             1
         }
     }

@@ -22,6 +22,16 @@ pub struct BackupRepository {
     password: String,
     open: Mutex<Option<Arc<Repository>>>,
     remembered: Mutex<HashMap<PathBuf, Remembered>>,
+    bytes: Mutex<BackupBytes>,
+}
+
+/// What all shards together have cost since this process began.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BackupBytes {
+    /// Read from Qdrant.
+    pub read: u64,
+    /// Added to the repository.
+    pub added: u64,
 }
 
 impl BackupRepository {
@@ -33,6 +43,7 @@ impl BackupRepository {
             password: password.to_owned(),
             open: Mutex::default(),
             remembered: Mutex::default(),
+            bytes: Mutex::default(),
         }
     }
 
@@ -77,10 +88,16 @@ impl BackupRepository {
 
     /// Makes that shard durable, and remembers it.
     pub(super) fn finish(&self, folder: PathBuf, shard: Increment) -> Result<Written, StoreError> {
+        self.bytes().read += shard.read();
         let shard = shard.finish().map_err(translated)?;
         let written = shard.written;
         self.remembered().insert(folder, shard);
+        self.bytes().added += written.added;
         Ok(written)
+    }
+
+    pub(super) fn bytes(&self) -> MutexGuard<'_, BackupBytes> {
+        self.bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn remembered(&self) -> MutexGuard<'_, HashMap<PathBuf, Remembered>> {
@@ -180,6 +197,9 @@ impl Files for Place {
 
     fn write(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<(), Fault> {
         let key = key(kind, id)?;
+        if kind == Kind::Pack {
+            self.0.reserve()?;
+        }
         let mut writer = self.0.begin(&key)?;
         writer.write(bytes)?;
         let written = writer.finish()?;

@@ -14,6 +14,7 @@ use qdrant_api::Recreation;
 use serde::Serialize;
 
 use super::BackupStore;
+use super::cluster_settings::{ClusterSettings, FILE};
 use super::repository::{BackupRepository, translated};
 use crate::events;
 use crate::log::chain;
@@ -32,11 +33,46 @@ impl BackupStore {
     ///
     /// # Errors
     /// Nothing is kept, and the backup must not count; or that is not known: try again.
-    pub async fn keep(&self, manifest: &BackupManifest) -> Result<(), StoreError> {
+    pub(super) async fn keep(
+        &self,
+        manifest: &BackupManifest,
+        settings: &ClusterSettings,
+    ) -> Result<(), StoreError> {
         if manifest.format != REPOSITORY_FORMAT {
             return Ok(());
         }
-        self.snapshot(manifest, false).await
+        self.snapshot(manifest, settings, false).await
+    }
+
+    /// The settings that were kept with a backup. Where they are lost its points are restored all the same.
+    pub(super) async fn settings(
+        &self,
+        manifest: &BackupManifest,
+    ) -> Result<ClusterSettings, StoreError> {
+        if manifest.format != REPOSITORY_FORMAT {
+            return Ok(ClusterSettings::default());
+        }
+        let backup = manifest.backup;
+        let read = move |restic: &BackupRepository| {
+            let Some(there) = restic.existing()? else {
+                return Ok(None);
+            };
+            match of(&there, backup)?.first() {
+                Some(snapshot) => there.small_file(*snapshot, FILE).map_err(translated),
+                None => Ok(None),
+            }
+        };
+        let why = match self.repository(Op::Read, read).await {
+            Ok(Some(text)) => return serde_json::from_slice(&text).map_err(unwritable),
+            Ok(None) => format!("it has no {FILE}"),
+            Err(error) if error.is_damage() => chain(&error),
+            Err(error) => return Err(error),
+        };
+        tracing::warn!(
+            event = events::RESTORE_SKIPPED,
+            "quotas and factors of shard keys in backup {backup}: {why}"
+        );
+        Ok(ClusterSettings::default())
     }
 
     /// Looks for lost files of the repository, so that the backup that begins now relies on none. It begins
@@ -60,8 +96,14 @@ impl BackupStore {
     }
 
     /// `again`: see [`Repository::keep`].
-    async fn snapshot(&self, manifest: &BackupManifest, again: bool) -> Result<(), StoreError> {
-        let (about, root) = (about(manifest)?, root(manifest)?);
+    async fn snapshot(
+        &self,
+        manifest: &BackupManifest,
+        settings: &ClusterSettings,
+        again: bool,
+    ) -> Result<(), StoreError> {
+        let (about, mut root) = (about(manifest)?, root(manifest)?);
+        root.push(file(FILE, settings)?);
         // Others of the same backup stay: their manifest may be the one that counts. They go with
         // the backup.
         let keep = move |restic: &BackupRepository| {
@@ -210,7 +252,10 @@ impl RepositoryPruning {
             .await
         {
             RecordRead::Good(manifest) => {
-                let kept = self.backup_store.snapshot(&manifest, true).await;
+                let kept = self
+                    .backup_store
+                    .snapshot(&manifest, &ClusterSettings::default(), true)
+                    .await;
                 kept.map_err(|error| format!("backup {backup}: {}", chain(&error)))
             }
             // It has changed since it was looked at.
@@ -239,8 +284,13 @@ async fn prune(restic: Arc<BackupRepository>) {
         let pruned = there.and_then(|there| {
             there
                 .map(|it| {
-                    it.prune(jiff::Timestamp::now(), Patience::default())
-                        .map_err(translated)
+                    let (now, patience) = (jiff::Timestamp::now(), Patience::default());
+                    match it.prune(now, patience).map_err(translated) {
+                        Err(error) if error.is_full() => {
+                            it.prune_in_place(now, patience).map_err(translated)
+                        }
+                        pruned => pruned,
+                    }
                 })
                 .transpose()
         });

@@ -455,6 +455,11 @@ impl BackupStore {
         self.shared.snapshots.write(call, work).await
     }
 
+    /// What backups into the repository have cost on this task.
+    pub(crate) fn bytes(&self) -> super::BackupBytes {
+        *self.shared.restic.bytes()
+    }
+
     /// The repository, for what takes longer than anybody waits.
     pub(super) fn restic(&self) -> Arc<BackupRepository> {
         Arc::clone(&self.shared.restic)

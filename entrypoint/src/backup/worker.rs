@@ -16,8 +16,8 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::records::backup::read::Record;
 use planner::records::backup::{
-    BackupPlan, Holder, PartOutcome, PartRecord, PlannedCollection, PointCount, REPOSITORY_FORMAT,
-    StoredFile, Tombstone,
+    BackupPlan, EXACT_LIMIT, Holder, PartOutcome, PartRecord, PlannedCollection, PointCount,
+    REPOSITORY_FORMAT, StoredFile, Tombstone,
 };
 use qdrant_api::{Client, ReplicaState};
 use tokio::sync::watch as channel;
@@ -28,8 +28,6 @@ use super::{BackupStore, FileError, now};
 use crate::events;
 use crate::log::chain;
 
-/// Qdrant collects the ids of all points to count them exactly: of larger copies its estimate is noted.
-const EXACT_LIMIT: u64 = 1_000_000;
 /// For how long a stream may give nothing: Qdrant reads a segment from its disk meanwhile.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two tries to read what the store did not give.

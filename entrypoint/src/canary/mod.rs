@@ -101,23 +101,27 @@ impl Canary {
                 }
             };
             tokio::select! {
-                () = wait => {
-                    let clean = self.clean().await;
-                    if clean && self.pause != Pause::Off {
-                        self.by_schedule().await;
-                    }
-                    due = Some(self.next(clean));
-                }
-                Some(answer) = self.asked.recv() => {
-                    // Whoever asked may have gone.
-                    let _ = answer.send(self.by_hand().await);
-                }
-                changed = changed(&mut self.posts, leads) => {
-                    if !changed {
-                        return;
-                    }
-                }
+                           () = wait => {
+                               let clean = self.clean().await;
+                               if clean && self.pause != Pause::Off {
+                                   self.by_schedule().await;
+                               }
+                               // What it leaves would keep a dead peer in Raft: the controller does not see its copies.
+                               due = Some(self.next(clean && self.clean().await));
+                           }
+                           Some(answer) = self.asked.recv() => {
+                               // Whoever asked may have gone.
+                               let _ = answer.send(self.by_hand().await);
+                               if leads && !self.clean().await {
+            due = Some(self.next(false));
             }
+                           }
+                           changed = changed(&mut self.posts, leads) => {
+                               if !changed {
+                                   return;
+                               }
+                           }
+                       }
         }
     }
 

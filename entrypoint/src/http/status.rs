@@ -19,6 +19,7 @@ use planner::repair::missing_writes::ComparedCopies;
 use planner::repair::report::ClusterReport;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::BackupBytes;
 use crate::canary::Outcome;
 use crate::http::overview::Backup;
 use crate::repair::count_copies::Copies;
@@ -165,6 +166,63 @@ fn unseen() -> Observed<String> {
 }
 
 impl Status {
+    /// Of a task that has not looked at anything yet.
+    pub fn starting(service: &str, task: &TaskId, address: IpAddr, uri: &str) -> Self {
+        Self {
+            format: FORMAT,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            service: service.to_owned(),
+            store_id: None,
+            task: task.clone(),
+            address,
+            uri: uri.to_owned(),
+            zone: None,
+            details: NodeDetails::default(),
+            phase: "starting".to_owned(),
+            reason: "the first round has not ended".to_owned(),
+            since: Timestamp::now(),
+            generation: None,
+            // Until the disk was looked at it may hold anything.
+            state: NodeState::HoldsData,
+            quarantined: false,
+            peer_id: None,
+            role: None,
+            is_voter: None,
+            peers: Vec::new(),
+            ready: false,
+            ready_reason: "the first round has not ended".to_owned(),
+            verified: false,
+            alarms: Vec::new(),
+            raised: Vec::new(),
+            vitals: Default::default(),
+            canary: None,
+            seen: Default::default(),
+            lost_log_lines: 0,
+            plan: serde_json::Value::Null,
+            divergence: serde_json::Value::Null,
+            diverged: Vec::new(),
+            lacks: Default::default(),
+            concerns: Vec::new(),
+            hears: Default::default(),
+            backup: None,
+            backups: String::new(),
+            kept: None,
+            sets_wrong: None,
+            restore: String::new(),
+            verifications: None,
+            verification: String::new(),
+            verifications_wrong: None,
+            planned: None,
+            restore_wrong: None,
+            filling: None,
+            oldest_qdrant: Observed::Unknown("the first round has not ended".to_owned()),
+            complete: false,
+            shut: None,
+            child: serde_json::Value::Null,
+            decision: serde_json::Value::Null,
+        }
+    }
+
     /// How the last canary went, while this task is the one that runs them.
     pub fn latest_canary(&self) -> Option<&Outcome> {
         self.canary.as_ref().filter(|_| self.seen.cluster.is_some())
@@ -188,6 +246,12 @@ pub struct Seen {
     pub filled: Option<Instant>,
     /// How long the last heartbeat took to be written into the store.
     pub store_write: Option<Duration>,
+    /// How many addresses DNS has given; `None` where it is not asked.
+    pub dns: Option<Observed<usize>>,
+    /// What backups have cost on this task.
+    pub backup_bytes: Option<BackupBytes>,
+    /// So many collections of the last restore are done, of so many.
+    pub restored: Option<(usize, usize)>,
     /// Why no canary runs, since the last one.
     pub canary_rests: Option<String>,
 }

@@ -28,6 +28,9 @@ const SHORT_PAUSE: u32 = 10;
 /// The pause before the next comparison when it may find something: after something was healed, and
 /// while a difference is not decided. Until then the controller may copy from the wrong one.
 const SOON: Duration = Duration::from_secs(30);
+/// In a calm cluster the collections after the first [`FEW`] are compared with such a pause between them.
+const UNHURRIED: Duration = Duration::from_secs(5);
+const FEW: usize = 20;
 /// So many comparisons find a difference.
 const TO_FIND: u32 = 2;
 /// Qdrant collects the ids of all points to count them exactly: larger copies are compared by their
@@ -93,7 +96,10 @@ impl Comparer {
             self.divergence.interrupted(|_| true);
             return;
         };
-        for name in &names {
+        for (compared, name) in names.iter().enumerate() {
+            if compared >= FEW && self.soon == 0 && !self.divergence.is_undecided() {
+                tokio::time::sleep(UNHURRIED).await;
+            }
             // Somebody else is the controller, or something is to be healed: not the time to
             // compare.
             if posts.borrow().is_none() || !self.board.borrow().status.complete {
@@ -132,7 +138,10 @@ impl Comparer {
         let mut told = BTreeMap::new();
         if still {
             for peer in holders.values().flatten().copied().collect::<BTreeSet<_>>() {
-                let counts = self.cheap(name, info, peer).await;
+                let counts = match peer.0 == info.peer_id {
+                    true => local(&cluster, peer),
+                    false => self.cheap(name, info, peer).await,
+                };
                 told.insert(peer, counts);
             }
         }

@@ -114,7 +114,7 @@ async fn qdrant(net: u8, nth: usize, told: Arc<Mutex<Told>>) {
     tokio::spawn(async move { axum::serve(listener, router).await });
 }
 
-fn post_of_a_steward() -> ControllerPlace {
+fn post_of_a_controller() -> ControllerPlace {
     let ourselves = Peer {
         liveness: Liveness::Alive,
         zone: None,
@@ -158,7 +158,7 @@ impl Bench {
         let client = Client::new(base, None, Duration::from_secs(5)).unwrap();
         let (board, reader) = channel::channel(crate::http::control_port::tests::board());
         board.send_modify(|board| board.status.complete = true);
-        let (post, posts) = channel::channel(Some(post_of_a_steward()));
+        let (post, posts) = channel::channel(Some(post_of_a_controller()));
         let mut comparer = Comparer::new(client, Duration::from_secs(1), board);
         comparer.pause = Duration::ZERO;
         Self {

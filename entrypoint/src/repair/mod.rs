@@ -53,7 +53,7 @@ use self::act::RepairError;
 pub use self::clocks::Clocks;
 pub use self::compare_copies::Comparer;
 use self::extra_copies::Extra;
-use self::incomplete_copies::Incomplete;
+pub(crate) use self::incomplete_copies::Incomplete;
 use self::observe_cluster::SurveyError;
 pub use self::peer_liveness::{PeerLook, PeerWatch};
 use self::shard_sizes::Sizes;

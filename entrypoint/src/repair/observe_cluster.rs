@@ -278,7 +278,8 @@ async fn collections(
             (Err(error), _) if error.is_not_found() => continue,
             (Err(error), _) => Observed::Unknown(crate::log::chain(&error)),
             (_, Err(why)) => Observed::Unknown(why),
-            (Ok(cluster), Ok(params)) => {
+            (Ok(mut cluster), Ok(params)) => {
+                cluster.take_promoted();
                 Observed::Known(collection(&name, &cluster, &params, recorded, clocks))
             }
         };

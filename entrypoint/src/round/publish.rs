@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use planner::alarms::{AlarmName, Raised, steady};
 use planner::decision::Decision;
 use planner::ids::PeerId;
-use planner::observation::{Child as ChildView, Observation};
+use planner::observation::{Child as ChildView, Dns, Observation};
 use planner::observed::Observed;
 use planner::records::{NodeResources, NodeState};
 use planner::release::oldest;
@@ -173,6 +173,12 @@ impl Task {
                 .collect();
             status.details.resources = resources(status);
             status.seen.store_write = store_write;
+            status.seen.backup_bytes = Some(self.backup_store.bytes());
+            status.seen.dns = match &seen.dns {
+                Dns::NotConfigured => None,
+                Dns::Arrived(addresses) => Some(Observed::Known(addresses.len())),
+                Dns::Failed(why) => Some(Observed::Unknown(why.clone())),
+            };
             status.lost_log_lines = crate::log::lost_lines();
             status.child = child;
             status.decision.clone_from(record);

@@ -24,6 +24,14 @@ const CHUNK: usize = 256 * 1024;
 /// A blob appears under its key whole or not at all. While it is written it is invisible to
 /// [`BlobStore::blobs`] and [`BlobStore::blob`].
 pub trait BlobStore: Store {
+    /// Holds room back for records, where a store can run full. To be called before much is written.
+    ///
+    /// # Errors
+    /// That room is not there.
+    fn reserve(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// For how long a blob that is written or read may rest and is not stuck, where that is longer than a
     /// record may take.
     fn patience(&self) -> Duration {

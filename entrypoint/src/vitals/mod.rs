@@ -189,3 +189,46 @@ fn temporary(config: &Config) -> PathBuf {
     said.or_else(|| ours.map(|(_, path)| path.into()))
         .unwrap_or_else(|| config.qdrant.storage_path.clone())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::control_port::tests::{board, config};
+
+    #[tokio::test]
+    async fn disk_memory_and_kills_raise_their_alarms() {
+        let mut sampler = Sampler::new(&config(&[]), watch::channel(board()).0);
+        let mut raised = |free: u64, anonymous, kills| {
+            let disk = Disk {
+                size: 100 << 30,
+                free: free << 30,
+                inodes: 0,
+                inodes_free: 0,
+            };
+            let vitals = Vitals {
+                disks: [(Place::Storage, disk)].into(),
+                memory: Some(Memory {
+                    anonymous: Some(anonymous),
+                    limit: Some(100),
+                    ..Memory::default()
+                }),
+                oom_kills: Some(kills),
+                ..Vitals::default()
+            };
+            sampler
+                .alarms(&vitals)
+                .iter()
+                .map(|alarm| alarm.name)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(raised(50, 50, 3), []);
+        assert_eq!(
+            raised(19, 81, 3),
+            [AlarmName::DiskHigh, AlarmName::MemoryHigh]
+        );
+        assert_eq!(
+            raised(1, 50, 4),
+            [AlarmName::DiskFull, AlarmName::OutOfMemory]
+        );
+    }
+}

@@ -333,7 +333,15 @@ pub struct FileEntry {
     pub after: PointCount,
 }
 
+/// Qdrant collects the ids of all points to count them exactly: above so many its estimate is taken.
+pub const EXACT_LIMIT: u64 = 1_000_000;
+
 impl FileEntry {
+    /// Whether it has too many points to count them.
+    pub fn is_estimated(&self) -> bool {
+        self.before.points.min(self.after.points) > EXACT_LIMIT
+    }
+
     /// Whether what was read of it is what was written. The repository compares each chunk itself.
     pub fn matches(&self, bytes: u64, sha256: Sha256) -> bool {
         bytes == self.bytes && self.sha256.is_none_or(|own| own == sha256)

@@ -91,10 +91,10 @@ pub fn lacking(
 }
 
 /// What is known after a look that found this. Missing writes do not come back by themselves, and later
-/// ones hide that they are missing: only a new copy ends that.
+/// ones hide that they are missing: only a new copy ends that. Missing points are believed until a look says otherwise.
 pub fn remember(known: &IncompleteCopies, found: &ComparedCopies) -> IncompleteCopies {
     let mut all: IncompleteCopies = (known.iter())
-        .filter(|(_, lack)| **lack == MissingData::Writes)
+        .filter(|(_, lack)| **lack == MissingData::Writes || found.is_empty() && lack.is_proven())
         .map(|(peer, lack)| (*peer, *lack))
         .collect();
     for (peer, lack) in found

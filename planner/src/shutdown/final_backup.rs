@@ -15,7 +15,8 @@ use crate::names::{CollectionName, ShardRef};
 use crate::observation::{Child, Observation};
 use crate::observed::Observed;
 use crate::records::Stage;
-use crate::repair::cluster_view::Collection;
+use crate::records::backup::missing::Missing;
+use crate::repair::cluster_view::{ClusterView, Collection};
 use crate::shutdown::hand_over::{Collections, HandOverHopeless};
 
 /// What is known when the hand-over has come to nothing.
@@ -72,6 +73,15 @@ impl NoFinalBackup {
     pub fn is_a_loss(&self) -> bool {
         matches!(self, Self::NotRunning | Self::Unread(_) | Self::NoTime)
     }
+}
+
+/// Whether another try could get what a final backup lacks. A shard without any Active copy, such as the key of an
+/// aborted `replicate_points`, must not cost all other collections their last writes.
+pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) -> bool {
+    let shard = missing
+        .shard
+        .and_then(|id| view.collection(name)?.shards.get(&id));
+    shard.is_none_or(|shard| shard.copies.values().any(|copy| copy.is_active()))
 }
 
 impl fmt::Display for NoFinalBackup {

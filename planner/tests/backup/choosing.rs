@@ -212,6 +212,21 @@ fn a_bad_collection_takes_no_other_back_in_time() {
     assert_eq!(older, [(name("b"), backup_id(OLD))].into());
     // It is bad wherever it is.
     backups[0] = seen(OLD, &["a"]);
+    let (choice, older) = choose_after_total_loss(&backups, &record);
+    assert_eq!(
+        (choice.backup, choice.skipped, older),
+        (Some(backup_id(NEW)), vec![], [].into())
+    );
+    // Unless it is in one that cannot be read.
+    backups[0].state = BackupState::Unread("it hangs".to_owned());
     let (choice, _) = choose_after_total_loss(&backups, &record);
     assert!(!choice.skipped[0].1.is_settled(), "{choice:?}");
+}
+
+#[test]
+fn what_was_left_out_is_an_alarm_and_holds_up_no_later_restore() {
+    let mut backups = [seen(OLD, &["a", "b"]), seen(NEW, &["a"])];
+    standing(&mut backups[0], "b").failed = true;
+    assert_eq!(all(&backups).backup, Some(backup_id(NEW)));
+    assert_eq!(unexplained_losses(&backups), names(&["b"]));
 }

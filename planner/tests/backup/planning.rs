@@ -10,6 +10,8 @@ use planner::records::backup::missing::{Missing, MissingReason};
 use planner::records::backup::{BackupOrigin, BackupPlan, BackupScope, ShardKey, Sharding};
 use planner::repair::cluster_view::{CopyState, Shard, Transfer};
 use planner::repair::liveness::{DeathWitness, Liveness};
+use planner::repair::missing_writes::MissingData;
+use planner::shutdown::final_backup::may_be_had;
 use std::time::Duration;
 
 use crate::sample::{
@@ -41,6 +43,33 @@ fn the_work_is_shared_and_the_leader_is_spared() {
     // The largest to the lowest that is not the leader, and so on; the last to the leader.
     assert_eq!(shown(&planned()), "articles/0=2 articles/1=3 notes/0=1");
     assert_eq!(planned(), planned());
+}
+
+#[test]
+fn a_copy_that_lacks_writes_is_passed_over() {
+    let mut view = cluster();
+    let shards = &mut collection(&mut view, "articles").shards;
+    let copies = &mut shards.get_mut(&ShardId(0)).unwrap().copies;
+    copies.get_mut(&PeerId(2)).unwrap().lacks = Some(MissingData::Writes);
+    let plan = plan_backup(&order(), &view, &described()).unwrap();
+    assert_eq!(sources(&planned())["articles/0"], 2);
+    assert_ne!(sources(&plan)["articles/0"], 2);
+}
+
+#[test]
+fn a_final_backup_does_not_wait_for_a_shard_that_nobody_has() {
+    let mut view = cluster();
+    let missing = Missing {
+        shard: Some(ShardId(0)),
+        why: MissingReason::NoSource,
+    };
+    assert!(may_be_had(&view, &name("articles"), &missing));
+    let shards = &mut collection(&mut view, "articles").shards;
+    for copy in shards.get_mut(&ShardId(0)).unwrap().copies.values_mut() {
+        copy.state = CopyState::parse("Dead");
+    }
+    assert!(!may_be_had(&view, &name("articles"), &missing));
+    assert!(may_be_had(&view, &name("unread"), &missing));
 }
 
 #[test]

@@ -327,6 +327,11 @@ fn a_shard_is_restored_when_every_copy_counts_the_same() {
     (one.before.points, one.after.points) = (1, 1);
     let none = Agreement::Differs { restored: 0 };
     assert_eq!(agree(&one, &counts([0; 3])), Ok(none));
+    let mut large = file.clone();
+    (large.before.points, large.after.points) = (2_000_000, 2_000_000);
+    let estimates = counts([2_000_000, 2_000_900, 2_000_000]);
+    assert!(agree(&large, &estimates).is_ok() && agree(file, &estimates).is_err());
+    assert!(agree(&large, &counts([2_000_000, 2_000_000, 0])).is_err());
     let differ = agree(file, &counts([11, 11, 0])).unwrap_err().to_string();
     assert!(differ.contains("peer 3 has 0 points"), "{differ}");
     assert_eq!(

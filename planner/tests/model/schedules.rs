@@ -80,7 +80,7 @@ pub static RESTORED: AtomicU64 = AtomicU64::new(0);
 
 /// One that begins where a whole cluster was just lost for good, and its backups are left. Where
 /// all of its members only sleep and the store is emptied meanwhile, nothing is left that could
-/// know of them: `docs/failures.md` names that.
+/// know of them: `docs/runbook.md` names that.
 pub fn gone_schedule(seed: u64, sabotage: Sabotage) -> Result<(), String> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks: u8 = rng.random_range(1..=4);

@@ -97,8 +97,9 @@ fn a_lack_needs_a_complete_copy_or_most_copies_against_it() {
 #[test]
 fn missing_writes_are_remembered_although_later_ones_hide_them() {
     let known = [(ONE, MissingData::Writes), (TWO, MissingData::Points)].into();
+    assert_eq!(remember(&known, &ComparedCopies::new()), known);
     assert_eq!(
-        remember(&known, &ComparedCopies::new()),
+        remember(&known, &[(ONE, None), (TWO, None)].into()),
         [(ONE, MissingData::Writes)].into()
     );
     let found = [

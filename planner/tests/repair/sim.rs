@@ -381,11 +381,11 @@ impl Sim {
         self.world_turns();
         self.ecs_turns();
         self.tasks_turn();
-        self.steward_turns()
+        self.controller_turns()
     }
 
     /// The leader's controller observes, decides and acts.
-    fn steward_turns(&mut self) -> Option<RepairPlan> {
+    fn controller_turns(&mut self) -> Option<RepairPlan> {
         let seen = self.sightings();
         self.sight.observe(&self.settings, Some(self.round), &seen);
         let us = self.leader?;

@@ -8,9 +8,7 @@ use planner::backup::restore::everything::{self, Holders};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::MARK;
-use planner::records::backup::{
-    BackupManifest, CollectionDescription, CollectionEntry, ShardKey, Sharding,
-};
+use planner::records::backup::{BackupManifest, CollectionDescription, CollectionEntry, Sharding};
 use qdrant_api::{CollectionIdentity, PayloadIndex, Recreation};
 use tokio::sync::watch as channel;
 
@@ -18,6 +16,8 @@ use super::APPLY_SECS;
 use super::context::{Basis, Place, RestoreContext};
 use super::lapse::{in_time, within};
 use super::outcome::{Done, Failed, named, wait};
+use crate::backup::describe_collection::api_key;
+use crate::events;
 use crate::http::status::Board;
 use crate::log::chain;
 
@@ -43,7 +43,7 @@ pub(super) struct Making<'a> {
 impl Making<'_> {
     /// Makes it from nothing, for there is no collection of this name, and gives the uuid of what
     /// is complete now.
-    pub(super) async fn run(&self) -> Done<String> {
+    async fn make(&self) -> Done<String> {
         let (site, name, backup) = (self.site, self.name, self.manifest.backup);
         let description = self.entry.description.as_ref();
         let description = description.ok_or_else(|| {
@@ -69,6 +69,24 @@ impl Making<'_> {
         // Last: what its owner limits is also what we ask for above. One slow answer must not cost all that was filled.
         within(SETTLE, || self.limit(&with, &uuid)).await?;
         Ok(uuid)
+    }
+
+    /// Makes it, and writes the record that `done` makes of its uuid.
+    pub(super) async fn run<R: serde::Serialize + Sync>(
+        &self,
+        done: impl FnOnce(String) -> R,
+    ) -> Done<()> {
+        let done = done(self.make().await?);
+        in_time(|| self.site.write(self.basis, &done)).await?;
+        let bytes: u64 = self.entry.files.iter().map(|file| file.bytes).sum();
+        tracing::info!(
+            event = events::RESTORE_COLLECTION,
+            bytes,
+            "{} of backup {}",
+            self.name,
+            self.manifest.backup
+        );
+        Ok(())
     }
 
     /// Has what its owner limits hold again.
@@ -146,11 +164,22 @@ impl Making<'_> {
                 "the shards of {name} with the key {key:?} did not follow each other: nothing gives them their numbers again"
             ))
         })?;
+        let settings = self.site.backup_store.settings(self.manifest).await;
+        let more = settings
+            .map_err(|error| wait(&error))?
+            .copies
+            .remove(&self.entry.name)
+            .unwrap_or_default();
         for new in &order {
+            let shards = description.keys.iter().filter(|(_, key)| **key == new.key);
+            let copies = shards
+                .map(|(shard, _)| more.get(shard).copied())
+                .min()
+                .flatten();
             let key = api_key(&new.key);
             self.still_ours(uuid).await?;
             let made = client
-                .create_shard_key(&name.0, &key, new.shards, APPLY_SECS)
+                .create_shard_key_with_copies(&name.0, &key, new.shards, copies, APPLY_SECS)
                 .await;
             made.map_err(|error| named(name, &error))?;
         }
@@ -220,12 +249,5 @@ impl<'a> Alone<'a> {
 impl Drop for Alone<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|board| board.status.filling = None);
-    }
-}
-
-fn api_key(key: &ShardKey) -> qdrant_api::ShardKey {
-    match key {
-        ShardKey::Number(number) => qdrant_api::ShardKey::Number(*number),
-        ShardKey::Word(word) => qdrant_api::ShardKey::Keyword(word.clone()),
     }
 }

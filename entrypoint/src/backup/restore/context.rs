@@ -256,6 +256,14 @@ impl RestoreContext {
         self.verify(&manifest).await
     }
 
+    /// Of each collection, whether it is restored.
+    pub(super) fn show_progress(&self, restored: impl ExactSizeIterator<Item = bool>) {
+        let all = restored.len();
+        let done = restored.filter(|done| *done).count();
+        self.board
+            .send_modify(|board| board.status.seen.restored = Some((done, all)));
+    }
+
     /// What is being done, for people.
     pub(super) fn show(&self, what: &str) {
         self.board.send_if_modified(|board| {

@@ -11,11 +11,14 @@ use planner::backup::catalog::BackupState;
 use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
 use planner::backup::restore::decision::{self, DecisionEffect, RestoreDecision};
 use planner::backup::restore::everything::{self, RestoreStep};
+use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
-use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
-use planner::records::{CLUSTER_IDENTITY_KEY, ClusterIdentity, RESTORE_KEY, RestoreProgress};
+use planner::records::backup::{BackupManifest, FORMAT, Pin};
+use planner::records::{
+    CLUSTER_IDENTITY_KEY, ClusterIdentity, CollectionProgress, RESTORE_KEY, RestoreProgress,
+};
 use planner::release::UNKNOWN;
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Alias, AliasChange};
@@ -24,12 +27,13 @@ use super::super::catalog::{Known, look};
 use super::super::restore_request;
 use super::collection::Making;
 use super::context::{Basis, Counts, Place, RestoreContext};
-use super::lapse::in_time;
 use super::outcome::{Done, Failed, wait};
 use super::{APPLY_SECS, Step};
+use crate::backup::cluster_settings::are_set;
 use crate::events;
 use crate::qdrant::{parse_restore, probe_commit, read_cluster_identity};
 use crate::repair::COMMIT_TIMEOUT;
+use crate::repair::other_qdrant::qdrant_of;
 
 /// How long all wanted tasks are waited for before anything is created.
 const GATHER: Duration = Duration::from_secs(60);
@@ -54,6 +58,12 @@ pub(super) async fn step(site: &RestoreContext, stalled: Duration) -> Result<Ste
     if step.record.finished {
         return Ok(Step::Over);
     }
+    site.show_progress(
+        step.record
+            .collections
+            .values()
+            .map(|at| matches!(at, CollectionProgress::Done { .. })),
+    );
     let done = match step.wished().await {
         Ok(true) => Ok(()),
         Ok(false) => step.next(stalled).await,
@@ -77,6 +87,20 @@ pub(super) async fn step(site: &RestoreContext, stalled: Duration) -> Result<Ste
             );
             Err(why)
         }
+    }
+}
+
+/// In a cluster that serves the restore is finished. A controller that slept through its end can still write an older
+/// record, by which our Qdrant refuses all writes (`patches/0012-closed-for-restore`).
+pub(super) async fn keep_finished(site: &RestoreContext) -> Result<(), String> {
+    let basis = Basis::read(&site.client, RESTORE_KEY).await?;
+    match parse_restore(basis.value.clone()) {
+        Ok(Some(late)) if !late.finished => site
+            .write(&basis, &everything::finished(&late))
+            .await
+            .map_err(Failed::words),
+        // What cannot be read is not ours to change.
+        _ => Ok(()),
     }
 }
 
@@ -190,8 +214,47 @@ impl RestoreOfEverything<'_> {
                 "backup {backup}: {name} is incomplete or bad in it, and comes from {from}"
             );
         }
-        let begun = everything::with_older(everything::begun(record, &manifest), older);
+        let mut record = record.clone();
+        let chosen = there
+            .seen()
+            .iter()
+            .find(|seen| seen.id == backup)
+            .and_then(|seen| seen.contents());
+        let bad = chosen
+            .iter()
+            .flat_map(|it| &it.collections)
+            .filter(|(_, there)| there.failed);
+        record
+            .bad
+            .extend(bad.map(|(name, _)| (backup, name.clone())));
+        let begun = everything::with_older(everything::begun(&record, &manifest), older);
+        for there in &manifest.collections {
+            if begun.collections.get(&there.name) != Some(&CollectionProgress::Pending) {
+                self.leave_out(backup, &there.name).await?;
+            }
+        }
         self.begin(&begun, &manifest, None).await
+    }
+
+    /// Says that a collection does not come back, and keeps what there is of it for a person.
+    async fn leave_out(&self, backup: BackupId, name: &CollectionName) -> Done<()> {
+        let why = format!("{name} is good in no backup: the others are served without it");
+        tracing::error!(event = events::RESTORE_SKIPPED, "{why}");
+        let at = crate::backup::now()
+            .ok_or_else(|| Failed::Wait("the wall clock is wrong".to_owned()))?;
+        let pin = Pin {
+            format: FORMAT,
+            backup,
+            at,
+            by: "the restore".to_owned(),
+            why,
+        };
+        self.site
+            .backup_store
+            .create(&pin)
+            .await
+            .map(drop)
+            .map_err(|error| wait(&error))
     }
 
     /// Calls the formation complete when ECS wants no more tasks than are here: a service that was made
@@ -221,18 +284,22 @@ impl RestoreOfEverything<'_> {
         Err(Failed::Wait("the formation was called complete".to_owned()))
     }
 
-    /// Before anything was restored there is no collection: one that is here is nobody's that we know.
+    /// Before anything was restored there is no collection: points that are here are nobody's that we know. An
+    /// empty one is what an application makes when it finds none.
     async fn nothing_of_others(&self) -> Done<()> {
         if !self.record.collections.is_empty() || !self.record.given_up.is_empty() {
             return Ok(());
         }
         let names = self.site.client.collections().await;
-        match names.map_err(|error| wait(&error))?.first() {
-            None => Ok(()),
-            Some(name) => Err(Failed::Wait(format!(
-                "the collection {name} is here and the restore did not make it: delete it, or accept what is here"
-            ))),
+        for name in names.map_err(|error| wait(&error))? {
+            let points = self.site.client.count(&name, true, None).await;
+            if !matches!(points, Ok(0)) {
+                return Err(Failed::Wait(format!(
+                    "the collection {name} is here and the restore did not make it: delete it, or accept what is here"
+                )));
+            }
         }
+        Ok(())
     }
 
     async fn begin(
@@ -301,16 +368,9 @@ impl RestoreOfEverything<'_> {
             name,
             mark: None,
         };
-        let uuid = making.run().await?;
-        let done = everything::done(&self.record, name, &uuid);
-        in_time(|| self.write(&done)).await?;
-        let bytes: u64 = entry.files.iter().map(|file| file.bytes).sum();
-        tracing::info!(
-            event = events::RESTORE_COLLECTION,
-            bytes,
-            "{name} of backup {backup}"
-        );
-        Ok(())
+        making
+            .run(|uuid| everything::done(&self.record, name, &uuid))
+            .await
     }
 
     /// A last look, the aliases, and with them the end.
@@ -333,9 +393,14 @@ impl RestoreOfEverything<'_> {
         }
         // The oldest first, so that an alias which was moved leads where it led last.
         let sources: BTreeSet<_> = record.older.values().copied().chain(backup).collect();
-        for backup in sources {
-            match site.manifest(backup).await {
-                Ok(manifest) => self.name(&manifest).await?,
+        for source in sources {
+            match site.manifest(source).await {
+                Ok(manifest) => {
+                    self.name(&manifest).await?;
+                    if Some(source) == backup && record.accepted.is_none() {
+                        self.set_quotas(&manifest).await?;
+                    }
+                }
                 Err(why) if record.accepted.is_none() => return Err(why),
                 // The store may be what was lost; who accepts that wants to be served.
                 Err(why) => {
@@ -364,6 +429,37 @@ impl RestoreOfEverything<'_> {
             record.collections.len()
         );
         Ok(())
+    }
+
+    /// Last, because they could refuse what is restored. Quotas of the tasks' own configuration stay.
+    async fn set_quotas(&self, manifest: &BackupManifest) -> Done<()> {
+        let site = self.site;
+        let settings = site.backup_store.settings(manifest).await;
+        let Some(quotas) = settings.map_err(|error| wait(&error))?.quotas else {
+            return Ok(());
+        };
+        // Each is asked: a single Qdrant that does not know of quotas would stop for good.
+        let info = site.info().await?;
+        for peer in info.peers.keys() {
+            let qdrant = qdrant_of(&site.client, &info, PeerId(*peer)).map_err(Failed::Wait)?;
+            match qdrant.with_timeout(COMMIT_TIMEOUT).quotas().await {
+                Ok(present) if are_set(&present) => return Ok(()),
+                Ok(_) => {}
+                Err(error) if error.is_not_found() => {
+                    tracing::warn!(
+                        event = events::RESTORE_SKIPPED,
+                        "the quotas {quotas}: the Qdrant of peer {peer} is too old"
+                    );
+                    return Ok(());
+                }
+                Err(error) => return Err(wait(&error)),
+            }
+        }
+        let client = site.client.with_timeout(COMMIT_TIMEOUT);
+        client
+            .set_quotas(&quotas)
+            .await
+            .map_err(|error| wait(&error))
     }
 
     /// Gives the collections their other names again.

@@ -161,7 +161,9 @@ impl Making<'_> {
             for peer in holders.get(&file.shard).into_iter().flatten() {
                 let holder = qdrant_of(&site.client, &info, *peer).map_err(Failed::Wait)?;
                 let holder = holder.with_timeout(COUNT);
-                let count = holder.count_local(&name.0, file.shard.0).await;
+                let count = holder
+                    .count_copy(&name.0, file.shard.0, !file.is_estimated())
+                    .await;
                 counts.insert(*peer, count.map_err(|error| wait(&error))?);
             }
             let agreed = everything::agree(file, &counts);

@@ -12,7 +12,6 @@ use qdrant_api::{Alias, AliasChange, CollectionIdentity};
 use super::super::restore_request;
 use super::collection::Making;
 use super::context::{Basis, Counts, Place, RestoreContext};
-use super::lapse::in_time;
 use super::outcome::{Done, Failed, named, wait};
 use super::{APPLY_SECS, Step};
 use crate::events;
@@ -40,6 +39,11 @@ pub(super) fn wanted(basis: Basis) -> Result<Option<OnRecord>, String> {
 pub(super) async fn step(site: &RestoreContext, there: OnRecord) -> Result<Step, String> {
     let OnRecord { job, basis } = there;
     let place = site.place()?;
+    site.show_progress(
+        job.pieces
+            .values()
+            .map(|piece| matches!(piece.at, JobCollectionState::Done { .. })),
+    );
     let step = Work {
         site,
         place,
@@ -139,16 +143,9 @@ impl Work<'_> {
             name,
             mark: Some(&self.job.token),
         };
-        let uuid = making.run().await?;
-        let done = job::moved(&self.job, name, JobCollectionState::Done { uuid });
-        in_time(|| self.write(&done)).await?;
-        let bytes: u64 = entry.files.iter().map(|file| file.bytes).sum();
-        tracing::info!(
-            event = events::RESTORE_COLLECTION,
-            bytes,
-            "{name} of backup {backup}"
-        );
-        Ok(())
+        making
+            .run(|uuid| job::moved(&self.job, name, JobCollectionState::Done { uuid }))
+            .await
     }
 
     /// Deletes what there is of a collection that the job makes.

@@ -27,6 +27,7 @@ use self::context::RestoreContext;
 use self::lapse::{Lapsed, lapsed};
 use super::BackupStore;
 use super::announced_wait::AnnouncedWait;
+use super::idle::Idle;
 use crate::config::{RepairMode, Secret};
 use crate::events;
 use crate::http::status::Board;
@@ -50,6 +51,7 @@ pub struct Restorer {
     stalled: Instant,
     /// A restore by hand was under way when its record was last read.
     at_hand: bool,
+    idle: Idle,
 }
 
 /// How one step ended.
@@ -85,6 +87,7 @@ impl Restorer {
             said: AnnouncedWait::default(),
             stalled: Instant::now(),
             at_hand: false,
+            idle: Idle::default(),
         }
     }
 
@@ -135,8 +138,10 @@ impl Restorer {
         let job = match restoring {
             None => return Ok(Step::Over),
             Some(true) => None,
+            Some(false) if self.idle.lasts(&self.site.board) => return Ok(Step::Over),
             Some(false) => {
-                let basis = match job::on_record(&self.site).await {
+                let finished = everything::keep_finished(&self.site).await;
+                let basis = match finished.and(job::on_record(&self.site).await) {
                     Ok(basis) => basis,
                     // Nobody is known to wait for anything.
                     Err(why) if !self.at_hand => {
@@ -147,10 +152,11 @@ impl Restorer {
                 };
                 let job = job::wanted(basis)?;
                 self.at_hand = job.is_some();
-                match job {
-                    Some(job) => Some(job),
-                    None => return Ok(Step::Over),
+                if job.is_none() {
+                    self.idle.found_nothing();
+                    return Ok(Step::Over);
                 }
+                job
             }
         };
         if self.mode == RepairMode::DryRun {

@@ -1,16 +1,15 @@
 //! Makes one backup: plans it, waits for its files, and writes the manifest or a tombstone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use planner::backup::create::manifest::{ClusterAtEnd, NoManifest, awaited, create_manifest};
-use planner::backup::create::plan::{BackupOrder, CollectionDescriptions, NoPlan, plan_backup};
+use planner::backup::create::plan::{CollectionDescriptions, NoPlan, plan_backup};
 use planner::backup::create::resume::{
     FINISH_WITHIN, ResumeDecision, UnfinishedBackup, finish_or_give_up,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
-use planner::backup::restore::deleted_collections::deleted;
 use planner::ids::PeerId;
 use planner::names::ShardRef;
 use planner::observed::Observed;
@@ -27,8 +26,10 @@ use tokio::sync::watch as channel;
 
 use super::{BackupScheduler, Place};
 use crate::backup::catalog::BackupCatalog;
+use crate::backup::cluster_settings::ClusterSettings;
 use crate::backup::describe_collection::describe;
-use crate::backup::{cluster_view, restore_request, tombstone};
+use crate::backup::order::OrderSources;
+use crate::backup::{cluster_view, tombstone};
 use crate::events;
 use crate::log::chain;
 use crate::repair::ControllerPlace;
@@ -76,37 +77,23 @@ impl BackupScheduler {
         there: &BackupCatalog,
     ) -> Result<bool, String> {
         let Wanted { backup, request } = wanted;
-        let view = self.survey(posts, place).await?;
-        let described = describe(&self.client, &view).await;
-        let unfinished = restore_request::unfinished(&self.client, &described).await;
-        let present = match &view.collections {
-            // What is half there is not back yet: an end that is on record stays there.
-            Observed::Known(all) => all
-                .keys()
-                .filter(|name| !unfinished.contains(*name))
-                .cloned()
-                .collect(),
-            Observed::Unknown(why) => return Err(why.clone()),
+        let mut view = self.survey(posts, place).await?;
+        let mut described = describe(&self.client, &view).await;
+        let sources = OrderSources {
+            client: &self.client,
+            backup_store: &self.backup_store,
+            catalog: there,
         };
-        let generation = &place.generation;
-        let accepted = restore_request::accepted(&self.client, generation).await;
-        let order = BackupOrder {
-            backup,
-            origin: request
-                .as_ref()
-                .map_or(BackupOrigin::Clock, |_| BackupOrigin::Hand),
-            asked: request.as_ref().map(|request| request.asked.clone()),
-            scope: request
-                .as_ref()
-                .map_or(BackupScope::All, |request| request.scope.clone()),
-            source: self.source(place),
-            repository: self.settings.repository,
-            now,
-            unfinished,
-            failed_before: self.failed.clone(),
-            shut: BTreeMap::new(),
-            deleted: deleted(there.seen(), backup, generation, &present, &accepted),
-        };
+        let mut order = sources
+            .order(backup, self.source(place), now, &mut view, &mut described)
+            .await;
+        order.repository = self.settings.repository;
+        order.failed_before.clone_from(&self.failed);
+        if let Some(request) = &request {
+            order.origin = BackupOrigin::Hand;
+            order.asked = Some(request.asked.clone());
+            order.scope.clone_from(&request.scope);
+        }
         let record = match (plan_backup(&order, &view, &described), &request) {
             (Ok(record), _) => record,
             // What was asked for has been deleted since.
@@ -226,7 +213,8 @@ impl BackupScheduler {
             Err(NoManifest::Unread(why)) => return Err(format!("cannot be finished: {why}")),
             Err(why) => return self.give_up(plan, now, &why.to_string()).await,
         };
-        match self.backup_store.keep(&manifest).await {
+        let settings = ClusterSettings::of(&self.settings.storage, &view);
+        match self.backup_store.keep(&manifest, &settings).await {
             Ok(()) => {}
             // Something of it is gone since it was written. The next backup writes that again.
             Err(error) if error.is_damage() => {

@@ -29,6 +29,7 @@ pub(super) use self::create::{failed, lacks, tell};
 use super::announced_wait::AnnouncedWait;
 use super::cached_look::CachedLook;
 use super::catalog::{Known, look};
+use super::idle::Idle;
 use super::prune::Pruner;
 use super::repository_snapshots::RepositoryPruning;
 use super::request::{self, OnRecord};
@@ -64,6 +65,8 @@ pub struct Settings {
     pub task: TaskId,
     /// Shards go into the backup repository.
     pub repository: bool,
+    /// Where Qdrant has its data.
+    pub storage: std::path::PathBuf,
     /// So much time a stop leaves for the final backup of the only node.
     pub stop_leaves: Duration,
 }
@@ -103,6 +106,7 @@ struct Place {
 /// What one turn as the leader's backup scheduler goes by.
 struct Watch {
     clock: BackupSchedule,
+    idle: Idle,
     /// What the store holds; looked at anew after every change of ours.
     lookout: CachedLook,
     /// Asked once: a Qdrant of another version is another task's.
@@ -185,6 +189,7 @@ impl BackupScheduler {
                     let watch = watch.get_or_insert_with(|| Watch {
                         clock: BackupSchedule::new(every, now),
                         lookout: CachedLook::default(),
+                        idle: Idle::default(),
                         qdrant: None,
                         looked_for: None,
                         tried: None,
@@ -214,10 +219,20 @@ impl BackupScheduler {
             // What is half restored is no backup, and what it is restored from is not deleted.
             return Err("the cluster is being restored: no backups are made or deleted".to_owned());
         }
-        let paused = pause::read(&self.client).await;
-        let paused = paused.map_err(|error| chain(&error))?;
-        let on_record = request::read(&self.client).await;
-        let on_record = on_record.map_err(|error| chain(&error))?;
+        // Before anything is deleted a pause is always asked for.
+        let prunes = self.pruner.is_behind() || !watch.lookout.counts(Instant::now());
+        let (mut paused, mut on_record) = (None, OnRecord::Nothing);
+        if !watch.idle.lasts(&self.board) || prunes {
+            paused = pause::read(&self.client)
+                .await
+                .map_err(|error| chain(&error))?;
+            on_record = request::read(&self.client)
+                .await
+                .map_err(|error| chain(&error))?;
+            if paused.is_none() && matches!(on_record, OnRecord::Nothing) {
+                watch.idle.found_nothing();
+            }
+        }
         let place = self.place(&mut watch.qdrant).await?;
         if let Some(RunningBackup { plan, .. }) = &self.making {
             let token = plan.asked.as_ref().map(|asked| asked.token.clone());
@@ -244,7 +259,7 @@ impl BackupScheduler {
             }
             return Ok(());
         }
-        if self.pruner.is_behind() || !watch.lookout.counts(Instant::now()) {
+        if prunes {
             let (ours, running) = (&place.store, place.qdrant.as_str());
             let mut there = look(&self.backup_store, ours, running, &mut self.known).await?;
             let reading = restore_request::reading(&self.client).await;

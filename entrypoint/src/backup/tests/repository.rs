@@ -12,6 +12,7 @@ use super::{Bench, LONG, SHORT, bench};
 use crate::backup::BackupStore;
 use crate::backup::FileError;
 use crate::backup::archive::tests::small;
+use crate::backup::cluster_settings::ClusterSettings;
 use crate::backup::file::Kept;
 use crate::store::Op;
 use crate::store::testing::Fault;
@@ -74,14 +75,19 @@ async fn a_backup_is_kept_by_one_snapshot_until_it_is_forgotten() {
     let bench = bench(LONG);
     let kept = take(&bench.backup_store, &small(10)).await.unwrap();
     let manifest = manifest(&kept);
-    bench.backup_store.keep(&manifest).await.unwrap();
+    let settings = ClusterSettings {
+        quotas: Some(serde_json::json!({"enabled": true})),
+        copies: [("c".into(), [(ShardId(1), 4)].into())].into(),
+    };
+    bench.backup_store.keep(&manifest, &settings).await.unwrap();
+    assert_eq!(bench.other().settings(&manifest).await.unwrap(), settings);
     assert_eq!(snapshots(&bench), 1);
     bench.other().forget(backup(SET)).await.unwrap();
     assert_eq!(snapshots(&bench), 0);
     // What is not there is kept by nobody.
     let mut lacking = manifest;
     lacking.collections[0].files[0].tree = Some(Sha256([1; 32]));
-    assert!(bench.backup_store.keep(&lacking).await.is_err());
+    assert!(bench.backup_store.keep(&lacking, &settings).await.is_err());
     assert_eq!(snapshots(&bench), 0);
 }
 
@@ -89,7 +95,11 @@ async fn a_backup_is_kept_by_one_snapshot_until_it_is_forgotten() {
 async fn where_there_is_no_repository_none_is_made_by_looking() {
     let bench = bench(LONG);
     bench.backup_store.forget(backup(SET)).await.unwrap();
-    bench.backup_store.keep(&sample::manifest()).await.unwrap();
+    bench
+        .backup_store
+        .keep(&sample::manifest(), &ClusterSettings::default())
+        .await
+        .unwrap();
     let mut file = sample::manifest().collections[0].files[0].clone();
     file.tree = Some(Sha256([1; 32]));
     assert_eq!(read(&bench.backup_store, &file).await.unwrap(), None);

@@ -76,7 +76,10 @@ pub async fn restore(
         ))));
     }
     active(scratch).await?;
-    let points = client.with_timeout(COUNT).count_local(COLLECTION, 0).await;
+    let points = client
+        .with_timeout(COUNT)
+        .count_copy(COLLECTION, 0, !file.is_estimated())
+        .await;
     let points = points.map_err(|error| chain(&error))?;
     let look = match &noted {
         Some(noted) => {

@@ -60,6 +60,14 @@ pub(super) fn controller(figures: &mut Figures, status: &Status) {
     let (view, report) = (&seen.view, &seen.report);
     figures.put(&m::PAUSED, Some(view.paused.is_some()));
     figures.put(&m::RESTORING, Some(!status.restore.is_empty()));
+    if let Some((done, all)) = status.seen.restored.filter(|_| !status.restore.is_empty()) {
+        figures.with(&m::RESTORE_COLLECTIONS, &[("state", "done")], Some(done));
+        figures.with(
+            &m::RESTORE_COLLECTIONS,
+            &[("state", "left")],
+            all.checked_sub(done),
+        );
+    }
     if !report.collections_read {
         return;
     }

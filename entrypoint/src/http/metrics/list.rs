@@ -129,6 +129,14 @@ metrics! {
         "How many files and sockets Qdrant may have open";
     STORE_WRITE = "entrypoint_store_write_seconds" Gauge Task [Seconds]
         "How long the last heartbeat took to be written into the store";
+    DNS_ADDRESSES = "entrypoint_dns_addresses" Gauge Task []
+        "Addresses in the last answer of DNS";
+    DNS_FAILS = "entrypoint_dns_fails" Gauge Task []
+        "1 while DNS gives no answer";
+    BACKUP_READ = "entrypoint_backup_read_bytes_total" Counter Task []
+        "What this task has read from Qdrant for backups into the repository";
+    BACKUP_ADDED = "entrypoint_backup_added_bytes_total" Counter Task []
+        "What it has added to the repository";
 
     NODES = "entrypoint_nodes" Gauge Member []
         "Nodes that Qdrant lists, this one included, by state: alive, hung (the task answers, its Qdrant does not), unsure, dead";
@@ -183,6 +191,8 @@ metrics! {
         "1 while somebody has asked for no changes";
     RESTORING = "entrypoint_restoring" Gauge Controller []
         "1 while a restore is under way or waits";
+    RESTORE_COLLECTIONS = "entrypoint_restore_collections" Gauge Controller []
+        "Its collections, by state: done, left";
 
     SET_AGE = "entrypoint_set_age_seconds" Gauge Controller [Seconds]
         "Since the newest backup in which every collection is complete began: what a total loss costs now";

@@ -5,6 +5,7 @@ use planner::alarms::AlarmName;
 use super::figures::Figures;
 use super::list as m;
 use super::qdrant::Asked;
+use crate::backup::BackupBytes;
 use crate::events;
 use crate::http::recent_events;
 use crate::http::status::Status;
@@ -46,6 +47,14 @@ pub(super) fn tell(figures: &mut Figures, status: &Status) {
         figures.with(&m::POD_READY, &[("condition", condition)], Some(holds));
     }
     figures.put(&m::STORE_WRITE, status.seen.store_write);
+    if let Some(dns) = &status.seen.dns {
+        figures.put(&m::DNS_ADDRESSES, dns.known().copied());
+        figures.put(&m::DNS_FAILS, Some(dns.known().is_none()));
+    }
+    if let Some(BackupBytes { read, added }) = status.seen.backup_bytes {
+        figures.put(&m::BACKUP_READ, Some(read));
+        figures.put(&m::BACKUP_ADDED, Some(added));
+    }
     figures.put(&m::CLUSTER_ENABLED, Some(true));
     if let Some(version) = qdrant {
         let labels = [("name", "qdrant"), ("version", version)];

@@ -149,6 +149,10 @@ fn full() -> Status {
         .last
         .insert(VerificationLevel::L2, at(1_799_999_000));
     status.verifications = Some(verifications);
+    status.restore = "b is filled".to_owned();
+    status.seen.restored = Some((1, 3));
+    status.seen.dns = Some(Observed::Known(6));
+    status.seen.backup_bytes = Some(crate::backup::BackupBytes { read: 9, added: 2 });
     status
 }
 
@@ -180,6 +184,9 @@ fn what_is_known_is_told_once() {
         "entrypoint_proof_set_age_seconds{level=\"l0\"} 600",
         "entrypoint_proof_age_seconds{level=\"l2\"} 1600",
         "entrypoint_sets_bad 0",
+        "entrypoint_restore_collections{state=\"left\"} 2",
+        "entrypoint_dns_addresses 6",
+        "entrypoint_backup_added_bytes_total 2",
         "entrypoint_alarms 2",
         "entrypoint_alarm{name=\"disk_high\"} 1",
         "entrypoint_shards 10",

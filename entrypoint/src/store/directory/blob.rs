@@ -31,6 +31,10 @@ use crate::store::{
 const WINDOW: u64 = 8 * 1024 * 1024;
 
 impl BlobStore for DirectoryStore {
+    fn reserve(&self) -> Result<(), StoreError> {
+        self.make_reserve()
+    }
+
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
         const OP: Op = Op::Write;
         let place = self.place(key);

@@ -6,6 +6,7 @@
 //! File locks are used nowhere: an NFS lease that is lost drops them silently.
 
 mod blob;
+mod reserve;
 mod temporary;
 #[cfg(test)]
 mod tests;
@@ -124,7 +125,7 @@ impl Store for DirectoryStore {
                 return verdict(&place, value, Ok(()), || sync(&dir, OP, &place), Ok(seen));
             }
         }
-        let (dir, temporary) = self.prepare(OP, key, value)?;
+        let (dir, temporary) = self.using_reserve(|| self.prepare(OP, key, value))?;
         let linked = linkat(&dir, temporary.name(), &dir, key.name(), AtFlags::empty())
             .map_err(|errno| link_error(OP, &place, errno));
         drop(temporary);
@@ -141,7 +142,7 @@ impl Store for DirectoryStore {
         const OP: Op = Op::Put;
         let place = self.place(key);
         fits(&place, value)?;
-        let (dir, temporary) = self.prepare(OP, key, value)?;
+        let (dir, temporary) = self.using_reserve(|| self.prepare(OP, key, value))?;
         match renameat(&dir, temporary.name(), &dir, key.name()) {
             Ok(()) => temporary.given_away(),
             Err(errno) => {

@@ -105,7 +105,8 @@ pub fn choose_backup_to_restore(
 }
 
 /// What comes back after a total loss: the newest backup, and each collection that is incomplete or bad in it from
-/// the newest one in which it is good. Where that leaves a doubt, the newest is skipped for a person to decide.
+/// the newest one in which it is good. One that is good in none holds up no other.
+/// Where that leaves a doubt, the newest is skipped for a person to decide.
 pub fn choose_after_total_loss(
     backups: &[KnownBackup],
     record: &RestoreProgress,
@@ -151,13 +152,19 @@ fn older_sources(
     given_up: &BTreeSet<BackupId>,
 ) -> Option<BTreeMap<CollectionName, BackupId>> {
     let contents = backups.iter().find(|it| it.id == newest)?.contents()?;
-    if !unexplained_missing(backups, newest, contents).is_empty() {
+    if !restorable_missing(backups, newest, contents).is_empty() {
         return None;
     }
     let mut candidates = backups.to_vec();
     candidates.retain(|it| it.id <= newest && it.contents().is_none_or(|there| there.all));
     let mut older = BTreeMap::new();
-    for name in contents.collections.keys() {
+    let restorable: Vec<_> = contents
+        .collections
+        .keys()
+        .filter(|name| may_be_good_somewhere(backups, name))
+        .collect();
+    restorable.first()?;
+    for name in restorable {
         let wanted = WantedCollections::These([name.clone()].into());
         let own = choose_backup_to_restore(&candidates, &wanted, given_up);
         // Before a backup that lacks it the name was another collection's.
@@ -170,6 +177,17 @@ fn older_sources(
         }
     }
     Some(older)
+}
+
+fn may_be_good_somewhere(backups: &[KnownBackup], name: &CollectionName) -> bool {
+    backups.iter().any(|backup| match &backup.state {
+        BackupState::Made(contents) => contents
+            .collections
+            .get(name)
+            .is_some_and(|there| there.is_good()),
+        BackupState::Unread(_) | BackupState::Foreign(_) => true,
+        BackupState::Unfinished { .. } | BackupState::Bare => false,
+    })
 }
 
 fn usable(
@@ -210,7 +228,7 @@ fn usable(
         return Err(SkipReason::Failed(names));
     }
     if *wanted == WantedCollections::All {
-        let fewer = unexplained_missing(backups, backup.id, contents);
+        let fewer = restorable_missing(backups, backup.id, contents);
         if !fewer.is_empty() {
             return Err(SkipReason::Fewer(fewer));
         }
@@ -248,6 +266,17 @@ pub fn unexplained_losses(backups: &[KnownBackup]) -> BTreeSet<CollectionName> {
     newest.map_or_else(BTreeSet::new, |(id, contents)| {
         unexplained_missing(backups, id, contents)
     })
+}
+
+/// Those of [`unexplained_missing`] that are worth waiting for a person.
+fn restorable_missing(
+    backups: &[KnownBackup],
+    id: BackupId,
+    contents: &BackupContents,
+) -> BTreeSet<CollectionName> {
+    let mut missing = unexplained_missing(backups, id, contents);
+    missing.retain(|name| may_be_good_somewhere(backups, name));
+    missing
 }
 
 /// What earlier backups have, this one lacks, and nobody saw end.

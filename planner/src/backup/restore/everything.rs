@@ -468,9 +468,10 @@ pub enum Agreement {
 /// # Errors
 /// [`CopiesDiffer`]: they do not count the same, or there is none.
 pub fn agree(file: &FileEntry, counts: &BTreeMap<PeerId, u64>) -> Result<Agreement, CopiesDiffer> {
-    let mut all = counts.values();
-    let restored = match all.next() {
-        Some(first) if all.all(|other| other == first) => *first,
+    let restored = match (counts.values().min(), counts.values().max()) {
+        (Some(least), Some(most)) if least == most => *least,
+        // Estimates differ while a copy is optimized. One that was not filled is empty.
+        (Some(least), Some(most)) if file.is_estimated() && *least > most / 2 => *least,
         _ => return Err(CopiesDiffer(counts.clone())),
     };
     let (before, after) = (file.before.points, file.after.points);

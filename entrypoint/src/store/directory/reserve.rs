@@ -1,0 +1,74 @@
+//! Room that backups must leave: after a total loss the new tasks have to write their records before they can
+//! restore. It is a file, which goes when a record does not fit.
+
+use nix::fcntl::renameat;
+
+use super::temporary::{FILE_MODE, Temporary};
+use super::{DirectoryStore, walk};
+use crate::store::{Op, Prefix, StoreError};
+
+/// The leading dot keeps it out of the space of keys.
+const NAME: &str = ".reserve";
+const BYTES: usize = 4 << 20;
+
+impl DirectoryStore {
+    pub(super) fn make_reserve(&self) -> Result<(), StoreError> {
+        const OP: Op = Op::Write;
+        let place = self.root.join(NAME).display().to_string();
+        let dir = walk::make(&self.root, &Prefix::root(), OP)?;
+        if walk::look(&dir, NAME, OP, &place)?.is_some() {
+            return Ok(());
+        }
+        let made = dir.try_clone().and_then(|handle| {
+            let (file, _) = Temporary::write(handle, &vec![0; BYTES], FILE_MODE)?;
+            renameat(&dir, file.name(), &dir, NAME)?;
+            file.given_away();
+            Ok(())
+        });
+        made.map_err(|error| StoreError::of(OP, place, error))
+    }
+
+    /// Writes once more, without the reserve, what has not fitted.
+    pub(super) fn using_reserve<T>(
+        &self,
+        write: impl Fn() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        match write() {
+            Err(full) if full.is_full() => match std::fs::remove_file(self.root.join(NAME)) {
+                Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(full),
+                // Or another task has just removed it.
+                _ => write(),
+            },
+            written => written,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+    use crate::store::{BlobStore as _, Key, Store as _};
+
+    #[test]
+    fn a_full_store_takes_records_and_no_backups() {
+        let dir = tempfile::tempdir().unwrap();
+        let mount = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", "size=6m", "tmpfs"])
+            .arg(dir.path())
+            .output();
+        if !mount.is_ok_and(|mount| mount.status.success()) {
+            return eprintln!("skipped: no small file system can be mounted");
+        }
+        let store = DirectoryStore::new(dir.path());
+        let reserved = store.reserve();
+        let filled = std::fs::write(dir.path().join("backups"), vec![1; 2 * BYTES]);
+        let record = store.put(&Key::new("members/a.json").unwrap(), b"{}");
+        let backup = store.reserve();
+        Command::new("umount").arg(dir.path()).status().unwrap();
+        assert!(reserved.is_ok() && filled.is_err());
+        record.unwrap();
+        assert!(backup.unwrap_err().is_full());
+    }
+}
