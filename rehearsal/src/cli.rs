@@ -34,6 +34,9 @@ pub struct Args {
     /// Run the service as this CloudFormation template does
     #[arg(long, value_name = "FILE", conflicts_with = "tasks")]
     pub template: Option<PathBuf>,
+    /// Only print the template's container definition, as JSON
+    #[arg(long, requires = "template")]
+    pub container: bool,
     /// A parameter of the template instead of its default
     #[arg(long = "parameter", value_name = "NAME=VALUE", requires = "template", value_parser = parameter)]
     pub parameters: Vec<(String, String)>,
@@ -113,6 +116,10 @@ pub async fn main(mut args: Args) -> Result<ExitCode> {
     let template = template.map(|file| Template::read(file, &args.parameters));
     let template = template.transpose()?.map(Arc::new);
     if let Some(template) = &template {
+        if args.container {
+            println!("{}", template.container);
+            return Ok(ExitCode::SUCCESS);
+        }
         args.tasks = template.tasks;
     }
     let plan = Plan {
@@ -183,7 +190,7 @@ fn parameter(text: &str) -> Result<(String, String), String> {
 
 type Choice<'a> = (&'static Scenario, Option<&'a str>);
 
-fn chosen(name: &str) -> Result<Vec<Choice<'_>>> {
+pub(crate) fn chosen(name: &str) -> Result<Vec<Choice<'_>>> {
     if name == "all" {
         return Ok(ALL.iter().map(|scenario| (*scenario, None)).collect());
     }

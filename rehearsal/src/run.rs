@@ -12,7 +12,7 @@ use crate::older;
 use crate::report::figures::{Figures, figures};
 use crate::scenario::{Case, Scenario, Setup};
 use crate::timeline::{Event, Kind};
-use crate::verdict::Failure;
+use crate::verdict::{Failure, visible};
 use crate::world::balancer::Balancer;
 use crate::world::{Plan, World};
 
@@ -222,7 +222,9 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
                 return report;
             }
         };
-        let missed = play(&world, case).await;
+        // With the times of a template a total loss is proven only after minutes.
+        let sign = visible::sign_of(scenario.name, case.name).filter(|_| plan.template.is_none());
+        let missed = play(&world, case, sign).await;
         if missed && try_number < TRIES {
             world.end().await;
             continue;
@@ -248,8 +250,15 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
 }
 
 /// Plays a case to its end and hands every failure to the judge; true when the moment was missed.
-async fn play(world: &World, case: &Case) -> bool {
-    let playing = AssertUnwindSafe((case.run)(world)).catch_unwind();
+async fn play(world: &World, case: &Case, sign: Option<&str>) -> bool {
+    let shown = async {
+        match sign {
+            Some(figure) => visible::shows(world, figure).await,
+            None => Ok(()),
+        }
+    };
+    let both = futures::future::try_join((case.run)(world), shown);
+    let playing = AssertUnwindSafe(both).catch_unwind();
     let result = tokio::select! {
         result = tokio::time::timeout(world.setup.longest, playing) => result,
         _ = tokio::signal::ctrl_c() => {
@@ -259,7 +268,7 @@ async fn play(world: &World, case: &Case) -> bool {
         }
     };
     let failure = match result {
-        Ok(Ok(Ok(()))) => None,
+        Ok(Ok(Ok(_))) => None,
         Ok(Ok(Err(failure))) => Some(failure),
         Ok(Err(_)) => Some(Failure::new(
             "the rehearsal itself could not go on",

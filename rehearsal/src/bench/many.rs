@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use entrypoint::canary::Outcome;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 
@@ -12,6 +13,8 @@ use super::raw::Bench;
 use super::{Pair, broken};
 use crate::direct::{Direct, Weight};
 use crate::ecs::process;
+use crate::ecs::task::Task;
+use crate::observe::ask;
 use crate::scenario::Setup;
 use crate::timing;
 use crate::world::{Plan, World};
@@ -21,7 +24,7 @@ const WEIGHT: Weight = Weight {
     payload: 0,
 };
 const LIMIT: Duration = Duration::from_secs(1800);
-/// So long Raft must stand still for a cluster to be at rest, and so long its requests are counted.
+/// So long Raft must stand still for a cluster to be at rest.
 const WINDOW: Duration = Duration::from_secs(10);
 /// Collections that are repaired by hand at a time.
 const AT_ONCE: usize = 8;
@@ -43,6 +46,43 @@ pub async fn main(plan: &Plan, tasks: usize, runs: usize, collections: usize) ->
     Ok(ExitCode::SUCCESS)
 }
 
+/// What the controller's task asks and uses while nothing happens, and what watching it costs.
+async fn costs_at_rest(leader: &Task) -> Result<()> {
+    const COUNTED: Duration = Duration::from_secs(30);
+    let pid = leader.process().context("the controller")?.pid;
+    let used = || -> Result<(f64, f64)> {
+        let requests = std::fs::read_to_string(&leader.log)?
+            .matches(" HTTP/")
+            .count();
+        Ok((
+            requests as f64,
+            process::cpu_seconds(pid).context("its time")?,
+        ))
+    };
+    let before = used()?;
+    tokio::time::sleep(COUNTED).await;
+    let (after, seconds) = (used()?, COUNTED.as_secs_f64());
+    println!(
+        "at rest: {:.1} requests a second to the leader's Qdrant; the controller takes {:.2} % of a core and {} KiB",
+        (after.0 - before.0) / seconds,
+        (after.1 - before.1) / seconds * 100.0,
+        process::resident_kib(pid).context("its memory")?
+    );
+    let (client, mut scrapes, mut canaries) = (ask::client()?, Vec::new(), Vec::new());
+    for _ in 0..5 {
+        let begun = Instant::now();
+        ask::figure(&client, leader, "entrypoint_ready")
+            .await
+            .context("a scrape")?;
+        scrapes.push(begun.elapsed());
+        let answer = ask::canary(leader).await?;
+        let canary: Outcome = serde_json::from_str(&answer).context(answer)?;
+        canaries.push(canary.is_well().then_some(canary.seconds));
+    }
+    println!("scrapes: {scrapes:.1?}; canaries: {canaries:.2?} s");
+    Ok(())
+}
+
 struct Many {
     direct: Direct,
     names: Vec<String>,
@@ -59,6 +99,14 @@ impl Many {
         setup
             .env
             .push(("ENTRYPOINT_DEAD_TIMEOUT", format!("{DEAD}s")));
+        setup.env.extend(
+            [
+                ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
+                ("ENTRYPOINT_ECS_POLL", "15s"),
+                ("ENTRYPOINT_STORE_TIMEOUT", "5s"),
+            ]
+            .map(|(name, value)| (name, value.to_owned())),
+        );
         setup.allowed.events = vec!["*"];
         let world = World::build(plan, setup).await?;
         world.ecs.scale(tasks);
@@ -68,12 +116,7 @@ impl Many {
         world.observer.stop();
         self.load(&host).await?;
         self.at_rest(&host).await?;
-        let requests =
-            || std::fs::read_to_string(&leader.log).map(|log| log.matches(" HTTP/").count());
-        let before = requests()?;
-        tokio::time::sleep(WINDOW).await;
-        let rate = (requests()? - before) as f64 / WINDOW.as_secs_f64();
-        println!("at rest: {rate:.1} requests a second to the leader's Qdrant");
+        costs_at_rest(&leader).await?;
         let mut times = Vec::new();
         for _ in 0..runs {
             let victim = world

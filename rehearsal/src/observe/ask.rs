@@ -67,6 +67,36 @@ pub async fn overview(client: &reqwest::Client, task: &Task) -> Option<Value> {
     get(client, url, &task.api_key).await
 }
 
+/// One figure of a task's metrics, named with its labels.
+pub async fn figure(client: &reqwest::Client, task: &Task, figure: &str) -> Option<f64> {
+    let scrape = client.get(format!("http://{}:{CONTROL}/metrics", task.address));
+    let text = scrape
+        .header("api-key", &task.api_key)
+        .send()
+        .await
+        .ok()?
+        .text()
+        .await
+        .ok()?;
+    text.lines()
+        .find_map(|line| line.strip_prefix(figure)?.strip_prefix(' ')?.parse().ok())
+}
+
+/// Has a canary run; gives the answer as it is.
+///
+/// # Errors
+/// There is none.
+pub async fn canary(task: &Task) -> reqwest::Result<String> {
+    let request = client()?.post(format!("http://{}:{CONTROL}/v1/canary", task.address));
+    request
+        .timeout(timing::REST)
+        .header("api-key", &task.api_key)
+        .send()
+        .await?
+        .text()
+        .await
+}
+
 /// Whether the container health check of a task would pass.
 pub async fn healthy(client: &reqwest::Client, task: &Task) -> bool {
     let livez = format!("http://{}:{CONTROL}/livez", task.address);

@@ -10,6 +10,7 @@ pub mod story;
 pub mod watcher;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result};
@@ -32,6 +33,7 @@ pub struct Observer {
     latest: watch::Receiver<Arc<Sample>>,
     story: Arc<Mutex<Story>>,
     looks: AbortOnDropHandle<()>,
+    slow: Arc<AtomicBool>,
     moments: Mutex<Option<Moments>>,
 }
 
@@ -46,6 +48,8 @@ impl Observer {
         let story = Arc::new(Mutex::new(Story::default()));
         let keep = story.clone();
         let moments = Moments::start(client.clone(), ecs.clone(), timeline.clone());
+        let slow = Arc::new(AtomicBool::new(false));
+        let is_slow = slow.clone();
         let looks = tokio::spawn(async move {
             let mut tails = Tails::default();
             let mut read_up = BTreeSet::new();
@@ -53,6 +57,9 @@ impl Observer {
             tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
                 tick.tick().await;
+                if is_slow.load(Ordering::Relaxed) {
+                    tick.reset_after(timing::STILL * 2);
+                }
                 let at = timeline.now();
                 let tasks = ecs.tasks();
                 let views = join_all(tasks.iter().map(|task| ask::look(&client, task))).await;
@@ -80,6 +87,7 @@ impl Observer {
         Ok(Self {
             latest,
             story,
+            slow,
             looks: AbortOnDropHandle::new(looks),
             moments: Mutex::new(Some(moments)),
         })
@@ -90,6 +98,11 @@ impl Observer {
     pub fn stop(&self) {
         self.looks.abort();
         lock(&self.moments).take();
+    }
+
+    /// Looks once a second from now on, for measurements that still need to know who leads.
+    pub fn slow_down(&self) {
+        self.slow.store(true, Ordering::Relaxed);
     }
 
     /// A receiver of samples.

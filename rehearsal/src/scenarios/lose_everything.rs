@@ -103,6 +103,46 @@ pub(super) fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(events);
 }
 
+/// One task on the real Qdrant that makes backups only when it is asked.
+pub(super) fn quiet_setup(setup: &mut Setup) {
+    (setup.size, setup.real, setup.generations) = (1, true, 2);
+    setup.longest = Duration::from_secs(1800);
+    setup.env = vec![
+        ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
+        ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
+    ];
+    setup.allowed.events = vec![
+        "set.missed",
+        "store.*",
+        "alarm",
+        "restore.finished",
+        "restore.waits",
+    ];
+}
+
+/// Kills every task, and waits until their replacements serve.
+pub(super) async fn replace_all(world: &World) -> Result<(), Failure> {
+    let lost = world.ecs.running();
+    let last = lost.iter().map(|task| task.number).max();
+    world.kill_all(&lost, "everything is lost").await?;
+    let ready = || {
+        let sample = world.observer.latest();
+        sample
+            .running()
+            .any(|view| Some(view.task) > last && view.ready())
+            .then_some(())
+    };
+    let collections = world.times.unwrap_or(20) as u32;
+    world
+        .aim(
+            "the restore",
+            RESTORED + timing::LOSS * collections / 2,
+            ready,
+        )
+        .await?;
+    world.rest(world.size()).await.map(drop)
+}
+
 async fn all_die(world: &World) -> Result<(), Failure> {
     let (mut points, then) = one_more(world, begin(world).await?).await?;
     let since = lose(world, &mut points, then).await?;

@@ -18,6 +18,7 @@ mod dns_and_store_out;
 mod dns_empty;
 mod dns_lag;
 mod dns_stale;
+mod early_writes;
 mod first_light;
 mod first_write;
 mod founder_dies;
@@ -36,6 +37,7 @@ mod low_factor;
 mod majority_returns;
 mod one;
 mod partition;
+mod qdrant_hangs;
 mod random_collections;
 mod rebalance_zones;
 mod records_swept;
@@ -69,6 +71,7 @@ mod store_hangs;
 mod store_of_another_service;
 mod store_read_only;
 mod store_slow;
+mod tenants;
 mod thousand;
 mod tls;
 mod two_versions;
@@ -175,6 +178,8 @@ pub const ALL: &[&Scenario] = &[
     &restore_under_writers::SCENARIO,
     &insert_during_snapshot::SCENARIO,
     &first_write::SCENARIO,
+    &early_writes::SCENARIO,
+    &tenants::SCENARIO,
     &increments::SCENARIO,
     &random_collections::SCENARIO,
     &shared_snapshots::SCENARIO,
@@ -188,6 +193,7 @@ pub const ALL: &[&Scenario] = &[
     &crash_loop_everywhere::SCENARIO,
     &crash_loop_one::SCENARIO,
     &busy_everywhere::SCENARIO,
+    &qdrant_hangs::SCENARIO,
     &half_lost::SCENARIO,
     &two_zone_loss::SCENARIO,
     &majority_returns::SCENARIO,

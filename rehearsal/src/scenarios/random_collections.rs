@@ -7,6 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 
 use super::corrupt_set::made;
+use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::Direct;
 
@@ -16,26 +17,10 @@ pub const SCENARIO: Scenario = Scenario {
     about: "collections with random settings and indexes are the same after a total loss",
     cases: &[Case {
         name: "",
-        setup,
+        setup: quiet_setup,
         run: |world| Box::pin(run(world)),
     }],
 };
-
-fn setup(setup: &mut Setup) {
-    (setup.size, setup.real, setup.generations) = (1, true, 2);
-    setup.longest = Duration::from_secs(1800);
-    setup.env = vec![
-        ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
-        ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
-    ];
-    setup.allowed.events = vec![
-        "set.missed",
-        "store.*",
-        "alarm",
-        "restore.finished",
-        "restore.waits",
-    ];
-}
 
 /// The fields of Qdrant's `CreateCollection` and of its payload indexes. A list holds alternatives, and a field
 /// whose name ends with `?` may be left out.
@@ -124,23 +109,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     }
     made(world).await?;
     let before = everything(world, &direct, &names).await?;
-    world.kill(&first, "everything is lost").await?;
-    let ready = || {
-        world
-            .observer
-            .latest()
-            .running()
-            .any(|view| view.id != first.id && view.ready())
-            .then_some(())
-    };
-    world
-        .aim(
-            "the restore",
-            super::lose_everything::RESTORED + timing::LOSS * names.len() as u32 / 4,
-            ready,
-        )
-        .await?;
-    world.rest(1).await?;
+    replace_all(world).await?;
     let after = everything(world, &direct, &names).await?;
     match before
         .iter()

@@ -27,7 +27,7 @@ pub const SCENARIO: Scenario = Scenario {
         Case {
             name: "steward-dies",
             setup,
-            run: |world| Box::pin(steward_dies(world)),
+            run: |world| Box::pin(controller_dies(world)),
         },
         Case {
             name: "holder-dies",
@@ -210,7 +210,7 @@ async fn beside(world: &World) -> Result<(), Failure> {
     untouched(world, points).await
 }
 
-async fn steward_dies(world: &World) -> Result<(), Failure> {
+async fn controller_dies(world: &World) -> Result<(), Failure> {
     let Begun { points, then, set } = with_a_set(world).await?;
     let job = asked(world, &set, under(BESIDE)).await?;
     let controller = at_work(

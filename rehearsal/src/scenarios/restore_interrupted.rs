@@ -13,7 +13,7 @@ use crate::observe::sample::View;
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "restore-interrupted",
-    about: "founder, stewards and members die at each step of a restore of everything: it ends all the same",
+    about: "founder, controllers and members die at each step of a restore of everything: it ends all the same",
     cases: &[
         Case {
             name: "formed",
@@ -57,14 +57,14 @@ const LONGEST: Duration = Duration::from_secs(240);
 /// Who dies, one after the other: the founder, who is the first controller as well, while it is
 /// that; a member; and, when the others are replaced before all is restored, the controller of
 /// then.
-const VICTIMS: [Victim; 3] = [Victim::Founder, Victim::Member, Victim::Steward];
+const VICTIMS: [Victim; 3] = [Victim::Founder, Victim::Member, Victim::Controller];
 /// So many of them can die at once without a majority being lost.
 const AT_ONCE: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Victim {
     Founder,
-    Steward,
+    Controller,
     Member,
 }
 
@@ -118,7 +118,7 @@ async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
             }
         };
         let dies = match victim {
-            Victim::Steward => controller,
+            Victim::Controller => controller,
             Victim::Founder => world.founder()?,
             Victim::Member => {
                 let of = followers(world, &[&controller])?;

@@ -21,7 +21,7 @@ pub const SCENARIO: Scenario = Scenario {
         Case {
             name: "steward-dies",
             setup: often_and_broken,
-            run: |world| Box::pin(steward_dies(world)),
+            run: |world| Box::pin(controller_dies(world)),
         },
         Case {
             name: "by-hand",
@@ -123,7 +123,7 @@ async fn by_the_clock(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-async fn steward_dies(world: &World) -> Result<(), Failure> {
+async fn controller_dies(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let first = made(world, None).await?;
     let since = first.id;

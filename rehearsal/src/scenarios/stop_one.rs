@@ -1,7 +1,7 @@
 //! Proves the hand-over: a task that is asked to stop leaves the cluster before it ends. Its copies
 //! are made elsewhere at once, nobody waits for the gone time-out, and no read fails.
 
-use super::healing::{begin, end_unnoticed, setup};
+use super::healing::{Wanted, begin, begin_with, end, end_unnoticed, setup};
 use super::prelude::*;
 
 /// See the head of this file.
@@ -18,6 +18,19 @@ pub const SCENARIO: Scenario = Scenario {
             name: "leader",
             setup: calm,
             run: |world| Box::pin(run(world, World::leader)),
+        },
+        Case {
+            name: "only-copy",
+            setup: |only| {
+                calm(only);
+                (only.size, only.least) = (4, 1);
+                only.policy.stop = Duration::from_secs(60);
+                only.env = vec![
+                    ("ENTRYPOINT_COPIES", "off".into()),
+                    ("ENTRYPOINT_STOP_TIMEOUT", "60s".into()),
+                ];
+            },
+            run: |world| Box::pin(only_copy(world)),
         },
     ],
 };
@@ -58,4 +71,27 @@ async fn run(
         .await?;
     points.more(world, 30).await?;
     end_unnoticed(world, points).await
+}
+
+/// Each task has a shard that no other has.
+async fn only_copy(world: &World) -> Result<(), Failure> {
+    let points = begin_with(
+        world,
+        Wanted {
+            shards: 4,
+            copies: 1,
+        },
+    )
+    .await?;
+    let (task, since) = (ordinary(world)?, world.timeline.now());
+    world.stop(&task, "it has to move its shard first");
+    world
+        .aim("the end of the task", world.setup.policy.stop, || {
+            task.ended()
+        })
+        .await?;
+    world
+        .healed("a task was stopped", since, world.size())
+        .await?;
+    end(world, points).await
 }

@@ -5,9 +5,11 @@ use std::time::Instant;
 
 use entrypoint::canary::Outcome;
 use nix::sys::signal::Signal;
+use serde_json::json;
 
 use super::healing::{COLLECTION, USUAL, followers};
 use super::prelude::*;
+use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::observe::ask;
 
@@ -41,6 +43,8 @@ const SHOWN: Duration = Duration::from_secs(15);
 const CANARY: f64 = 2.0;
 /// A user's collection, whatever its name looks like: it is repaired as the others are.
 const LIKE_A_CANARY: &str = "entrypoint-canary-00000000000000aa";
+/// What a canary that died has left.
+const LEFT_OVER: &str = "entrypoint-canary-00000000000000bb";
 
 async fn run(world: &World) -> Result<(), Failure> {
     form(world).await?;
@@ -52,6 +56,37 @@ async fn run(world: &World) -> Result<(), Failure> {
         .healed("the collection was created", since, world.size())
         .await?;
     canary(world).await?;
+
+    let (direct, host) = (Direct::new()?, world.leader()?.address.to_string());
+    let record = json!({"format": 1, "collections": [LEFT_OVER]});
+    direct
+        .put(
+            &host,
+            "/cluster/metadata/keys/entrypoint.canary?wait=true",
+            &record,
+        )
+        .await?;
+    direct
+        .create(
+            &host,
+            LEFT_OVER,
+            Weight {
+                dimensions: 2,
+                payload: 0,
+            },
+            1,
+            1,
+        )
+        .await?;
+    canary(world).await?;
+    if direct
+        .get(&host, "/collections")
+        .await?
+        .to_string()
+        .contains(LEFT_OVER)
+    {
+        return Err(Failure::new("a dead canary is cleaned up", LEFT_OVER));
+    }
 
     let dead = world.any(&followers(world, &[])?)?;
     let others: Vec<_> = world
@@ -128,6 +163,7 @@ async fn shown(
     is_right: fn(f64) -> bool,
 ) -> Result<(), Failure> {
     let began = Instant::now();
+    let client = ask::client().map_err(anyhow::Error::from)?;
     let mut left = tasks.to_vec();
     let mut last = String::new();
     while !left.is_empty() {
@@ -137,8 +173,7 @@ async fn shown(
         }
         let mut wrong = Vec::new();
         for task in left {
-            let found = ask_for(&task, "GET", "/metrics").await.ok();
-            let value = found.as_deref().and_then(|text| value(text, figure));
+            let value = ask::figure(&client, &task, figure).await;
             if !value.is_some_and(is_right) {
                 last = format!("{} says {value:?}", task.name());
                 wrong.push(task);
@@ -153,13 +188,6 @@ async fn shown(
     Ok(())
 }
 
-fn value(text: &str, figure: &str) -> Option<f64> {
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix(figure)?.strip_prefix(' '));
-    line?.parse().ok()
-}
-
 /// Has a task that does not lead asked for a canary.
 async fn canary(world: &World) -> Result<(), Failure> {
     let asked = world.any(&followers(world, &[])?)?;
@@ -167,7 +195,9 @@ async fn canary(world: &World) -> Result<(), Failure> {
     let began = Instant::now();
     // Who has just joined may not be taken for alive by everybody yet.
     let outcome = loop {
-        let answer = ask_for(&asked, "POST", "/v1/canary").await.map_err(wrong)?;
+        let answer = ask::canary(&asked)
+            .await
+            .map_err(|error| wrong(error.to_string()))?;
         match serde_json::from_str::<Outcome>(&answer) {
             Ok(outcome) => break outcome,
             Err(_) if began.elapsed() < SHOWN => tokio::time::sleep(timing::LOOK).await,
@@ -182,18 +212,4 @@ async fn canary(world: &World) -> Result<(), Failure> {
         }
         false => Err(wrong(format!("{outcome:?}"))),
     }
-}
-
-async fn ask_for(task: &Task, method: &str, path: &str) -> Result<String, String> {
-    let client = ask::client().map_err(|error| error.to_string())?;
-    let method = method
-        .parse::<reqwest::Method>()
-        .map_err(|error| error.to_string())?;
-    let url = format!("http://{}:6336{path}", task.address);
-    let request = client
-        .request(method, url)
-        .timeout(SHOWN)
-        .header("api-key", &task.api_key);
-    let answer = request.send().await.map_err(|error| error.to_string())?;
-    answer.text().await.map_err(|error| error.to_string())
 }

@@ -40,6 +40,8 @@ pub struct Template {
     pub environment: BTreeMap<String, String>,
     /// How ECS and the load balancer check a task.
     pub checks: HealthChecks,
+    /// The definition of its container.
+    pub container: Value,
     percent: Percent,
     rebalancing: bool,
     grace: Duration,
@@ -93,6 +95,7 @@ impl Template {
                 None => 1,
             },
             environment,
+            container: container.clone(),
             checks: HealthChecks {
                 target,
                 container: HealthCheck {

@@ -6,6 +6,7 @@ pub mod copies;
 pub mod healed;
 #[cfg(test)]
 mod healed_tests;
+pub mod visible;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

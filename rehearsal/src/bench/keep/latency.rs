@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
+use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -21,7 +22,7 @@ use crate::report::figures::Spread;
 /// Writes in a second.
 const RATE: u32 = 100;
 /// Of a window in which no backup is made.
-const WINDOW: Duration = Duration::from_secs(8);
+const WINDOW: Duration = Duration::from_secs(4);
 /// After a window, so that none has what is left of the other.
 const BETWEEN: Duration = Duration::from_secs(2);
 
@@ -48,6 +49,8 @@ pub(super) struct Steady {
     hosts: Vec<String>,
     weight: Weight,
     next: AtomicU64,
+    /// It searches instead.
+    searches: bool,
 }
 
 impl Steady {
@@ -57,6 +60,7 @@ impl Steady {
             hosts,
             weight,
             next: AtomicU64::new(next),
+            searches: false,
         }
     }
 
@@ -84,17 +88,27 @@ impl Steady {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let at = usize::try_from(id)? % self.hosts.len().max(1);
         let host = self.hosts.get(at).cloned().context("a host")?;
-        let (direct, weight) = (self.direct.clone(), self.weight);
+        let (direct, weight, searches) = (self.direct.clone(), self.weight, self.searches);
         writes.spawn(async move {
-            direct.write(&host, COLLECTION, id, weight).await?;
+            if searches {
+                // The collection has no graph: among all points it would read every vector.
+                let among: Vec<_> = (0..100).collect();
+                let query = json!({"query": vec![1; weight.dimensions], "filter": {"must": [{"has_id": among}]}});
+                direct.post(&host, &format!("/collections/{COLLECTION}/points/query"), &query).await?;
+            } else {
+                direct.write(&host, COLLECTION, id, weight).await?;
+            }
             Ok(due.elapsed().as_secs_f64() * 1000.0)
         });
         Ok(())
     }
 }
 
-pub(super) async fn measure(keep: &Keep, runs: usize) -> Result<Latency> {
-    let writer = keep.writer();
+pub(super) async fn measure(keep: &Keep, runs: usize, searches: bool) -> Result<Latency> {
+    let writer = Steady {
+        searches,
+        ..keep.writer()
+    };
     let (mut without, mut with) = (Windows::default(), Windows::default());
     let mut streamed = Windows::default();
     let mut sets = Vec::new();
@@ -172,7 +186,7 @@ fn percentile(sorted: &[f64], percent: usize) -> Option<f64> {
 }
 
 impl Latency {
-    pub(super) fn print(&self) {
+    pub(super) fn print(&self, what: &str) {
         let ms = |spread: Option<Spread>| {
             spread.map_or("–".into(), |it| {
                 format!(
@@ -182,7 +196,7 @@ impl Latency {
             })
         };
         let ratio = |ratio: Option<f64>| ratio.map_or("–".into(), |it| format!("{it:.2}"));
-        println!("{} writes a second", self.writes_per_second);
+        println!("{} {what} a second", self.writes_per_second);
         println!("  p50 without a backup {}", ms(self.without_p50_ms));
         println!("  p50 with one      {}", ms(self.with_p50_ms));
         println!("  p50 bare streams  {}", ms(self.streamed_p50_ms));

@@ -58,6 +58,7 @@ struct Figured {
     set_bytes: u64,
     publishing: Publishing,
     latency: Latency,
+    searches: Latency,
     /// The most that any entrypoint ever held, from its start to the end of all that.
     entrypoint_peak_kib: Option<u64>,
     restoring: Restoring,
@@ -98,14 +99,17 @@ pub async fn main(
         ("ENTRYPOINT_BACKUP_INTERVAL", "12h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "12h".to_owned()),
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
+        ("QDRANT__LOG_LEVEL", "WARN".to_owned()),
     ]);
     setup.allowed.events = vec!["*"];
     let world = World::build(&quiet, setup).await?;
     world.ecs.scale(tasks);
     world.rest(tasks).await.map_err(broken)?;
+    world.observer.slow_down();
     let keep = Keep::begin(world, amount).await?;
     let publishing = publish::measure(&keep, runs).await?;
-    let latency = latency::measure(&keep, runs).await?;
+    let latency = latency::measure(&keep, runs, false).await?;
+    let searches = latency::measure(&keep, runs, true).await?;
     let peak_before = keep.peak_kib();
     let tasks_now = keep.world.ecs.running();
     let resident = tasks_now
@@ -129,12 +133,14 @@ pub async fn main(
         set_bytes: publishing.set_bytes,
         publishing,
         latency,
+        searches,
         entrypoint_peak_kib: peak_before.max(peak_after),
         restoring,
     };
     keep.world.end().await;
     figured.publishing.print();
-    figured.latency.print();
+    figured.latency.print("writes");
+    figured.searches.print("searches");
     let peak = figured.entrypoint_peak_kib.unwrap_or_default() as f64 / 1024.0;
     println!("entrypoints: {peak:.1} MiB resident at the most");
     figured.restoring.print();

@@ -83,6 +83,9 @@ pub(super) async fn measure(
         let by_file = by_hand(plan, keep, &set, Source::Directory)
             .await
             .context("by hand, file")?;
+        for there in set.manifest.iter().flat_map(|made| &made.collections) {
+            std::fs::remove_dir_all(set.folder().join(there.index.to_string()))?;
+        }
         println!(
             "restore, run {run}: ours {:.2} s, {:.2} s from the loss to serving; by hand {by_http:.2} s by \
              HTTP, {by_file:.2} s from a directory",

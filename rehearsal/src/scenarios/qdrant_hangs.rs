@@ -1,0 +1,47 @@
+//! Proves that a task whose Qdrant hangs for good says that it is not ready, is replaced, and takes nothing with it.
+
+use nix::sys::signal::Signal;
+
+use super::healing::{begin, end, setup_of_several};
+use super::prelude::*;
+
+/// See the head of this file.
+pub const SCENARIO: Scenario = Scenario {
+    name: "qdrant-hangs",
+    about: "one Qdrant hangs for good: its task says 503 by the controller's permission",
+    cases: &[Case {
+        name: "",
+        setup: |setup| {
+            setup_of_several(setup);
+            setup.allowed.events.extend(["alarm", "qdrant.*"]);
+        },
+        run: |world| Box::pin(run(world)),
+    }],
+};
+
+/// The controller's patience is two minutes.
+const UNREADY: Duration = Duration::from_secs(180);
+
+async fn run(world: &World) -> Result<(), Failure> {
+    let points = begin(world).await?;
+    let hung = ordinary(world)?;
+    world.signal_qdrants(
+        std::slice::from_ref(&hung),
+        Signal::SIGSTOP,
+        "its Qdrant hangs",
+    );
+    let unready = || {
+        let sample = world.observer.latest();
+        let status = sample
+            .running()
+            .find(|view| view.task == hung.number)?
+            .status
+            .clone()?;
+        (!status.ready).then_some(status.ready_reason)
+    };
+    world.step(world.aim("it is not ready", UNREADY, unready).await?);
+    let since = world.timeline.now();
+    world.kill(&hung, "ECS replaces what is not ready").await?;
+    world.healed("a Qdrant hung", since, world.size()).await?;
+    end(world, points).await
+}

@@ -1,0 +1,129 @@
+//! A fault shows in the metrics of some task within 30 seconds.
+//! Owns: which figure tells of which fault. Must not: make faults.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::Failure;
+use crate::observe::ask;
+use crate::timeline::Kind;
+use crate::world::World;
+
+const WITHIN: f64 = 30.0;
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Figures that are zero or absent while all is well, each with the scenarios or cases whose first fault raises it.
+const SIGNS: &[(&str, &[&str])] = &[
+    (
+        "entrypoint_nodes_silent",
+        &[
+            "address-reuse",
+            "half-lost",
+            "kill-any",
+            "kill-first",
+            "kill-leader",
+            "majority-returns",
+            "partition",
+            "returns",
+            "slow-peer",
+            "two-zone-loss",
+        ],
+    ),
+    (
+        "entrypoint_shards_incomplete",
+        &[
+            "dead-during-transfer",
+            "kill-two",
+            "stop-one/follower",
+            "zone-loss",
+        ],
+    ),
+    (r#"entrypoint_nodes{state="hung"}"#, &["qdrant-hangs"]),
+    (
+        "entrypoint_qdrant_restarts_total",
+        &[
+            "busy-everywhere/killed",
+            "crash-loop-everywhere",
+            "crash-loop-one",
+        ],
+    ),
+    ("entrypoint_dns_fails", &["dns-empty/servfail"]),
+    (
+        "entrypoint_restoring",
+        &["lose-everything/", "restore-resize"],
+    ),
+    (
+        r#"entrypoint_alarm{name="store_fails"}"#,
+        &[
+            "dns-and-store-out",
+            "snapshots-store/full",
+            "store-hangs",
+            "store-read-only",
+        ],
+    ),
+    (
+        r#"entrypoint_alarm{name="store_foreign"}"#,
+        &["store-of-another-service"],
+    ),
+    (
+        r#"entrypoint_alarm{name="node_unreadable"}"#,
+        &["key-rotated"],
+    ),
+    (
+        r#"entrypoint_events_total{event="generation.recreated"}"#,
+        &["store-emptied"],
+    ),
+];
+
+/// The figure that tells of the fault of this case.
+pub fn sign_of(scenario: &str, case: &str) -> Option<&'static str> {
+    let both = format!("{scenario}/{case}");
+    let found = SIGNS
+        .iter()
+        .find(|(_, of)| of.contains(&scenario) || of.contains(&both.as_str()));
+    found.map(|(figure, _)| *figure)
+}
+
+/// Waits for the first fault, and scrapes until a task tells of it.
+///
+/// # Errors
+/// None does in time.
+pub async fn shows(world: &World, figure: &str) -> Result<(), Failure> {
+    let client = ask::client().map_err(anyhow::Error::from)?;
+    let fault = loop {
+        match world
+            .timeline
+            .events()
+            .into_iter()
+            .find(|event| event.kind == Kind::Fault)
+        {
+            Some(fault) => break fault,
+            None => tokio::time::sleep(PAUSE).await,
+        }
+    };
+    let since = || world.timeline.now() - fault.at;
+    while since() < WITHIN {
+        let tasks = world.ecs.running();
+        let told = join_all(tasks.iter().map(|task| ask::figure(&client, task, figure))).await;
+        if told.into_iter().flatten().any(|value| value > 0.0) {
+            world.step(format!("{figure} tells of it after {:.1} s", since()));
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err(Failure::new(
+        "the metrics tell of it",
+        format!("no {figure} after \"{}\"", fault.text),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_name_is_that_of_a_scenario_or_a_case() {
+        for name in super::SIGNS.iter().flat_map(|(_, names)| *names) {
+            assert!(crate::cli::chosen(name).is_ok(), "{name}");
+        }
+    }
+}
