@@ -29,6 +29,7 @@ services:
       ENTRYPOINT_LOG: ${ENTRYPOINT_LOG:-text}
       # Below stop_grace_period, so that the engine never kills a task that is still stopping.
       ENTRYPOINT_STOP_TIMEOUT: 30s
+      QDRANT__TELEMETRY_DISABLED: ${QDRANT_TELEMETRY_DISABLED:-false}
       # For a trial on your own machine only.
       QDRANT__SERVICE__API_KEY: ${QDRANT_API_KEY:-only-for-a-trial}
     deploy:

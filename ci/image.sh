@@ -3,6 +3,8 @@
 #
 #   ci/image.sh ENTRYPOINT QDRANT
 #
+# With the program `rehearsal` beside ENTRYPOINT it then runs as deploy/cluster.yaml says, behind a load balancer.
+#
 # Nothing is pulled unless IMAGE_PULL=1: the base is the engine's qdrant-ecs-base:local, which root makes with debootstrap
 # when it is not there. What a machine lacks is said in one line that begins with `skipped:`, and is no error.
 set -euo pipefail
@@ -13,7 +15,7 @@ set -- "$(realpath "$1")" "$(realpath "$2")"
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 name="qdrant-ecs-lane-$$"
-export QDRANT_ECS_IMAGE="$name" QDRANT_CLUSTER_SIZE=3 COMPOSE_PROJECT_NAME="$name" DOCKER_BUILDKIT=1
+export QDRANT_ECS_IMAGE="$name" QDRANT_CLUSTER_SIZE=3 QDRANT_TELEMETRY_DISABLED=true COMPOSE_PROJECT_NAME="$name" DOCKER_BUILDKIT=1
 # Clients from 23 on build with a plug-in that may be missing; older ones have it inside, and a machine may hold both.
 docker=''
 for client in docker /usr/bin/docker; do
@@ -104,3 +106,15 @@ for task in $(tasks); do
     [ "$code" = 0 ] || refuse "$task ended with $code after SIGTERM"
 done
 echo "all stopped with 0"
+
+export PYTHONDONTWRITEBYTECODE=1
+rehearsal="$(dirname "$1")/rehearsal"
+for program in "$rehearsal" haproxy python3; do
+    command -v "$program" >/dev/null || skip "the template's container behind a load balancer needs $program"
+done
+"$rehearsal" --template deploy/cluster.yaml --container | python3 deploy/tests/behind_balancer.py "$name"
+if [ -n "${QDRANT_BIN:-}" ]; then
+    IMAGE="$name" python3 deploy/tests/as_people_run_it.py
+else
+    echo "volumes, networks and settings that people have: skipped, QDRANT_BIN names no real Qdrant"
+fi

@@ -32,7 +32,7 @@ if [ "${1:-}" = inside ]; then
     grep ' nfs4 .*vers=4.1' /proc/mounts
     echo "$up"
     # The others fill or forbid a mount, or look at the clock of this machine.
-    "$2" store::directory backup::tests::increments && echo "$passed"
+    "$2" store::directory backup::tests::increments backup::tests::repository && echo "$passed"
     exit
 fi
 

@@ -166,6 +166,11 @@ Rules:
     Assertions:
       - Assert: !And [!Equals [!Ref Store, efs], !Equals [!Ref ReplicaRegion, '']]
         AssertDescription: FileSystemId needs Store=efs, and is replicated where it was made.
+  Replica:
+    RuleCondition: !Equals [!Ref Store, s3]
+    Assertions:
+      - Assert: !Equals [!Ref ReplicaRegion, '']
+        AssertDescription: ReplicaRegion needs Store=efs.
 
 Mappings:
   # MaximumPercent has room for one task more than wanted, so that ECS starts a successor before it stops anybody.
@@ -635,7 +640,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_91
-            comment: Access logs need a bucket of their own; Qdrant's log names its requests.
+            comment: Access logs need a bucket of their own.
           - id: CKV_AWS_150
             comment: It holds nothing, and a stack must be deletable.
     Properties:
@@ -663,7 +668,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_378
-            comment: HTTPS where Tls is on; only the load balancer and the tasks themselves reach these ports.
+            comment: HTTPS where Tls is on.
     Properties:
       VpcId: !Ref Vpc
       TargetType: ip
@@ -699,7 +704,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_378
-            comment: HTTPS where Tls is on; only the load balancer and the tasks themselves reach these ports.
+            comment: HTTPS where Tls is on.
     Properties:
       VpcId: !Ref Vpc
       TargetType: ip
@@ -732,7 +737,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_378
-            comment: HTTPS where Tls is on; only the load balancer and the tasks themselves reach these ports.
+            comment: HTTPS where Tls is on.
     Properties:
       VpcId: !Ref Vpc
       TargetType: ip
@@ -783,13 +788,15 @@ Resources:
       PolicyDocument:
         Version: '2012-10-17'
         Statement:
-          - Effect: Allow
+          - Sid: alarms
+            Effect: Allow
             Principal: {Service: cloudwatch.amazonaws.com}
             Action: sns:Publish
             Resource: !Ref Alarms
             Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
           # EventBridge is refused by a statement with a condition.
-          - Effect: Allow
+          - Sid: events
+            Effect: Allow
             Principal: {Service: events.amazonaws.com}
             Action: sns:Publish
             Resource: !Ref Alarms

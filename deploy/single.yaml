@@ -85,7 +85,7 @@ Parameters:
     AllowedValues: [5m, 10m, 15m, 30m, 1h, 2h, 4h, 6h, 12h, 24h]
   FileSystemId:
     Type: String
-    Description: An EFS file system with backups to begin from, such as a replica from another region. Empty for a new one.
+    Description: An EFS file system with backups to begin from, such as a replica from another region. Empty for a new one. Never change it later.
     Default: ''
     AllowedPattern: '|fs-[0-9a-f]{8,40}'
     ConstraintDescription: must be empty or the id of a file system
@@ -475,11 +475,28 @@ Resources:
       PolicyDocument:
         Version: '2012-10-17'
         Statement:
-          - Effect: Allow
+          - Sid: alarms
+            Effect: Allow
             Principal: {Service: cloudwatch.amazonaws.com}
             Action: sns:Publish
             Resource: !Ref Alarms
             Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
+          # EventBridge is refused by a statement with a condition.
+          - Sid: events
+            Effect: Allow
+            Principal: {Service: events.amazonaws.com}
+            Action: sns:Publish
+            Resource: !Ref Alarms
+
+  # A task that does not start tells no figure, as little as one that sleeps.
+  FailedStarts:
+    Type: AWS::Events::Rule
+    Properties:
+      EventPattern:
+        source: [aws.ecs]
+        detail-type: [ECS Task State Change]
+        detail: {clusterArn: [!GetAtt Cluster.Arn], lastStatus: [STOPPED], stopCode: [TaskFailedToStart]}
+      Targets: [{Id: alarms, Arn: !Ref Alarms}]
 
   AlarmsByEmail:
     Type: AWS::SNS::Subscription

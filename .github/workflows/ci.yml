@@ -74,6 +74,8 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+          # The released version is built from the history.
+          fetch-depth: 0
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: qdrant-amd64
@@ -86,6 +88,9 @@ jobs:
           rustup default "$rust"
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends haproxy libunwind8 prometheus restic
+          # Where the runner has no such guest, the NFS lane says that it is skipped.
+          sudo apt-get install --yes --no-install-recommends kmod nfs-kernel-server user-mode-linux ||
+            echo "::warning::no user-mode-linux"
           chmod 0755 out/qdrant
           out/qdrant --version
       - name: Lanes, with Qdrant itself and the image

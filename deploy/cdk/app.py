@@ -18,7 +18,7 @@ class Search(cdk.Stack):
     def __init__(self, app: cdk.App) -> None:
         super().__init__(app, "search")
         zones = [cdk.Fn.select(number, cdk.Fn.get_azs()) for number in range(3)]
-        vpc = ec2.Vpc(self, "Vpc", availability_zones=zones, nat_gateways=1)
+        vpc = ec2.Vpc(self, "Vpc", availability_zones=zones, nat_gateways=3)
         first, second, third = vpc.private_subnets
         self.qdrant = CfnInclude(
             self,

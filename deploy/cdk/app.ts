@@ -12,7 +12,7 @@ class Search extends cdk.Stack {
   constructor(app: cdk.App) {
     super(app, 'search');
     const availabilityZones = [0, 1, 2].map((number) => cdk.Fn.select(number, cdk.Fn.getAzs()));
-    const vpc = new ec2.Vpc(this, 'Vpc', { availabilityZones, natGateways: 1 });
+    const vpc = new ec2.Vpc(this, 'Vpc', { availabilityZones, natGateways: 3 });
     const [first, second, third] = vpc.privateSubnets;
     const qdrant = new CfnInclude(this, 'Qdrant', {
       templateFile: path.join(__dirname, '..', 'cluster.yaml'),

@@ -74,7 +74,7 @@ def _allowed(stack: Stack, role: str) -> set[str]:
     for policy in client.list_role_policies(RoleName=name)["PolicyNames"]:
         document = client.get_role_policy(RoleName=name, PolicyName=policy)["PolicyDocument"]
         # moto gives those of a stack as Python writes them.
-        for statement in ast.literal_eval(document)["Statement"]:
+        for statement in ast.literal_eval(str(document))["Statement"]:
             actions = statement["Action"]
             found |= {actions} if isinstance(actions, str) else set(actions)
     return found
@@ -93,3 +93,15 @@ def test_each_right_is_called_for(create: Create, template: str, parameters: dic
         wanted |= {"elasticfilesystem:ClientMount", "elasticfilesystem:ClientWrite"}
     assert _allowed(stack, "TaskRole") == wanted
     assert _allowed(stack, "ExecutionRole") == _called_by_ecs(stack)
+
+
+def test_the_schedule_may_do_what_it_calls(create: Create) -> None:
+    stack = create("single.yaml")
+    target = boto3.client("scheduler").get_schedule(Name=stack.physical("StopEachDay"))["Target"]["Arn"]
+    assert {right.lower() for right in _allowed(stack, "ScheduleRole")} == {target.split("aws-sdk:")[1].lower()}
+
+
+def test_a_shell_adds_the_channels_of_ecs_exec_and_nothing_else(create: Create) -> None:
+    allowed = _allowed(create("cluster.yaml", Store="s3", Shell="on"), "TaskRole")
+    channels = {f"ssmmessages:{verb}{kind}Channel" for verb in ("Create", "Open") for kind in ("Control", "Data")}
+    assert allowed == _called_of_ecs() | _called_of_s3() | channels

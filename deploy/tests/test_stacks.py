@@ -139,3 +139,15 @@ def test_the_schedule_stops_and_starts_the_one_task(create: Create) -> None:
         described = boto3.client("ecs").describe_services(cluster=cluster, services=[service])
         counts.append(described["services"][0]["desiredCount"])
     assert counts == [0, 1]
+
+
+@pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
+def test_each_statement_of_the_topic_has_an_id_of_its_own(template: str) -> None:
+    # SNS refuses the policy otherwise, which neither moto nor the linters know.
+    statements = _read(template)["Resources"]["AlarmsPolicy"]["Properties"]["PolicyDocument"]["Statement"]
+    assert len({statement["Sid"] for statement in statements}) == len(statements)
+
+
+def test_a_file_system_that_is_given_is_the_store(create: Create) -> None:
+    given = boto3.client("efs").create_file_system(CreationToken="replica")["FileSystemId"]
+    assert given in create("cluster.yaml", FileSystemId=given).outputs["BackupStore"]

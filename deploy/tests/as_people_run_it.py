@@ -1,0 +1,129 @@
+"""The image with the real Qdrant, on the volumes, networks and settings that people have.
+
+IMAGE=NAME python3 deploy/tests/as_people_run_it.py
+"""
+
+# ruff: noqa: D102, S603, S607 - the name of a test says what it is about
+
+import itertools
+import json
+import os
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+from containers import KEY, NAME, address_of, ask_once, docker, until
+
+NUMBERS = itertools.count()
+QUICK = ["-eENTRYPOINT_HEARTBEAT=500ms", "-eENTRYPOINT_DEAD_TIMEOUT=3s", "-eENTRYPOINT_LOSS_TIMEOUT=8s"]
+
+
+def get(task: str, path: str, port: int = 6333) -> str:
+    return ask_once(f"{address_of(task)}:{port}", "GET", path).decode()
+
+
+def ready(task: str) -> str:
+    until(f"{task} is ready", lambda: get(task, "/readyz", 6336))
+    return task
+
+
+def write(task: str) -> str:
+    host = f"{address_of(ready(task))}:6333"
+    ask_once(host, "PUT", "/collections/c", {"vectors": {"size": 1, "distance": "Dot"}})
+    point = {"id": 7, "vector": [1], "payload": {"word": "kept"}}
+    ask_once(host, "PUT", "/collections/c/points?wait=true", {"points": [point]})
+    return task
+
+
+def has_the_point(task: str) -> bool:
+    return "kept" in get(ready(task), "/collections/c/points/7")
+
+
+def log(task: str) -> str:
+    return subprocess.check_output(["docker", "logs", task], stderr=subprocess.STDOUT, text=True)
+
+
+class Image(unittest.TestCase):
+    """Each test has a network of its own."""
+
+    def setUp(self) -> None:
+        docker("network", "create", NAME)
+        self.addCleanup(docker, "network", "rm", NAME)
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def make(self, kind: str, *options: str) -> str:
+        name = f"{NAME}-{next(NUMBERS)}"
+        docker(kind, "create", *options, name)
+        self.addCleanup(docker, kind, "rm", name)
+        return name
+
+    def start(self, *options: str, command: tuple[str, ...] = (), also_in: str | None = None) -> str:
+        usual = [f"--network={NAME}", "-eQDRANT__TELEMETRY_DISABLED=true"]
+        task = docker("create", *usual, *options, os.environ["IMAGE"], *command)
+        self.addCleanup(docker, "rm", "--force", "--volumes", task)
+        if also_in:
+            docker("network", "connect", also_in, task)
+        return docker("start", task)
+
+    def test_a_key_in_a_file_and_every_command_that_looks(self) -> None:
+        (self.folder / "key").write_text(f"service: {{api_key: {KEY}}}")
+        task = write(self.start(f"-v{self.folder}/key:/qdrant/config/local.yaml"))
+        for command in ("status", "peers", "events", "plan", "canary", "alarms"):
+            assert json.loads(docker("exec", task, "./entrypoint", command, "--json")), command
+            assert docker("exec", task, "./entrypoint", command), command
+        assert "backup" in docker("exec", task, "./entrypoint", "completions", "bash")
+
+    def test_what_cannot_work_names_the_way_out(self) -> None:
+        self.folder.chmod(0o555)
+        for options, says in [
+            (["-eQDRANT__SERVICE__APIKEY=a"], "QDRANT__SERVICE__API_KEY"),
+            (["-eQDRANT__SERVICE__READ_ONLY_API_KEY=a"], "QDRANT__SERVICE__API_KEY"),
+            (["-eQDRANT__SERVICE__HTTP_PORT=80", "--sysctl=net.ipv4.ip_unprivileged_port_start=1024"], "HTTP_PORT"),
+            ([f"-v{self.folder}:/qdrant/storage"], "chown"),
+        ]:
+            task = self.start(*options)
+            assert docker("wait", task) in {"64", "69"}, log(task)
+            assert says in log(task), log(task)
+
+    def test_the_command_of_the_official_image(self) -> None:
+        task = self.start("-eQDRANT__CLUSTER__ENABLED=true", command=("./qdrant", "--uri", "http://127.0.0.1:6335"))
+        until("it leads", lambda: '"Leader"' in get(task, "/cluster"))
+
+    def test_a_volume_serves_one_task_and_then_the_next_at_another_address(self) -> None:
+        volume = f"-v{self.make('volume')}:/qdrant/storage"
+        first = write(self.start(volume))
+        second = self.start(volume)
+        until("the second waits", lambda: "is in use by task" in log(second))
+        assert "qdrant.started" not in log(second)
+        docker("kill", first)
+        assert has_the_point(second)
+
+    def test_a_restore_from_a_full_store_without_recovery_from_urls(self) -> None:
+        store = self.make("volume", "-otype=tmpfs", "-odevice=tmpfs", "-oo=size=16m,uid=1000")
+        options = [f"-v{store}:/qdrant/snapshots", "-eENTRYPOINT_BACKUP_INTERVAL=24h", *QUICK]
+        options.append("-eQDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY=false")
+        # Memory holds the store only while somebody has mounted it.
+        keeper = self.start(*options, "--entrypoint=sleep", command=("600",))
+        first = write(self.start(*options))
+        docker("exec", first, "./entrypoint", "backup", "create", "--wait")
+        until("it is counted", lambda: "entrypoint_backup_added_bytes_total 0" not in get(first, "/metrics", 6336))
+        docker("kill", first)
+        docker("exec", keeper, "sh", "-c", "! cat /dev/zero >snapshots/filler 2>/dev/null")
+        assert has_the_point(self.start(*options))
+
+    def test_a_repair_behind_a_proxy_and_in_two_networks(self) -> None:
+        options = [f"-v{self.make('volume')}:/qdrant/snapshots", "--network-alias=qdrant", *QUICK]
+        options += ["-eENTRYPOINT_CLUSTER_SIZE=3", "-eENTRYPOINT_DNS_NAME=qdrant", "-eHTTP_PROXY=http://127.0.0.1:1"]
+        options.append(f"-eQDRANT__SERVICE__ALT_API_KEY={KEY}")
+        other = self.make("network")
+        tasks = [self.start(*options, also_in=other) for _ in range(3)]
+        docker("kill", write([ready(task) for task in tasks][-1]))
+        new = ready(self.start(*options, also_in=other))
+        copies = json.loads(get(new, "/collections/c/cluster"))["result"]["local_shards"]
+        assert [copy["state"] for copy in copies] == ["Active", "Active"]
+        assert has_the_point(new)
+
+
+if __name__ == "__main__":
+    unittest.main()

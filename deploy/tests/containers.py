@@ -1,0 +1,53 @@
+"""What the tests with real containers share."""
+
+# ruff: noqa: S603, S607 - it runs the engine's client
+
+import http.client
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from contextlib import closing
+
+NAME = f"qdrant-ecs-test-{os.getpid()}"
+KEY = "only-for-a-test"
+PATIENCE = 180
+
+
+def docker(*arguments: str) -> str:
+    return subprocess.run(["docker", *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def until(what: str, holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + PATIENCE
+    last = "no"
+    while time.monotonic() < deadline:
+        try:
+            if holds():
+                return
+        except OSError as error:
+            last = str(error)
+        time.sleep(0.2)
+    sys.exit(f"{what}: not after {PATIENCE} s: {last}")
+
+
+def ask(connection: http.client.HTTPConnection, method: str, path: str, body: object = None) -> bytes:
+    headers = {"api-key": KEY, "content-type": "application/json"}
+    connection.request(method, path, None if body is None else json.dumps(body), headers)
+    answer = connection.getresponse()
+    text = answer.read()
+    if answer.status != 200:
+        message = f"{method} {path}: {answer.status} {text!r}"
+        raise OSError(message)
+    return text
+
+
+def ask_once(host: str, method: str, path: str, body: object = None) -> bytes:
+    with closing(http.client.HTTPConnection(host, timeout=60)) as connection:
+        return ask(connection, method, path, body)
+
+
+def address_of(container: str) -> str:
+    return json.loads(docker("inspect", container))[0]["NetworkSettings"]["Networks"][NAME]["IPAddress"]
