@@ -2,6 +2,8 @@
 
 use planner::repair::RepairPlan;
 use planner::repair::cluster_view::ServiceView;
+use planner::repair::guard::Refusal;
+use planner::repair::waiting::Waiting;
 use serde_json::{Value, json};
 
 use crate::config::RepairMode;
@@ -19,12 +21,16 @@ pub fn blind(why: &str) -> Value {
 /// What was decided, what not and why, and the state of the cluster in figures.
 pub fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
     let report = &plan.report;
+    // Whether consensus commits is only asked when there is something to do.
+    let waits = plan.waiting_on.iter().filter(|why| {
+        plan.withheld.is_some() || !matches!(why, Waiting::Closed(Refusal::CommitUnknown(_)))
+    });
     json!({
         "steward": true,
         "dry_run": mode == RepairMode::DryRun,
         "actions": plan.actions.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "withheld": plan.withheld.as_ref().map(|(planned, why)| format!("{planned}: {why}")),
-        "waiting_on": plan.waiting_on.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "waiting_on": waits.map(ToString::to_string).collect::<Vec<_>>(),
         "peers": {
             "alive": report.alive,
             "hung": report.hung,
