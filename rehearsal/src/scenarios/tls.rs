@@ -32,6 +32,7 @@ pub const SCENARIO: Scenario = Scenario {
             setup: |all| {
                 all.real = true;
                 all.at_least = 3;
+                all.allowed.events = vec!["peer.gone"];
                 all.env = vec![(P2P, "true".into()), (SERVICE, "true".into())];
             },
             run: |world| Box::pin(everybody(world)),
