@@ -16,7 +16,9 @@ from pathlib import Path
 from containers import KEY, NAME, address_of, ask_once, docker, until
 
 NUMBERS = itertools.count()
-QUICK = [f"-eENTRYPOINT_{one}" for one in ("HEARTBEAT=500ms", "DEAD_TIMEOUT=3s", "CLAIM_TIMEOUT=7s", "LOSS_TIMEOUT=15s")]
+QUICK = [
+    f"-eENTRYPOINT_{one}" for one in ("HEARTBEAT=500ms", "DEAD_TIMEOUT=3s", "CLAIM_TIMEOUT=7s", "LOSS_TIMEOUT=15s")
+]
 
 
 def get(task: str, path: str, port: int = 6333) -> str:
