@@ -89,7 +89,8 @@ formed() {
 "${compose[@]}" up --detach
 formed "three containers are one cluster"
 generation="$(field generation | sort -u)"
-first="$(tasks | head -n 1)"
+# Not `head`: it closes the pipe early, which ends the writer and with it this script.
+first="$(tasks | sed -n 1p)"
 [ "$("$docker" exec "$first" id -u)" = 1000 ] || refuse "it does not run as user 1000"
 ! "$docker" exec --user 0 "$first" touch /qdrant/probe 2>/dev/null || refuse "its root can be written"
 ! "$docker" exec --env QDRANT__SERVICE__API_KEY=wrong "$first" /qdrant/entrypoint status >/dev/null 2>&1 ||
