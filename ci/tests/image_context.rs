@@ -1,0 +1,11 @@
+//! The Dockerfile compiles only what `.dockerignore` lets through, and no lane of `.ci/run` compiles in an image.
+
+#[test]
+fn every_crate_reaches_the_build_of_the_image() {
+    let manifest: toml::Table = include_str!("../../Cargo.toml").parse().unwrap();
+    let passed = include_str!("../../.dockerignore").lines();
+    let passed: Vec<_> = passed.filter_map(|line| line.strip_prefix('!')).collect();
+    for member in manifest["workspace"]["members"].as_array().unwrap() {
+        assert!(passed.contains(&member.as_str().unwrap()), "{member}");
+    }
+}
