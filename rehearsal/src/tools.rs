@@ -119,18 +119,19 @@ pub fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf> {
         build.args([
             "build",
             "--quiet",
-            "--package",
-            "entrypoint",
-            "--bin",
-            "entrypoint",
+            "--package=entrypoint",
+            "--bin=entrypoint",
         ]);
         build
             .arg("--target-dir")
             .arg(target)
             .current_dir(crate_folder);
-        if release {
-            build.arg("--release");
-        }
+        // With this crate's features its library is compiled already. Figures are of the image's.
+        build.arg(if release {
+            "--release"
+        } else {
+            "--package=rehearsal"
+        });
         // What `cargo run` says of this crate is not what a shell would say: build scripts that watch
         // it (ring's does) would run again, and all above them be built anew, at every turn.
         let of_this_crate =
