@@ -9,7 +9,6 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rand::Rng as _;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use sha2::Digest as _;
 
 use super::{Error, Files, Id, Kind};
 
@@ -80,7 +79,10 @@ pub(crate) struct Key([u8; 64]);
 
 /// The hash of some bytes, by which restic names everything.
 pub(crate) fn hash(bytes: &[u8]) -> Id {
-    Id(sha2::Sha256::digest(bytes).into())
+    // Unlike `sha2`, ring uses vector instructions where a processor has none for SHA.
+    let mut id = [0; 32];
+    id.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref());
+    Id(id)
 }
 
 impl Key {
