@@ -41,7 +41,7 @@ impl BackupStore {
         if manifest.format != REPOSITORY_FORMAT {
             return Ok(());
         }
-        self.snapshot(manifest, settings, false).await
+        self.snapshot(manifest, Some(settings)).await
     }
 
     /// The settings that were kept with a backup. Where they are lost its points are restored all the same.
@@ -63,7 +63,10 @@ impl BackupStore {
             }
         };
         let why = match self.repository(Op::Read, read).await {
-            Ok(Some(text)) => return serde_json::from_slice(&text).map_err(unwritable),
+            Ok(Some(text)) => match serde_json::from_slice(&text) {
+                Ok(settings) => return Ok(settings),
+                Err(error) => format!("{FILE}: {error}"),
+            },
             Ok(None) => format!("it has no {FILE}"),
             Err(error) if error.is_damage() => chain(&error),
             Err(error) => return Err(error),
@@ -95,15 +98,15 @@ impl BackupStore {
         tracing::warn!(event = events::REPOSITORY_UNCHECKED, "{why}");
     }
 
-    /// `again`: see [`Repository::keep`].
+    /// Without `settings` it stands for a snapshot that was lost with them, which a restore then says.
     async fn snapshot(
         &self,
         manifest: &BackupManifest,
-        settings: &ClusterSettings,
-        again: bool,
+        settings: Option<&ClusterSettings>,
     ) -> Result<(), StoreError> {
         let (about, mut root) = (about(manifest)?, root(manifest)?);
-        root.push(file(FILE, settings)?);
+        let again = settings.is_none();
+        root.extend(settings.map(|it| file(FILE, it)).transpose()?);
         // Others of the same backup stay: their manifest may be the one that counts. They go with
         // the backup.
         let keep = move |restic: &BackupRepository| {
@@ -252,10 +255,7 @@ impl RepositoryPruning {
             .await
         {
             RecordRead::Good(manifest) => {
-                let kept = self
-                    .backup_store
-                    .snapshot(&manifest, &ClusterSettings::default(), true)
-                    .await;
+                let kept = self.backup_store.snapshot(&manifest, None).await;
                 kept.map_err(|error| format!("backup {backup}: {}", chain(&error)))
             }
             // It has changed since it was looked at.
