@@ -89,16 +89,21 @@ impl Running<'_> {
         name: &CollectionName,
         now: Result<CollectionParams, E>,
     ) -> Result<CollectionParams, E> {
-        let params = match now {
-            Ok(params) => params,
-            Err(error) => {
-                let before = *self.before.params.get(name).ok_or(error)?;
-                self.remembered.insert(name.clone());
-                before
-            }
-        };
+        let params = now.or_else(|error| self.remember(name).ok_or(error))?;
         self.now.params.insert(name.clone(), params);
         Ok(params)
+    }
+
+    pub(super) fn knows(&self, name: &CollectionName) -> bool {
+        self.before.params.contains_key(name)
+    }
+
+    /// Goes on with the parameters that a collection had, and notes that they are not fresh.
+    pub(super) fn remember(&mut self, name: &CollectionName) -> Option<CollectionParams> {
+        let before = *self.before.params.get(name)?;
+        self.remembered.insert(name.clone());
+        self.now.params.insert(name.clone(), before);
+        Some(before)
     }
 
     /// Nothing was asked, since nothing has changed: what lasted goes on.

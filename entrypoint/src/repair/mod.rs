@@ -10,11 +10,13 @@ mod clocks;
 mod compare_copies;
 pub mod count_copies;
 mod extra_copies;
+mod focus;
 mod incomplete_copies;
 pub mod observe_cluster;
 pub mod other_qdrant;
 pub mod pause;
 pub mod peer_liveness;
+mod recheck;
 mod remembered_lists;
 pub mod service_view;
 mod shard_sizes;
@@ -27,18 +29,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
 use jiff::Timestamp;
 use planner::alarms::Raised;
 use planner::ids::{PeerId, TaskId};
 use planner::observed::Observed;
-use planner::repair::action::{Purpose, RepairAction};
 use planner::repair::cluster_view::{ClusterView, Peer, WaitingTask};
 use planner::repair::concerns::Concerns;
 use planner::repair::liveness::Liveness;
 use planner::repair::memory::ControllerMemory;
 use planner::repair::settings::ControllerSettings;
-use planner::repair::{self, PlannedAction, RepairPlan, guard};
+use planner::repair::{self, RepairPlan};
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
@@ -49,10 +49,10 @@ use crate::log::chain;
 use crate::qdrant::probe_commit;
 
 pub(crate) use self::act::COMMIT_TIMEOUT;
-use self::act::RepairError;
 pub use self::clocks::Clocks;
 pub use self::compare_copies::Comparer;
 use self::extra_copies::Extra;
+use self::focus::Focus;
 pub(crate) use self::incomplete_copies::Incomplete;
 use self::observe_cluster::SurveyError;
 pub use self::peer_liveness::{PeerLook, PeerWatch};
@@ -63,9 +63,6 @@ pub use self::stale_records::StaleRecordRemover;
 const BUSY: Duration = Duration::from_millis(200);
 /// The same after a change that shows at once.
 const NEXT: Duration = Duration::from_millis(20);
-
-/// So many changes are asked of Qdrant at a time.
-const ASKED_AT_ONCE: usize = 16;
 
 /// What a member's round hands over when its Qdrant leads and all is well with it.
 #[derive(Clone, Debug)]
@@ -106,6 +103,7 @@ pub struct Controller {
     /// As well.
     extra: Option<Extra>,
     sizes: Sizes,
+    focus: Focus,
     last: Option<Instant>,
     /// The last round, when it could not look.
     blind: Option<Instant>,
@@ -132,6 +130,7 @@ impl Controller {
             incomplete: None,
             extra: None,
             sizes: Sizes::default(),
+            focus: Focus::default(),
             last: None,
             blind: None,
             gone: Vec::new(),
@@ -171,6 +170,7 @@ impl Controller {
             self.incomplete = None;
             self.extra = None;
             self.sizes = Sizes::default();
+            self.focus = Focus::default();
             self.gone.clear();
             self.said.clear();
             self.show(shown_plan::idle(), false, None);
@@ -194,7 +194,13 @@ impl Controller {
                 extra.interrupted();
             }
         }
-        let surveyed = observe_cluster::survey(&self.client, post, &self.clocks, step).await;
+        if self.focus.ends(now, self.memory.is_busy()) {
+            self.clocks.still = Default::default();
+        }
+        if let (Some(extra), Some(_)) = (&mut self.extra, self.focus.names()) {
+            extra.interrupted();
+        }
+        let surveyed = self.survey(post, step).await;
         let surveyed = match surveyed {
             Ok((view, clocks)) => self.recall(view).await.map(|view| (view, clocks)),
             Err(error) => Err(error),
@@ -230,6 +236,7 @@ impl Controller {
         let plans: Vec<&RepairPlan> = [&plan].into_iter().chain(&orders).collect();
         self.concerns
             .observe(&self.settings, step, &view, &self.memory, &plans);
+        let collections = view.known().count();
         self.say(&plan, view);
         self.board
             .send_modify(|board| board.status.details.unready = unready);
@@ -238,12 +245,27 @@ impl Controller {
             // Qdrant's own transfers are looked at with each post. After one of ours the next may begin.
             return self.memory.is_busy().then_some(BUSY);
         }
+        self.focus.on(&plan.actions, collections, now);
         self.act(&plan.actions, posts).await;
         let mut actions = plan.actions.iter().map(|planned| &planned.action);
         Some(match actions.any(|action| action.transfer().is_some()) {
             true => BUSY,
             false => NEXT,
         })
+    }
+
+    async fn survey(
+        &self,
+        post: &ControllerPlace,
+        step: Duration,
+    ) -> Result<(ClusterView, Clocks), SurveyError> {
+        // Whether a hung task may be given up is decided without a second look.
+        let hung = |peer: &Peer| matches!(peer.liveness, Liveness::Hung { .. });
+        let focus = self
+            .focus
+            .names()
+            .filter(|_| !post.peers.values().any(hung));
+        observe_cluster::survey_of(&self.client, post, &self.clocks, step, focus).await
     }
 
     /// The task that may say that it is not ready, since its Qdrant hangs.
@@ -320,128 +342,6 @@ impl Controller {
         }
     }
 
-    /// Looks once more, asks the precondition of each change, and does them beside each other.
-    async fn act(
-        &mut self,
-        changes: &[PlannedAction],
-        posts: &channel::Receiver<Option<ControllerPlace>>,
-    ) {
-        let takes = changes.iter().any(|planned| {
-            planned.action.is_final() || matches!(planned.purpose, Purpose::Lacks(_))
-        });
-        let Some(post) = self.newest(takes, posts).await else {
-            return;
-        };
-        let fresh =
-            observe_cluster::survey(&self.client, &post, &self.clocks, Duration::ZERO).await;
-        let mut view = match fresh {
-            Ok((view, _)) => view,
-            Err(error) => {
-                let why = chain(&error);
-                for PlannedAction { action, .. } in changes {
-                    tracing::info!(event = events::REPAIR_REFUSED, "{action}: {why}");
-                }
-                return;
-            }
-        };
-        self.leave_alone(&mut view);
-        if let Some(incomplete) = &self.incomplete {
-            incomplete.mark(&mut view);
-        }
-        if let Some(extra) = &self.extra {
-            extra.mark(&mut view);
-        }
-        self.sizes.mark(&mut view.service);
-        // The probe of this round stands; it was answered a moment ago.
-        view.commits = Observed::Known(true);
-        // A survey of many collections takes its time, and the rounds went on meanwhile.
-        match self.newest(takes, posts).await {
-            Some(post) => observe_cluster::people(&mut view, &post),
-            None => return,
-        }
-        // Each is permitted as if those before it were under way.
-        let mut after = view.clone();
-        let permitted = changes.iter().filter(|PlannedAction { action, .. }| {
-            match guard::may_act(&self.settings, &after, action) {
-                Ok(()) => after.assume(action),
-                Err(why) => {
-                    tracing::info!(event = events::REPAIR_REFUSED, "{action}: {why}");
-                    return false;
-                }
-            }
-            true
-        });
-        let permitted: Vec<PlannedAction> = permitted.cloned().collect();
-        self.carry_out(&permitted, &view, takes).await;
-    }
-
-    /// Does what was permitted upon this view. What takes something away goes in waves, the first of which is one alone: what
-    /// Qdrant does not answer it may still do later, and what was seen grows old.
-    async fn carry_out(&mut self, permitted: &[PlannedAction], view: &ClusterView, takes: bool) {
-        let began = Instant::now();
-        let (mut left, mut wave) = (permitted, if takes { 1 } else { ASKED_AT_ONCE });
-        while !left.is_empty() {
-            let (now, later) = left.split_at(wave.min(left.len()));
-            let client = &self.client;
-            let asked = futures::stream::iter(now.to_vec()).map(|planned| async move {
-                let done = act::carry_out(client, &planned.action, view).await;
-                (planned, done)
-            });
-            let asked: Vec<_> = asked.buffer_unordered(ASKED_AT_ONCE).collect().await;
-            let refused = asked.iter().any(|(_, done)| done.is_err());
-            for (planned, done) in asked {
-                self.note(&planned, done, view);
-            }
-            if (takes && refused) || began.elapsed() > self.settings.fresh {
-                return;
-            }
-            (left, wave) = (later, ASKED_AT_ONCE);
-        }
-    }
-
-    /// Remembers what Qdrant said to a change that was permitted upon this view.
-    fn note(&mut self, planned: &PlannedAction, done: Result<(), RepairError>, view: &ClusterView) {
-        let action = &planned.action;
-        // A copy that Qdrant may still drop is not to be followed by another.
-        if let Some(extra) = &mut self.extra
-            && (done.is_ok() || action.is_final())
-        {
-            extra.begun(view, action);
-        }
-        if let Some(incomplete) = &mut self.incomplete {
-            incomplete.asked(action);
-        }
-        match done {
-            Ok(()) => {
-                tracing::info!(event = name_of(action), "{planned}");
-                if let Some(incomplete) = &mut self.incomplete {
-                    incomplete.begun(action);
-                }
-                self.memory.begin(&self.settings, action.clone());
-            }
-            Err(error) => {
-                tracing::warn!(event = events::REPAIR_FAILED, "{action}: {}", chain(&error));
-                self.memory.fail(&self.settings, action);
-            }
-        }
-    }
-
-    /// What the rounds posted last; before a copy or a peer is taken away, no longer ago than a
-    /// heartbeat: else the next post is waited for. `None` when the rounds post nothing any more.
-    async fn newest(
-        &self,
-        takes: bool,
-        posts: &channel::Receiver<Option<ControllerPlace>>,
-    ) -> Option<ControllerPlace> {
-        let mut posts = posts.clone();
-        let post = posts.borrow_and_update().clone()?;
-        if !takes || post.at.elapsed() <= self.settings.fresh {
-            return Some(post);
-        }
-        posts.changed().await.ok()?;
-        posts.borrow().clone()
-    }
-
     fn tell_of_peers(&mut self, view: &ClusterView) {
         let gone = view
             .peers
@@ -492,7 +392,9 @@ impl Controller {
             report: plan.report.clone(),
             at: Timestamp::now(),
         };
-        self.show(page, plan.report.is_complete(), Some(cluster));
+        // A removed node gives up its data upon this word.
+        let complete = plan.report.is_complete() && self.focus.names().is_none();
+        self.show(page, complete, Some(cluster));
     }
 
     fn show(&self, page: serde_json::Value, complete: bool, cluster: Option<Cluster>) {
@@ -508,18 +410,6 @@ impl Controller {
                 .collect();
             board.status.seen.look(cluster.map(Arc::new));
         });
-    }
-}
-
-/// Under which name a change is told.
-fn name_of(action: &RepairAction) -> &'static str {
-    match action {
-        RepairAction::Grant(_) => events::GRANT_GIVEN,
-        RepairAction::Withdraw(_) => events::GRANT_WITHDRAWN,
-        RepairAction::Drain(_) | RepairAction::CallBack(_) => events::DRAIN_BEGUN,
-        RepairAction::LetEcsStop(_) => events::PEER_RELEASED,
-        RepairAction::EndDrain(_) => events::DRAIN_ENDED,
-        _ => events::REPAIR_ACTION,
     }
 }
 

@@ -29,6 +29,9 @@ pub const LOSSES_KEY: &str = "entrypoint.losses";
 /// So many collections are asked for at a time.
 const AT_ONCE: usize = 8;
 
+/// Collections by their names.
+pub type Collections = BTreeMap<CollectionName, Observed<Collection>>;
+
 /// Why there is nothing to plan upon.
 #[derive(Debug, thiserror::Error)]
 pub enum SurveyError {
@@ -53,7 +56,7 @@ pub enum SurveyError {
 #[derive(Clone, Debug)]
 pub struct Agreed {
     /// Every collection.
-    pub collections: Observed<BTreeMap<CollectionName, Observed<Collection>>>,
+    pub collections: Observed<Collections>,
     /// What is on record as lost.
     pub losses: BTreeSet<ShardRef>,
     /// Somebody has asked for no changes.
@@ -74,6 +77,17 @@ pub async fn survey(
     clocks: &Clocks,
     step: Duration,
 ) -> Result<(ClusterView, Clocks), SurveyError> {
+    survey_of(client, post, clocks, step, None).await
+}
+
+/// The same; with a `focus`, other collections that were quiet at the last look are taken to be as they were.
+pub(super) async fn survey_of(
+    client: &Client,
+    post: &ControllerPlace,
+    clocks: &Clocks,
+    step: Duration,
+    focus: Option<&BTreeSet<CollectionName>>,
+) -> Result<(ClusterView, Clocks), SurveyError> {
     let age = post.at.elapsed();
     if age > post.fresh_for {
         return Err(SurveyError::Stale(age));
@@ -88,7 +102,19 @@ pub async fn survey(
             running.go_on();
             agreed
         }
-        None => Arc::new(ask(client, &info, post, &mut running).await?),
+        None => {
+            let unasked = focus.map(|focus| clocks.still.quiet_beside(focus));
+            Arc::new(
+                ask(
+                    client,
+                    &info,
+                    post,
+                    &mut running,
+                    unasked.unwrap_or_default(),
+                )
+                .await?,
+            )
+        }
     };
     let us = PeerId(info.peer_id);
     let unseen = |(id, uri): (&u64, &PeerUri)| (PeerId(*id), unseen(uri.address().unwrap_or("")));
@@ -139,13 +165,14 @@ async fn ask(
     info: &ClusterInfo,
     post: &ControllerPlace,
     clocks: &mut Running<'_>,
+    unasked: Collections,
 ) -> Result<Agreed, SurveyError> {
     let losses: Vec<ShardRef> = remembered_lists::read(client, LOSSES_KEY).await?;
     let losses = BTreeSet::from_iter(losses);
     let collections = match client.collections().await {
         Ok(names) => {
             let sources = Some(Sources::of(client, info, post));
-            let all = collections(client, names, sources, &losses, clocks);
+            let all = collections(client, names, unasked, sources, &losses, clocks);
             Observed::Known(all.await)
         }
         Err(error) => Observed::Unknown(crate::log::chain(&error)),
@@ -181,13 +208,15 @@ pub fn people(view: &mut ClusterView, post: &ControllerPlace) {
 }
 
 /// What our own Qdrant says of the copies of all collections, for one who only looks.
-pub async fn copies(client: &Client) -> Observed<BTreeMap<CollectionName, Observed<Collection>>> {
+pub async fn copies(client: &Client) -> Observed<Collections> {
     let clocks = Clocks::default();
     match client.collections().await {
         Ok(names) => {
             let mut running = clocks.run(Duration::ZERO);
             let none = BTreeSet::new();
-            Observed::Known(collections(client, names, None, &none, &mut running).await)
+            Observed::Known(
+                collections(client, names, Collections::new(), None, &none, &mut running).await,
+            )
         }
         Err(error) => Observed::Unknown(crate::log::chain(&error)),
     }
@@ -249,11 +278,31 @@ fn unseen(uri: &str) -> Peer {
 
 async fn collections(
     client: &Client,
-    names: Vec<String>,
+    mut names: Vec<String>,
+    mut unasked: Collections,
     sources: Option<Sources<'_>>,
     recorded: &BTreeSet<ShardRef>,
     clocks: &mut Running<'_>,
-) -> BTreeMap<CollectionName, Observed<Collection>> {
+) -> Collections {
+    let mut all = Collections::new();
+    names.retain(|name| {
+        let name = CollectionName(name.clone());
+        let Some(before) = unasked.remove(&name) else {
+            return true;
+        };
+        clocks.remember(&name);
+        all.insert(name, before);
+        false
+    });
+    // This one question is about all collections as well.
+    let is_new = |name: &String| !clocks.knows(&name.as_str().into());
+    let needed = all.is_empty() || names.iter().any(is_new);
+    let params = async {
+        match needed {
+            true => client.collection_params().await,
+            false => Ok(BTreeMap::new()),
+        }
+    };
     let clusters = futures::stream::iter(names)
         .map(|name| async move {
             let cluster = client.collection_cluster(&name).await;
@@ -261,8 +310,7 @@ async fn collections(
         })
         .buffer_unordered(AT_ONCE)
         .collect::<Vec<_>>();
-    let (clusters, params) = tokio::join!(clusters, client.collection_params());
-    let mut all = BTreeMap::new();
+    let (clusters, params) = tokio::join!(clusters, params);
     for (name, mut cluster) in clusters {
         if let (Some(sources), Ok(cluster)) = (&sources, &mut cluster) {
             sources.ask(&name, cluster).await;
@@ -348,175 +396,4 @@ fn collection(
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-
-    impl Default for Agreed {
-        fn default() -> Self {
-            Self {
-                collections: Observed::Known(BTreeMap::new()),
-                losses: BTreeSet::new(),
-                paused: None,
-                orders: Ok(ControllerOrders::default()),
-                cluster_identity: None,
-                remembered: BTreeSet::new(),
-            }
-        }
-    }
-
-    pub fn surveyed(cluster: &str) -> Collection {
-        surveyed_beside(cluster, &[])
-    }
-
-    fn surveyed_beside(cluster: &str, losses: &[ShardRef]) -> Collection {
-        let cluster: CollectionCluster = serde_json::from_str(cluster).unwrap();
-        let params = CollectionParams {
-            shard_number: 2,
-            replication_factor: 3,
-            write_consistency_factor: 1,
-        };
-        let clocks = Clocks::default();
-        let mut running = clocks.run(Duration::ZERO);
-        let losses = losses.iter().cloned().collect();
-        let name = CollectionName::from("c");
-        collection(&name, &cluster, &params, &losses, &mut running)
-    }
-
-    fn lost(collection: &str, shard: u32) -> ShardRef {
-        ShardRef {
-            collection: CollectionName::from(collection),
-            shard: ShardId(shard),
-        }
-    }
-
-    pub fn view(
-        collections: Observed<BTreeMap<CollectionName, Observed<Collection>>>,
-    ) -> ClusterView {
-        ClusterView {
-            us: PeerId(1),
-            commits: Observed::Known(true),
-            paused: None,
-            wanted_tasks: None,
-            peers: [(
-                PeerId(1),
-                super::super::peer_liveness::ourselves(
-                    &"t".into(),
-                    None,
-                    "",
-                    NodeDetails::default(),
-                ),
-            )]
-            .into(),
-            age: Duration::ZERO,
-            collections,
-            losses: BTreeSet::new(),
-            service: ServiceView::default(),
-        }
-    }
-
-    #[test]
-    fn a_state_of_a_later_version_is_not_active() {
-        let there = surveyed(
-            r#"{"peer_id":1,"shard_count":2,"local_shards":[
-                {"shard_id":0,"points_count":1,"state":"FutureState"},
-                {"shard_id":1,"points_count":1,"state":"Active"}],
-                "remote_shards":[],"shard_transfers":[]}"#,
-        );
-        let state = |shard| {
-            there.shards[&ShardId(shard)].copies[&PeerId(1)]
-                .state
-                .clone()
-        };
-        assert_eq!(state(1), CopyState::Active);
-        assert!(matches!(state(0), CopyState::Other(name) if name.contains("FutureState")));
-    }
-
-    #[test]
-    fn shards_of_custom_keys_are_shards_like_any_other() {
-        // After a key was deleted the ids have gaps; nothing is missing.
-        let there = surveyed(
-            r#"{"peer_id":1,"shard_count":2,"local_shards":[
-                {"shard_id":3,"shard_key":"tenant","points_count":1,"state":"Active"}],
-                "remote_shards":[
-                {"shard_id":7,"shard_key":12,"peer_id":2,"state":"Active"}],
-                "shard_transfers":[]}"#,
-        );
-        let ids: Vec<_> = there.shards.keys().copied().collect();
-        assert_eq!(ids, [ShardId(3), ShardId(7)]);
-        assert!(!there.resharding);
-    }
-
-    #[test]
-    fn every_sign_of_resharding_counts() {
-        let plain = r#"{"peer_id":1,"shard_count":1,"local_shards":[
-            {"shard_id":0,"points_count":1,"state":"Active"}],
-            "remote_shards":[],"shard_transfers":[]}"#;
-        assert!(!surveyed(plain).resharding);
-        for sign in [
-            plain.replace(r#""Active""#, r#""Resharding""#),
-            plain.replace(r#""Active""#, r#""ReshardingScaleDown""#),
-            plain.replace(
-                r#""shard_transfers":[]"#,
-                r#""shard_transfers":[{"shard_id":0,"to_shard_id":1,"from":1,"to":2,"sync":true}]"#,
-            ),
-            plain.replace(
-                r#""shard_transfers":[]"#,
-                r#""shard_transfers":[],"resharding_operations":[{"direction":"up"}]"#,
-            ),
-        ] {
-            assert!(surveyed(&sign).resharding, "{sign}");
-        }
-    }
-
-    const ONE_OF_TWO: &str = r#"{"peer_id":1,"shard_count":2,
-        "local_shards":[{"shard_id":1,"points_count":10,"state":"Active"}],
-        "remote_shards":[],"shard_transfers":[]}"#;
-
-    #[test]
-    fn a_shard_without_any_copy_is_seen_although_qdrant_lists_nothing_for_it() {
-        let there = surveyed(ONE_OF_TWO);
-        assert_eq!(there.shards.len(), 2);
-        assert!(there.shards[&ShardId(0)].copies.is_empty());
-        assert_eq!(there.shards[&ShardId(1)].copies.len(), 1);
-    }
-
-    #[test]
-    fn a_loss_holds_until_the_shard_lives_or_its_collection_is_gone() {
-        let name = || CollectionName::from("c");
-        let unknown = || Observed::Unknown("it hangs".to_owned());
-        let known = view(Observed::Known(
-            [(name(), Observed::Known(surveyed(ONE_OF_TWO)))].into(),
-        ));
-        assert!(still_lost(&known, &lost("c", 0)));
-        assert!(!still_lost(&known, &lost("c", 1)), "it lives");
-        assert!(!still_lost(&known, &lost("deleted", 0)));
-        let unread = view(Observed::Known([(name(), unknown())].into()));
-        assert!(still_lost(&unread, &lost("c", 1)));
-        assert!(still_lost(
-            &view(Observed::Unknown("it hangs".to_owned())),
-            &lost("c", 1)
-        ));
-    }
-
-    #[test]
-    fn a_recorded_loss_is_the_shard_without_a_copy() {
-        let losses = [lost("c", 7), lost("deleted", 0)];
-        let there = surveyed_beside(ONE_OF_TWO, &losses);
-        let ids: Vec<_> = there.shards.keys().copied().collect();
-        assert_eq!(ids, [ShardId(1), ShardId(7)], "and no other is made up");
-        assert!(there.shards[&ShardId(7)].copies.is_empty());
-        let uncounted = ONE_OF_TWO.replace(r#""shard_count":2,"#, "");
-        let there = surveyed_beside(&uncounted, &losses);
-        assert_eq!(there.shards.len(), 2);
-    }
-
-    #[test]
-    fn a_loss_is_over_when_its_shard_key_was_deleted() {
-        let deleted = ONE_OF_TWO.replace(r#""shard_count":2"#, r#""shard_count":1"#);
-        let there = surveyed_beside(&deleted, &[lost("c", 7)]);
-        assert_eq!(there.shards.len(), 1);
-        let known = [(CollectionName::from("c"), Observed::Known(there))];
-        let seen = view(Observed::Known(known.into()));
-        assert!(!still_lost(&seen, &lost("c", 7)));
-    }
-}
+pub(super) mod tests;

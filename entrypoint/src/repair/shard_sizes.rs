@@ -9,8 +9,8 @@ use qdrant_api::Client;
 
 use crate::log::chain;
 
-/// A shard with no more bytes is small: of eight at a time the archives take half a gigabyte.
-const SMALL: u64 = 64 << 20;
+/// A shard with no more bytes is small: of sixteen at a time the archives take half a gigabyte.
+const SMALL: u64 = 32 << 20;
 /// So long an answer holds, and a missing one is not asked for again.
 const HOLDS: Duration = Duration::from_secs(60);
 /// A node that is silent must not hold up what waits.

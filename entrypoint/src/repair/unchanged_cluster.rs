@@ -3,13 +3,16 @@
 //! All that a survey asks for is what Qdrant's consensus has applied, but for the progress of transfers. So
 //! while the commit index stands and nothing is pending, the answers would be the same.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use planner::names::CollectionName;
+use planner::observed::Observed;
 use planner::repair::cluster_view::{Collection, Copy};
 use qdrant_api::ClusterInfo;
 
-use super::observe_cluster::Agreed;
+use super::observe_cluster::{Agreed, Collections};
 
 /// At rest everything is asked again after so long, for whatever is not in consensus and was not thought of.
 const LONGEST: Duration = Duration::from_secs(600);
@@ -36,6 +39,18 @@ impl UnchangedCluster {
         let young = !step.is_zero() && self.age.saturating_add(step) < limit;
         let same = self.index.is_some() && self.index == index(info);
         self.agreed.clone().filter(|_| young && same)
+    }
+
+    /// The collections in which nothing was under way at the last look, but for these.
+    pub(super) fn quiet_beside(&self, focus: &BTreeSet<CollectionName>) -> Collections {
+        let all = self
+            .agreed
+            .iter()
+            .filter_map(|agreed| agreed.collections.known())
+            .flatten();
+        all.filter(|(name, there)| is_quiet(there) && !focus.contains(*name))
+            .map(|(name, there)| (name.clone(), there.clone()))
+            .collect()
     }
 
     /// What holds after a look that found this. Qdrant tells an index for a moment before it counts the
@@ -67,25 +82,26 @@ fn index(info: &ClusterInfo) -> Option<Index> {
 
 /// Everything could be read, and nothing in it changes by itself.
 fn rests(agreed: &Agreed) -> bool {
-    let quiet = |there: &Collection| {
+    let all = agreed.collections.known();
+    agreed.paused.is_none()
+        && agreed.orders.is_ok()
+        && agreed.remembered.is_empty()
+        && all.is_some_and(|all| all.values().all(is_quiet))
+}
+
+fn is_quiet(collection: &Observed<Collection>) -> bool {
+    collection.known().is_some_and(|there| {
         let mut copies = there
             .shards
             .values()
             .flat_map(|shard| shard.copies.values());
         there.transfers.is_empty() && copies.all(Copy::is_active)
-    };
-    let all = agreed.collections.known();
-    agreed.paused.is_none()
-        && agreed.orders.is_ok()
-        && agreed.remembered.is_empty()
-        && all.is_some_and(|all| all.values().all(|there| there.known().is_some_and(quiet)))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-
-    use planner::observed::Observed;
 
     use super::super::observe_cluster::tests::surveyed;
     use super::*;
@@ -153,6 +169,21 @@ mod tests {
             ..Agreed::default()
         };
         assert_eq!(lasts(&remembered), 2);
+    }
+
+    #[test]
+    fn only_what_is_quiet_and_out_of_focus_goes_unasked() {
+        let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
+        for (state, transfers, focus, unasked) in [
+            ("Active", "", "other", 1),
+            ("Active", "", "c", 0),
+            ("Dead", "", "other", 0),
+            ("Active", transfer, "other", 0),
+        ] {
+            let seen = Arc::new(agreed(state, transfers));
+            let still = UnchangedCluster::default().next(&info(7, 0), SECOND, seen);
+            assert_eq!(still.quiet_beside(&[focus.into()].into()).len(), unasked);
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{Refusal, under_way};
 
 /// In so many transfers of small shards a peer takes part at a time.
-const SMALL_AT_ONCE: usize = 8;
+const SMALL_AT_ONCE: usize = 16;
 
 /// May this shard go from here to there beside everything that is under way?
 pub(crate) fn may_transfer(

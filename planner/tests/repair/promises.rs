@@ -53,7 +53,7 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), String> {
             .map(|(_, small, _)| *small)
             .collect();
         let small = sim.collections[&shard.collection].small && others.iter().all(|small| *small);
-        if !others.is_empty() && (!small || others.len() >= 8) {
+        if !others.is_empty() && (!small || others.len() >= 16) {
             return Err(format!(
                 "{action}: peer {peer} is in {} others",
                 others.len()

@@ -62,8 +62,8 @@ fn small_shards_go_beside_each_other_but_not_beside_a_large_one() {
         Err(under_way(16, TWO, FOUR))
     );
 
-    let mut full = busy(8, TWO, FOUR);
-    small(&mut full, &[0, 10, 11, 12, 13, 14, 15, 16, 17]);
+    let mut full = busy(16, TWO, FOUR);
+    small(&mut full, &Vec::from_iter(0..26));
     assert!(matches!(
         may(&full, replicate(0, ONE, FOUR)),
         Err(Refusal::Transfer { .. })

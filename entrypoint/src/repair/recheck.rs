@@ -1,0 +1,155 @@
+//! Between plan and change: the controller looks again, asks each precondition anew, and remembers what came of it.
+
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use planner::observed::Observed;
+use planner::repair::action::{Purpose, RepairAction};
+use planner::repair::cluster_view::ClusterView;
+use planner::repair::{PlannedAction, guard};
+use tokio::sync::watch as channel;
+
+use super::act::{self, RepairError};
+use super::{Controller, ControllerPlace, observe_cluster};
+use crate::events;
+use crate::log::chain;
+
+/// So many changes are asked of Qdrant at a time.
+const ASKED_AT_ONCE: usize = 16;
+
+impl Controller {
+    /// Looks once more, asks the precondition of each change, and does them beside each other.
+    pub(super) async fn act(
+        &mut self,
+        changes: &[PlannedAction],
+        posts: &channel::Receiver<Option<ControllerPlace>>,
+    ) {
+        let takes = changes.iter().any(|planned| {
+            planned.action.is_final() || matches!(planned.purpose, Purpose::Lacks(_))
+        });
+        let Some(post) = self.newest(takes, posts).await else {
+            return;
+        };
+        let fresh = self.survey(&post, Duration::ZERO).await;
+        let mut view = match fresh {
+            Ok((view, _)) => view,
+            Err(error) => {
+                let why = chain(&error);
+                for PlannedAction { action, .. } in changes {
+                    tracing::info!(event = events::REPAIR_REFUSED, "{action}: {why}");
+                }
+                return;
+            }
+        };
+        self.leave_alone(&mut view);
+        if let Some(incomplete) = &self.incomplete {
+            incomplete.mark(&mut view);
+        }
+        if let Some(extra) = &self.extra {
+            extra.mark(&mut view);
+        }
+        self.sizes.mark(&mut view.service);
+        // The probe of this round stands; it was answered a moment ago.
+        view.commits = Observed::Known(true);
+        // A survey of many collections takes its time, and the rounds went on meanwhile.
+        match self.newest(takes, posts).await {
+            Some(post) => observe_cluster::people(&mut view, &post),
+            None => return,
+        }
+        // Each is permitted as if those before it were under way.
+        let mut after = view.clone();
+        let permitted = changes.iter().filter(|PlannedAction { action, .. }| {
+            match guard::may_act(&self.settings, &after, action) {
+                Ok(()) => after.assume(action),
+                Err(why) => {
+                    tracing::info!(event = events::REPAIR_REFUSED, "{action}: {why}");
+                    return false;
+                }
+            }
+            true
+        });
+        let permitted: Vec<PlannedAction> = permitted.cloned().collect();
+        self.carry_out(&permitted, &view, takes).await;
+    }
+
+    /// Does what was permitted upon this view. What takes something away goes in waves, the first of which is one alone: what
+    /// Qdrant does not answer it may still do later, and what was seen grows old.
+    async fn carry_out(&mut self, permitted: &[PlannedAction], view: &ClusterView, takes: bool) {
+        let began = Instant::now();
+        let (mut left, mut wave) = (permitted, if takes { 1 } else { ASKED_AT_ONCE });
+        while !left.is_empty() {
+            let (now, later) = left.split_at(wave.min(left.len()));
+            let client = &self.client;
+            let asked = futures::stream::iter(now.to_vec()).map(|planned| async move {
+                let done = act::carry_out(client, &planned.action, view).await;
+                (planned, done)
+            });
+            let asked: Vec<_> = asked.buffer_unordered(ASKED_AT_ONCE).collect().await;
+            let refused = asked.iter().any(|(_, done)| done.is_err());
+            for (planned, done) in asked {
+                self.note(&planned, done, view);
+            }
+            if (takes && refused) || began.elapsed() > self.settings.fresh {
+                return;
+            }
+            (left, wave) = (later, ASKED_AT_ONCE);
+        }
+    }
+
+    /// Remembers what Qdrant said to a change that was permitted upon this view.
+    fn note(&mut self, planned: &PlannedAction, done: Result<(), RepairError>, view: &ClusterView) {
+        let action = &planned.action;
+        // A copy that Qdrant may still drop is not to be followed by another.
+        if let Some(extra) = &mut self.extra
+            && (done.is_ok() || action.is_final())
+        {
+            extra.begun(view, action);
+        }
+        if let Some(incomplete) = &mut self.incomplete {
+            incomplete.asked(action);
+        }
+        match done {
+            Ok(()) => {
+                tracing::info!(event = name_of(action), "{planned}");
+                if let Some(incomplete) = &mut self.incomplete {
+                    incomplete.begun(action);
+                }
+                self.memory.begin(&self.settings, action.clone());
+            }
+            Err(error) => {
+                tracing::warn!(event = events::REPAIR_FAILED, "{action}: {}", chain(&error));
+                self.memory.fail(&self.settings, action);
+                // Qdrant may still do it.
+                self.focus = Default::default();
+            }
+        }
+    }
+
+    /// What the rounds posted last; before a copy or a peer is taken away, no longer ago than a
+    /// heartbeat: else the next post is waited for. `None` when the rounds post nothing any more.
+    async fn newest(
+        &self,
+        takes: bool,
+        posts: &channel::Receiver<Option<ControllerPlace>>,
+    ) -> Option<ControllerPlace> {
+        let mut posts = posts.clone();
+        let post = posts.borrow_and_update().clone()?;
+        if !takes || post.at.elapsed() <= self.settings.fresh {
+            return Some(post);
+        }
+        posts.changed().await.ok()?;
+        posts.borrow().clone()
+    }
+}
+
+/// Under which name a change is told.
+fn name_of(action: &RepairAction) -> &'static str {
+    match action {
+        RepairAction::Grant(_) => events::GRANT_GIVEN,
+        RepairAction::Withdraw(_) => events::GRANT_WITHDRAWN,
+        RepairAction::Drain(_) | RepairAction::CallBack(_) => events::DRAIN_BEGUN,
+        RepairAction::LetEcsStop(_) => events::PEER_RELEASED,
+        RepairAction::EndDrain(_) => events::DRAIN_ENDED,
+        _ => events::REPAIR_ACTION,
+    }
+}
