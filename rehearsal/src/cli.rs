@@ -22,7 +22,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-heal`, `bench-keep`, `bench-many` (figures beside raw Qdrant)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-heal`, `bench-keep`, `bench-large`, `bench-many`, `bench-writes` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -83,7 +83,7 @@ pub struct Args {
     /// Keep disks and logs
     #[arg(long)]
     pub keep: bool,
-    /// Points of `bench-keep`
+    /// Points of `bench-keep` and `bench-large`
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: u64,
     /// Dimensions of each of them
@@ -143,6 +143,8 @@ pub async fn main(mut args: Args) -> Result<ExitCode> {
     match args.scenario.as_str() {
         "bench-form" => return bench::form::main(&plan, tasks, runs, json).await,
         "bench-heal" => return bench::heal::main(&plan, tasks, runs, json).await,
+        "bench-writes" => return bench::writes::main(&plan, runs).await,
+        "bench-large" => return bench::keep::large::main(&plan, tasks, args.points).await,
         "bench-many" => {
             return bench::many::main(&plan, tasks, runs, plan.times.unwrap_or(300)).await;
         }

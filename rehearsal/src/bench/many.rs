@@ -15,6 +15,7 @@ use crate::direct::{Direct, Weight};
 use crate::ecs::process;
 use crate::ecs::task::Task;
 use crate::observe::ask;
+use crate::report::figures::Spread;
 use crate::scenario::Setup;
 use crate::timing;
 use crate::world::{Plan, World};
@@ -27,7 +28,7 @@ const LIMIT: Duration = Duration::from_secs(1800);
 /// So long Raft must stand still for a cluster to be at rest.
 const WINDOW: Duration = Duration::from_secs(10);
 /// Collections that are repaired by hand at a time.
-const AT_ONCE: usize = 8;
+const AT_ONCE: usize = 16;
 
 /// Runs it and prints the figures.
 ///
@@ -69,17 +70,20 @@ async fn costs_at_rest(leader: &Task) -> Result<()> {
         process::resident_kib(pid).context("its memory")?
     );
     let (client, mut scrapes, mut canaries) = (ask::client()?, Vec::new(), Vec::new());
-    for _ in 0..5 {
+    for _ in 0..21 {
         let begun = Instant::now();
         ask::figure(&client, leader, "entrypoint_ready")
             .await
             .context("a scrape")?;
-        scrapes.push(begun.elapsed());
+        scrapes.push(begun.elapsed().as_secs_f64() * 1000.0);
+    }
+    for _ in 0..5 {
         let answer = ask::canary(leader).await?;
         let canary: Outcome = serde_json::from_str(&answer).context(answer)?;
         canaries.push(canary.is_well().then_some(canary.seconds));
     }
-    println!("scrapes: {scrapes:.1?}; canaries: {canaries:.2?} s");
+    let scrape = Spread::of(scrapes).context("scrapes")?.median;
+    println!("a scrape: {scrape:.1} ms; canaries: {canaries:.2?} s");
     Ok(())
 }
 

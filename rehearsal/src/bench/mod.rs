@@ -1,11 +1,12 @@
 //! Figures of ours beside the same done by hand to the same Qdrant, in the same run.
-//! Owns: what both benchmarks share. Must not: judge what is fast enough.
+//! Owns: what the benchmarks share. Must not: judge what is fast enough.
 
 pub mod form;
 pub mod heal;
 pub mod keep;
 pub mod many;
 mod raw;
+pub mod writes;
 
 use anyhow::anyhow;
 use serde::Serialize;
@@ -48,4 +49,24 @@ impl Pair {
 
 fn broken(failure: Failure) -> anyhow::Error {
     anyhow!("{failure}")
+}
+
+/// The smallest value that so many percent do not exceed.
+fn percentile(sorted: &[f64], percent: usize) -> Option<f64> {
+    let rank = (sorted.len() * percent).div_ceil(100);
+    sorted.get(rank.checked_sub(1)?).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_values_that_were_seen() {
+        let all: Vec<f64> = (1..=200).map(f64::from).collect();
+        assert_eq!(percentile(&all, 50), Some(100.0));
+        assert_eq!(percentile(&all, 99), Some(198.0));
+        assert_eq!(percentile(&[3.0], 99), Some(3.0));
+        assert_eq!(percentile(&[], 99), None);
+    }
 }

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::{COLLECTION, Keep};
+use crate::bench::percentile;
 use crate::direct::{Direct, Weight};
 use crate::report::figures::Spread;
 
@@ -179,12 +180,6 @@ impl Windows {
     }
 }
 
-/// The smallest value that so many percent do not exceed.
-fn percentile(sorted: &[f64], percent: usize) -> Option<f64> {
-    let rank = (sorted.len() * percent).div_ceil(100);
-    sorted.get(rank.checked_sub(1)?).copied()
-}
-
 impl Latency {
     pub(super) fn print(&self, what: &str) {
         let ms = |spread: Option<Spread>| {
@@ -208,19 +203,5 @@ impl Latency {
             ratio(self.p50_ratio),
             ratio(self.p99_ratio)
         );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn percentiles_are_values_that_were_seen() {
-        let all: Vec<f64> = (1..=200).map(f64::from).collect();
-        assert_eq!(percentile(&all, 50), Some(100.0));
-        assert_eq!(percentile(&all, 99), Some(198.0));
-        assert_eq!(percentile(&[3.0], 99), Some(3.0));
-        assert_eq!(percentile(&[], 99), None);
     }
 }

@@ -4,6 +4,7 @@
 //!
 //! Every pair is measured in turn, so that a machine that is busy with something else hits both sides.
 
+pub mod large;
 mod latency;
 mod publish;
 mod restore;
@@ -32,7 +33,9 @@ const COLLECTION: &str = "bench";
 const SHARDS: usize = 2;
 const COPIES: usize = 3;
 /// How long one step may take: the bytes are the command's to choose.
-const LIMIT: Duration = Duration::from_secs(600);
+const LIMIT: Duration = Duration::from_secs(1800);
+/// The silence that proves a total loss.
+const LOSS: Duration = Duration::from_secs(10);
 
 /// How much is kept.
 #[derive(Debug, Clone, Copy)]
@@ -79,47 +82,16 @@ pub async fn main(
         println!("skipped: the stand-in's times say nothing of Qdrant's; give --qdrant PATH");
         return Ok(ExitCode::SUCCESS);
     }
-    if tasks < SHARDS * COPIES {
-        bail!(
-            "each copy needs a task of its own: give --tasks {} or more",
-            SHARDS * COPIES
-        );
-    }
-    let quiet = Plan {
-        quiet: true,
-        ..plan.clone()
+    let weight = Weight {
+        dimensions: amount.dimensions,
+        payload: 0,
     };
-    let mut setup = Setup::new(tasks);
-    setup.env = timing::HEAL
-        .iter()
-        .map(|(name, value)| (*name, (*value).to_owned()))
-        .collect();
-    setup.env.extend([
-        // Sets are asked for: hardly a slot begins.
-        ("ENTRYPOINT_BACKUP_INTERVAL", "12h".to_owned()),
-        ("ENTRYPOINT_BACKUP_KEEP_ALL", "12h".to_owned()),
-        ("ENTRYPOINT_RESTORE", "auto".to_owned()),
-        ("QDRANT__LOG_LEVEL", "WARN".to_owned()),
-    ]);
-    setup.allowed.events = vec!["*"];
-    let world = World::build(&quiet, setup).await?;
-    world.ecs.scale(tasks);
-    world.rest(tasks).await.map_err(broken)?;
-    world.observer.slow_down();
-    let keep = Keep::begin(world, amount).await?;
+    let keep = Keep::begin(cluster(plan, tasks, COPIES).await?, amount, weight, COPIES).await?;
     let publishing = publish::measure(&keep, runs).await?;
     let latency = latency::measure(&keep, runs, false).await?;
     let searches = latency::measure(&keep, runs, true).await?;
     let peak_before = keep.peak_kib();
-    let tasks_now = keep.world.ecs.running();
-    let resident = tasks_now
-        .iter()
-        .filter_map(|task| process::resident_kib(task.process()?.pid));
-    println!(
-        "entrypoints: {:?} KiB at most during backups, {:?} KiB after them",
-        peak_before,
-        resident.max()
-    );
+    keep.print_memory();
     let (restoring, peak_after) = restore::measure(plan, &keep, runs).await?;
     let figured = Figured {
         format: 1,
@@ -151,6 +123,43 @@ pub async fn main(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Tasks that keep so many copies, and make backups when they are asked to.
+async fn cluster(plan: &Plan, tasks: usize, copies: usize) -> Result<World> {
+    ensure!(
+        tasks >= SHARDS * COPIES,
+        "each copy needs a task of its own: give --tasks {} or more",
+        SHARDS * COPIES
+    );
+    let quiet = Plan {
+        quiet: true,
+        ..plan.clone()
+    };
+    let mut setup = Setup::new(tasks);
+    let env = [
+        // Eager rounds would take the cores from what is measured, and short time-outs end in a busy disk.
+        ("ENTRYPOINT_HEARTBEAT", "2s"),
+        ("ENTRYPOINT_ROUND", "100ms"),
+        ("ENTRYPOINT_CLAIM_TIMEOUT", "7s"),
+        ("ENTRYPOINT_LOSS_TIMEOUT", &format!("{}s", LOSS.as_secs())),
+        ("ENTRYPOINT_PROBE_TIMEOUT", "1s"),
+        ("ENTRYPOINT_STORE_TIMEOUT", "5s"),
+        ("ENTRYPOINT_COPIES", &copies.to_string()),
+        // Hardly a scheduled time comes.
+        ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
+        ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h"),
+        ("QDRANT__LOG_LEVEL", "WARN"),
+    ];
+    setup
+        .env
+        .extend(env.map(|(name, value)| (name, value.to_owned())));
+    setup.allowed.events = vec!["*"];
+    let world = World::build(&quiet, setup).await?;
+    world.ecs.scale(tasks);
+    world.rest(tasks).await.map_err(broken)?;
+    world.observer.slow_down();
+    Ok(world)
+}
+
 /// A cluster with the collection in it.
 struct Keep {
     world: World,
@@ -161,11 +170,7 @@ struct Keep {
 
 impl Keep {
     /// Creates the collection, waits until its empty copies are in their zones, and fills it.
-    async fn begin(world: World, amount: Amount) -> Result<Self> {
-        let weight = Weight {
-            dimensions: amount.dimensions,
-            payload: 0,
-        };
+    async fn begin(world: World, amount: Amount, weight: Weight, copies: usize) -> Result<Self> {
         let keep = Self {
             world,
             direct: Direct::new()?,
@@ -174,14 +179,16 @@ impl Keep {
         };
         let first = keep.hosts().into_iter().next().context("a task")?;
         keep.direct
-            .create(&first, COLLECTION, weight, SHARDS, COPIES)
+            .create(&first, COLLECTION, weight, SHARDS * COPIES / copies, copies)
             .await?;
         keep.settled(&keep.hosts(), true).await?;
         let begun = Instant::now();
         keep.direct
             .fill(&keep.hosts(), COLLECTION, 0..amount.points, weight)
             .await?;
-        keep.direct.seal(&first, COLLECTION).await?;
+        if weight.payload == 0 {
+            keep.direct.seal(&first, COLLECTION).await?;
+        }
         keep.settled(&keep.hosts(), true).await?;
         keep.optimized().await?;
         println!(
@@ -271,6 +278,16 @@ impl Keep {
             anyhow::Ok(())
         });
         try_join_all(streams).await.map(drop)
+    }
+
+    fn print_memory(&self) {
+        let tasks = self.world.ecs.running();
+        let now = tasks
+            .iter()
+            .filter_map(|task| process::resident_kib(task.process()?.pid));
+        let [peak, now] =
+            [self.peak_kib(), now.max()].map(|kib| kib.map_or(f64::NAN, |kib| kib as f64 / 1024.0));
+        println!("the largest entrypoint: {peak:.1} MiB at most, {now:.1} MiB now");
     }
 
     /// The most that any of the entrypoints that run now ever held.

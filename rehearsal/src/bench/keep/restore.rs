@@ -50,8 +50,8 @@ pub(super) struct Restoring {
 }
 
 /// One loss.
-struct Lost {
-    restored: f64,
+pub(super) struct Lost {
+    pub(super) restored: f64,
     serving: f64,
     age: f64,
 }
@@ -103,7 +103,7 @@ pub(super) async fn measure(
         ours_s: ours,
         loss_to_serving_s: Spread::of(serving),
         age_s: Spread::of(ages),
-        silence_s: timing::LOSS.as_secs_f64(),
+        silence_s: super::LOSS.as_secs_f64(),
         by_hand_http_s: http,
         by_hand_file_s: file,
         to_http: ratio(http),
@@ -135,7 +135,7 @@ impl Restoring {
 }
 
 /// Every task dies with its disk; waits until the newest backup, which is this one, is served.
-async fn lose(keep: &Keep, set: &Set) -> Result<Lost> {
+pub(super) async fn lose(keep: &Keep, set: &Set) -> Result<Lost> {
     let world = &keep.world;
     let tasks = world.ecs.running();
     let (wanted, last) = (tasks.len(), tasks.iter().map(|task| task.number).max());

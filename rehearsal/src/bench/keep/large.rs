@@ -1,0 +1,82 @@
+//! `bench-large`: a backup, a repair and a restore of many gigabytes, to compare with those of a few.
+//!
+//! The disk must hold three times as much. So that it need not be more there are two copies, and the bytes are
+//! payload, which Qdrant takes fastest.
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+
+use super::{Amount, COLLECTION, Keep, LIMIT, cluster, restore};
+use crate::bench::broken;
+use crate::direct::Weight;
+use crate::timing;
+use crate::world::Plan;
+
+const WEIGHT: Weight = Weight {
+    dimensions: 64,
+    payload: 20_000,
+};
+
+/// Runs it with so many points of 20 kB, and prints the figures.
+///
+/// # Errors
+/// When a step fails.
+pub async fn main(plan: &Plan, tasks: usize, points: u64) -> Result<ExitCode> {
+    let amount = Amount {
+        points,
+        dimensions: WEIGHT.dimensions,
+    };
+    let keep = Keep::begin(cluster(plan, tasks, 2).await?, amount, WEIGHT, 2).await?;
+    let backup = keep.set().await?;
+    println!("backup: {:.1?}", backup.lasted()?);
+    keep.print_memory();
+    repair(&keep).await?;
+    keep.print_memory();
+    println!(
+        "restore: {:.1} s",
+        restore::lose(&keep, &backup).await?.restored
+    );
+    keep.print_memory();
+    let path = format!("/collections/{COLLECTION}/points/count");
+    for host in keep.hosts() {
+        let found = keep
+            .direct
+            .post(&host, &path, &json!({"exact": true}))
+            .await?;
+        ensure!(found == json!({"count": points}), "{host}: {found}");
+    }
+    keep.world.end().await;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn repair(keep: &Keep) -> Result<()> {
+    let leader = keep.world.leader().map_err(broken)?;
+    let victim = keep
+        .world
+        .ecs
+        .running()
+        .into_iter()
+        .find(|task| task.number != leader.number);
+    let host = leader.address.to_string();
+    let before = keep.direct.copies(&host, COLLECTION).await?.all;
+    keep.world
+        .kill(&victim.context("a follower")?, "it holds a copy")
+        .await
+        .map_err(broken)?;
+    let killed = Instant::now();
+    while keep.direct.copies(&host, COLLECTION).await?.all == before {
+        ensure!(killed.elapsed() < LIMIT, "its copy is not dropped");
+        tokio::time::sleep(timing::LOOK_AT_COPIES).await;
+    }
+    let dropped = Instant::now();
+    keep.settled(&[host], false).await?;
+    println!(
+        "repair: {:.1?}, after {:.1?} of silence",
+        dropped.elapsed(),
+        dropped - killed
+    );
+    Ok(())
+}
