@@ -56,12 +56,12 @@ fn overview() -> Value {
     })
 }
 
-/// Serves the page as the control port does. With `locked` it wants a key that nobody has.
-async fn serve(locked: bool) -> SocketAddr {
-    let answer = async |State(locked): State<bool>, headers: HeaderMap| -> Response {
-        match locked || headers.contains_key("api-key") {
-            true => (StatusCode::UNAUTHORIZED, "no").into_response(),
-            false => Json(overview()).into_response(),
+/// Serves the page as the control port does. Without an overview it wants a key that nobody has.
+async fn serve(overview: Option<Value>) -> SocketAddr {
+    let answer = async |State(overview): State<Option<Value>>, headers: HeaderMap| -> Response {
+        match overview.filter(|_| !headers.contains_key("api-key")) {
+            None => (StatusCode::UNAUTHORIZED, "no").into_response(),
+            Some(overview) => Json(overview).into_response(),
         }
     };
     let html = async || {
@@ -73,7 +73,7 @@ async fn serve(locked: bool) -> SocketAddr {
     let router = Router::new()
         .route("/", get(html))
         .route("/v1/overview", get(answer))
-        .with_state(locked);
+        .with_state(overview);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await });
@@ -81,7 +81,7 @@ async fn serve(locked: bool) -> SocketAddr {
 }
 
 /// What the browser made of the page; `None` where there is no browser.
-async fn drawn(at: SocketAddr, name: &str) -> Option<String> {
+async fn drawn(at: SocketAddr, name: &str, screen: &[&str]) -> Option<String> {
     let profile = tempfile::tempdir().unwrap();
     let mut browser = tokio::process::Command::new("chromium");
     browser
@@ -96,6 +96,7 @@ async fn drawn(at: SocketAddr, name: &str) -> Option<String> {
             "--virtual-time-budget=4000",
             "--dump-dom",
         ])
+        .args(screen)
         .arg(format!("--user-data-dir={}", profile.path().display()));
     if let Some(folder) = std::env::var_os("SCREENSHOTS") {
         let file = PathBuf::from(folder).join(format!("{name}.png"));
@@ -116,7 +117,7 @@ async fn drawn(at: SocketAddr, name: &str) -> Option<String> {
 
 #[tokio::test]
 async fn a_browser_draws_the_cluster_and_names_stay_text() {
-    let Some(page) = drawn(serve(false).await, "repairing").await else {
+    let Some(page) = drawn(serve(Some(overview())).await, "repairing", &[]).await else {
         return;
     };
     for text in [
@@ -136,11 +137,32 @@ async fn a_browser_draws_the_cluster_and_names_stay_text() {
 
 #[tokio::test]
 async fn without_a_key_nothing_is_seen() {
-    let Some(page) = drawn(serve(true).await, "locked").await else {
+    let Some(page) = drawn(serve(None).await, "locked", &[]).await else {
         return;
     };
     let seen = page.split("<script").next().unwrap();
     assert!(seen.contains("<form id=\"ask\">"), "{seen}");
     assert!(seen.contains("<div id=\"all\" hidden"), "{seen}");
     assert!(!seen.contains("vectors"));
+}
+
+#[tokio::test]
+async fn among_a_thousand_shards_the_short_one_comes_first_on_a_dark_phone() {
+    let collection = |number: usize| {
+        let shard =
+            |id| json!({"id": id, "copies": [[0], [if (number, id) == (99, 3) { 1 } else { 2 }]]});
+        json!({"name": format!("tenant-{number}"), "factor": 2, "transfers": [], "shards": Vec::from_iter((0..10).map(shard))})
+    };
+    let mut many = overview();
+    many["cluster"]["collections"] = (0..100).map(collection).collect();
+    many["cluster"]["shards"]["all"] = 1000.into();
+    let phone = [
+        "--window-size=500,2400",
+        "--blink-settings=preferredColorScheme=0",
+    ];
+    let Some(page) = drawn(serve(Some(many)).await, "thousand", &phone).await else {
+        return;
+    };
+    let first = page.split_once("<h3>tenant-").unwrap().1;
+    assert!(first.starts_with("99<"), "{page}");
 }

@@ -258,9 +258,13 @@ async fn play(world: &World, case: &Case, sign: Option<&str>) -> bool {
         }
     };
     let both = futures::future::try_join((case.run)(world), shown);
+    let longest = world
+        .setup
+        .longest
+        .saturating_add(world.lasting.unwrap_or_default());
     let playing = AssertUnwindSafe(both).catch_unwind();
     let result = tokio::select! {
-        result = tokio::time::timeout(world.setup.longest, playing) => result,
+        result = tokio::time::timeout(longest, playing) => result,
         _ = tokio::signal::ctrl_c() => {
             let failure = Failure::new("the rehearsal ran to its end", "interrupted");
             world.judge.fail(failure, &[], &world.timeline);

@@ -55,6 +55,7 @@ async fn never_ready(world: &World) -> Result<(), Failure> {
 async fn run(world: &World, bad: Change, launches: usize) -> Result<(), Failure> {
     let points = begin(world).await?;
     let begun = world.rolls("a bad revision was rolled out and taken back")?;
+    world.fault(&[], "a revision that does not run");
     let revision = world.ecs.deploy(bad);
     let bound = (GRACE + timing::ROLL) * 2;
     let of = |wanted: u32| {

@@ -48,6 +48,20 @@ const SIGNS: &[(&str, &[&str])] = &[
             "crash-loop-one",
         ],
     ),
+    ("entrypoint_shards_diverged", &["diverged"]),
+    ("entrypoint_sets_bad", &["corrupt-set"]),
+    (
+        r#"entrypoint_events_total{event="generation.abandoned"}"#,
+        &[
+            "founder-dies/after-claim",
+            "founder-dies/qdrant-up",
+            "founder-sleeps",
+        ],
+    ),
+    (
+        r#"entrypoint_events_total{event="join.failed"}"#,
+        &["rollout-bad-image/never-ready"],
+    ),
     ("entrypoint_dns_fails", &["dns-empty/servfail"]),
     (
         "entrypoint_restoring",
