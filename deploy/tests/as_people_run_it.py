@@ -10,6 +10,7 @@ import json
 import os
 import subprocess
 import tempfile
+import time
 import unittest
 from pathlib import Path
 
@@ -108,11 +109,25 @@ class Image(unittest.TestCase):
         # Memory holds the store only while somebody has mounted it.
         keeper = self.start(*options, "--entrypoint=sleep", command=("600",))
         first = write(self.start(*options))
-        docker("exec", first, "./entrypoint", "backup", "create", "--wait")
+        made, verified, going = (
+            json.loads(docker("exec", first, "./entrypoint", "backup", *command.split(), "--json"))
+            for command in ("create --wait", "verify", "prune --dry-run")
+        )
+        assert (verified[-1]["set"], verified[-1]["files"]["good"], going) == (made["set"], 1, [])
         until("it is counted", lambda: "entrypoint_backup_added_bytes_total 0" not in get(first, "/metrics", 6336))
         docker("kill", first)
         docker("exec", keeper, "sh", "-c", "! cat /dev/zero >snapshots/filler 2>/dev/null")
         assert has_the_point(self.start(*options))
+
+    def test_a_disk_that_runs_full_is_an_alarm_within_30_seconds(self) -> None:
+        disk = self.make("volume", "-otype=tmpfs", "-odevice=tmpfs", "-oo=size=2g,uid=1000")
+        task = write(self.start(f"-v{disk}:/qdrant/storage"))
+        alarm = 'entrypoint_alarm{name="disk_full"} 1'
+        assert alarm not in get(task, "/metrics", 6336)
+        docker("exec", task, "sh", "-c", "! cat /dev/zero >storage/filler 2>/dev/null")
+        deadline = time.monotonic() + 30
+        until("it is an alarm", lambda: alarm in get(task, "/metrics", 6336))
+        assert time.monotonic() < deadline
 
     def test_a_repair_behind_a_proxy_and_in_two_networks(self) -> None:
         options = [f"-v{self.make('volume')}:/qdrant/snapshots", "--network-alias=qdrant", *QUICK]

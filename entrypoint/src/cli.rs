@@ -13,7 +13,7 @@ use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 
 use self::query::AlarmsForm;
-use crate::config::{Config, ProcessEnv, render_check, render_markdown};
+use crate::config::{Config, ProcessEnv, check_as_json, render_check, render_markdown};
 use crate::qdrant::process::passthrough;
 use crate::repair::pause;
 use crate::{backup, run};
@@ -112,6 +112,9 @@ enum Command {
         /// Print the reference of all variables instead.
         #[arg(long)]
         markdown: bool,
+        /// As JSON.
+        #[arg(long, conflicts_with = "markdown")]
+        json: bool,
     },
 }
 
@@ -131,6 +134,9 @@ enum BackupCommand {
         /// Only this backup.
         #[arg(long, alias = "set")]
         backup: Option<BackupId>,
+        /// As JSON.
+        #[arg(long)]
+        json: bool,
     },
     /// Ask for a backup now, through any task of the cluster.
     #[command(alias = "take")]
@@ -144,12 +150,18 @@ enum BackupCommand {
         /// Wait until there is one, at most 40 minutes.
         #[arg(long)]
         wait: bool,
+        /// As JSON.
+        #[arg(long)]
+        json: bool,
     },
     /// What the next deletion would take, and why. Changes nothing.
     Prune {
         /// There is nothing else: the controller deletes by itself.
         #[arg(long)]
         dry_run: bool,
+        /// As JSON.
+        #[arg(long)]
+        json: bool,
     },
     /// Keep a backup until its pin is taken away.
     Pin {
@@ -298,7 +310,7 @@ pub fn main(args: Vec<OsString>) -> u8 {
 fn command(runtime: &tokio::runtime::Runtime, command: Command) -> u8 {
     // What is the same everywhere needs no configuration.
     match command {
-        Command::CheckConfig { markdown: true } => {
+        Command::CheckConfig { markdown: true, .. } => {
             print!("{}", render_markdown());
             return 0;
         }
@@ -362,21 +374,26 @@ fn command(runtime: &tokio::runtime::Runtime, command: Command) -> u8 {
         Command::Backup { command } => runtime.block_on(async {
             match command {
                 BackupCommand::List { json } => backup::command::list(&config, json).await,
-                BackupCommand::Verify { directory, backup } => {
-                    backup::command::checked(&config, directory, backup).await
-                }
+                BackupCommand::Verify {
+                    directory,
+                    backup,
+                    json,
+                } => backup::command::checked_as(&config, directory, backup, json).await,
                 BackupCommand::Create {
                     collection,
                     owner,
                     wait,
+                    json,
                 } => {
                     let wish = backup::request::RequestedBackup {
                         collection: collection.map(CollectionName),
                         owner: owner.unwrap_or_else(user),
                     };
-                    backup::create_command::take(&config, &wish, wait).await
+                    backup::create_command::take_as(&config, &wish, wait, json).await
                 }
-                BackupCommand::Prune { dry_run } => backup::command::prune(&config, dry_run).await,
+                BackupCommand::Prune { dry_run, json } => {
+                    backup::command::prune_as(&config, dry_run, json).await
+                }
                 BackupCommand::Pin {
                     backup,
                     reason,
@@ -403,6 +420,10 @@ fn command(runtime: &tokio::runtime::Runtime, command: Command) -> u8 {
         Command::Events { json } => runtime.block_on(query::events(&config, json)),
         Command::Canary { json } => runtime.block_on(query::canary(&config, json)),
         Command::Restore(restore) => runtime.block_on(restore.run(&config)),
+        Command::CheckConfig { json: true, .. } => {
+            println!("{:#}", check_as_json(&config));
+            0
+        }
         // The last two were answered above.
         Command::CheckConfig { .. } | Command::Alarms { .. } | Command::Completions { .. } => {
             print!("{}", render_check(&config));

@@ -17,7 +17,6 @@ use planner::observation::Disk as View;
 use planner::records::{DataLabel, FORMAT};
 
 pub use lock::Held;
-pub(crate) use raft::alike;
 
 const OURS: &str = ".entrypoint";
 const LABEL: &str = "stamp.json";
@@ -66,7 +65,7 @@ pub enum DiskError {
     },
     /// Its peers would not understand it, or it them.
     #[error(
-        "the data in {path} belongs to a cluster whose peers are reached at {theirs}, and this one would be at {ours}: TLS between peers cannot be switched on or off where there are several; set QDRANT__CLUSTER__P2P__ENABLE_TLS as it was"
+        "the data in {path} belongs to a cluster whose peers are reached at {theirs}, and this one would be at {ours}: TLS between peers cannot be switched on or off without ENTRYPOINT_MIXED_TLS; set QDRANT__CLUSTER__P2P__ENABLE_TLS as it was"
     )]
     Mixed {
         /// The storage directory.
@@ -297,7 +296,7 @@ impl Disk {
         for path in self.qdrants_files()? {
             match (&quarantined, path.file_name()) {
                 (Some(quarantined), Some(name)) => {
-                    fs::rename(&path, quarantined.join(name)).at("set aside", &path)?;
+                    fs::rename(&path, quarantined.join(name)).at("quarantine", &path)?;
                 }
                 _ if path.is_dir() && !path.is_symlink() => {
                     fs::remove_dir_all(&path).at("remove", &path)?;

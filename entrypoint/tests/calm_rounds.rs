@@ -298,14 +298,14 @@ async fn of_three_and_of_thirty(net: u8, leads: bool) -> Asked {
 async fn a_calm_member_asks_as_much_among_thirty_as_among_three() {
     let asked = of_three_and_of_thirty(1, false).await;
     let all: usize = asked.own_qdrant.values().sum();
-    assert!(all <= 3, "{asked:?}");
+    assert!(all <= 2, "{asked:?}");
 }
 
 #[tokio::test]
 async fn a_calm_controller_asks_as_much_among_thirty_as_among_three() {
     let asked = of_three_and_of_thirty(3, true).await;
     let all: usize = asked.own_qdrant.values().sum();
-    assert!(all <= 4, "as a member, and one: {asked:?}");
+    assert!(all <= 3, "as a member, and one: {asked:?}");
     assert!(
         !asked
             .own_qdrant

@@ -5,6 +5,8 @@
 use std::io::{Read, Write};
 use std::process::{Command, Output};
 
+use serde_json::{Value, json};
+
 /// Runs the program with nothing in its environment but this.
 fn entrypoint(args: &[&str], env: &[(&str, &str)]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_entrypoint"))
@@ -148,4 +150,37 @@ fn commands_of_the_first_release_go_on_working() {
             stderr(&output)
         );
     }
+}
+
+#[test]
+fn the_configuration_as_json_hides_secrets() {
+    let name = "QDRANT__SERVICE__API_KEY";
+    let output = entrypoint(&["check-config", "--json"], &[(name, "sesame")]);
+    let said: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let key = json!({"name": name, "value": "(hidden)", "source": "set", "file": null});
+    assert!(
+        said["variables"].as_array().unwrap().contains(&key),
+        "{said}"
+    );
+    assert!(!said.to_string().contains("sesame"));
+}
+
+#[test]
+fn a_backup_that_may_or_may_not_be_deleted_is_unread_and_a_broken_one_wrong() {
+    let store = tempfile::tempdir().unwrap();
+    let folder = store.path().join("sets/20260228T091500Z");
+    std::fs::create_dir_all(&folder).unwrap();
+    let verify = |code, finding: &str| {
+        let output = entrypoint(
+            &["backup", "verify", "--json", store.path().to_str().unwrap()],
+            &[],
+        );
+        assert_eq!(output.status.code(), Some(code), "{}", stderr(&output));
+        let said: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(said[0]["files"][finding][0].is_string(), "{said}");
+    };
+    std::fs::write(folder.join("manifest.json"), "{").unwrap();
+    verify(1, "wrong");
+    std::os::unix::fs::symlink("tombstone.json", folder.join("tombstone.json")).unwrap();
+    verify(69, "unread");
 }

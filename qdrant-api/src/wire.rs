@@ -87,7 +87,7 @@ pub enum Broken {
 /// The one that was asked answers in plain text.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "it speaks no TLS and this task nothing else: TLS cannot be switched on in a rollout between peers, nor for clients where peers have it"
+    "it speaks no TLS and this task nothing else: to switch TLS on, roll out ENTRYPOINT_MIXED_TLS=true first"
 )]
 struct NoTls;
 

@@ -14,7 +14,7 @@ use crate::store::{Stored, Sum};
 pub(super) const WAIT: Duration = Duration::from_secs(600);
 
 /// What one check of a backup came to.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, serde::Serialize)]
 pub struct Checked {
     /// Files that are good.
     pub good: usize,

@@ -1,4 +1,4 @@
-//! `entrypoint snapshots …`: lists backups, why each is kept, and whether its files are intact.
+//! `entrypoint backup …`: lists backups, why each is kept, and whether its files are intact.
 //! Reads the store alone, needs no running task and changes nothing. The controller judges anew
 //! before it deletes.
 
@@ -9,10 +9,12 @@ use planner::backup::catalog::{BackupState, KnownBackup};
 use planner::backup::folder::RecordRead;
 use planner::backup::prune::retention::{RetentionDecision, decide_retention};
 use planner::ids::{StoreId, TaskId};
+use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::records::backup::{BackupManifest, Tombstone};
 use serde::Serialize;
+use serde_json::json;
 
 use super::catalog::{Known, look};
 use super::check_files::{Checked, check};
@@ -43,14 +45,12 @@ struct Judged {
 
 /// Prints every backup with why it is kept, or that it goes. Gives the exit code.
 pub async fn list(config: &Config, json: bool) -> u8 {
-    match judged(config).await {
-        Ok(backups) if json => match serde_json::to_string_pretty(&backups) {
-            Ok(text) => println!("{text}"),
-            Err(error) => {
-                eprintln!("entrypoint: backup: write them as JSON: {error}");
-                return WRONG;
-            }
-        },
+    print(judged(config).await, json)
+}
+
+fn print(backups: Result<Vec<Judged>, String>, json: bool) -> u8 {
+    match backups {
+        Ok(backups) if json => println!("{:#}", json!(backups)),
         Ok(backups) => print!("{}", shown(&backups, table::width())),
         Err(why) => {
             eprintln!("entrypoint: backup: {why}");
@@ -70,6 +70,10 @@ fn shown(backups: &[Judged], width: u16) -> String {
 
 /// What would be deleted next, and why: what [`list`] says of those that are not kept. Gives the exit code.
 pub async fn prune(config: &Config, dry_run: bool) -> u8 {
+    prune_as(config, dry_run, false).await
+}
+
+pub(crate) async fn prune_as(config: &Config, dry_run: bool, json: bool) -> u8 {
     if !dry_run {
         eprintln!(
             "entrypoint: backup: the controller's task deletes by itself what is not kept; \
@@ -77,20 +81,15 @@ pub async fn prune(config: &Config, dry_run: bool) -> u8 {
         );
         return EX_CONFIG;
     }
-    match judged(config).await {
-        Ok(mut backups) => {
-            backups.retain(|one| !one.kept);
-            match backups.is_empty() {
-                true => println!("nothing: every backup is kept"),
-                false => print!("{}", shown(&backups, table::width())),
-            }
-            0
-        }
-        Err(why) => {
-            eprintln!("entrypoint: backup: {why}");
-            UNREAD
+    let mut going = judged(config).await;
+    if let Ok(backups) = &mut going {
+        backups.retain(|one| !one.kept);
+        if backups.is_empty() && !json {
+            println!("nothing: every backup is kept");
+            return 0;
         }
     }
+    print(going, json)
 }
 
 /// Every backup, with whether it is kept.
@@ -147,12 +146,21 @@ fn state(backup: &KnownBackup) -> String {
 /// Checks the files of one backup, or of all, in the store of the configuration or in `copy` of
 /// one. Gives the exit code.
 pub async fn checked(config: &Config, copy: Option<PathBuf>, backup: Option<BackupId>) -> u8 {
+    checked_as(config, copy, backup, false).await
+}
+
+pub(crate) async fn checked_as(
+    config: &Config,
+    copy: Option<PathBuf>,
+    backup: Option<BackupId>,
+    json: bool,
+) -> u8 {
     let store = match copy {
         Some(copy) => Ok(Arc::new(DirectoryStore::new(copy)) as Arc<dyn BlobStore>),
         None => store::open(&config.store, &config.aws).map_err(|error| chain(&error)),
     };
     let done = match store {
-        Ok(store) => backups(config, store, backup).await,
+        Ok(store) => backups(config, store, backup, json).await,
         Err(why) => Err(why),
     };
     match done {
@@ -168,6 +176,7 @@ async fn backups(
     config: &Config,
     store: Arc<dyn BlobStore>,
     only: Option<BackupId>,
+    json: bool,
 ) -> Result<u8, String> {
     let backup_store = BackupStore::of(config, store);
     let backup_store = backup_store.map_err(|error| chain(&error))?;
@@ -185,41 +194,21 @@ async fn backups(
             ));
         }
     };
-    let (mut wrong, mut unread, mut checked) = (false, false, 0);
+    let mut all = Vec::new();
     for backup in backups {
-        if !matches!(
-            backup_store
-                .read::<Tombstone>(backup, BackupEntry::Tombstone)
-                .await,
-            RecordRead::Absent
-        ) {
-            println!("{backup}  is being deleted: it counts for nothing");
-            continue;
+        let one = verified(&backup_store, backup).await;
+        if !json {
+            tell(&one);
         }
-        match backup_store
-            .read::<BackupManifest>(backup, BackupEntry::Manifest)
-            .await
-        {
-            RecordRead::Absent => println!("{backup}  has no manifest: it counts for nothing"),
-            RecordRead::Refused(why) => {
-                println!("{backup}  WRONG: {why}");
-                wrong = true;
-            }
-            RecordRead::Unread(why) => {
-                println!("{backup}  not read: {why}");
-                unread = true;
-            }
-            RecordRead::Good(manifest) => {
-                checked += 1;
-                let found = check(&backup_store, &manifest).await;
-                tell(&manifest, &found);
-                wrong |= !found.wrong.is_empty();
-                unread |= !found.unread.is_empty();
-            }
-        }
+        all.push(one);
     }
+    if json {
+        println!("{:#}", json!(all));
+    }
+    let wrong = all.iter().any(|one| !one.files.wrong.is_empty());
+    let unread = all.iter().any(|one| !one.files.unread.is_empty());
     // A folder that is not there looks like one without backups, and says as little.
-    if checked == 0 && !wrong && !unread {
+    if all.iter().all(|one| one.skipped.is_some()) {
         return Err(format!(
             "no finished backup is in {}, so nothing was checked: it must be the folder that holds `sets`",
             backup_store.describe()
@@ -232,10 +221,57 @@ async fn backups(
     })
 }
 
-fn tell(manifest: &BackupManifest, found: &Checked) {
-    let backup = manifest.backup;
-    for there in manifest.collections.iter().filter(|there| !there.complete) {
-        println!("{backup}  {} is not whole", there.name);
+/// What reading one backup came to.
+#[derive(Serialize)]
+struct Verified {
+    #[serde(rename = "set")]
+    backup: BackupId,
+    /// Why it counts for nothing.
+    skipped: Option<&'static str>,
+    incomplete: Vec<CollectionName>,
+    files: Checked,
+}
+
+async fn verified(store: &BackupStore, backup: BackupId) -> Verified {
+    let mut found = Verified {
+        backup,
+        skipped: None,
+        incomplete: Vec::new(),
+        files: Checked::default(),
+    };
+    match store
+        .read::<Tombstone>(backup, BackupEntry::Tombstone)
+        .await
+    {
+        RecordRead::Good(_) | RecordRead::Refused(_) => found.skipped = Some("is being deleted"),
+        RecordRead::Unread(why) => found.files.unread.push(why),
+        RecordRead::Absent => match store
+            .read::<BackupManifest>(backup, BackupEntry::Manifest)
+            .await
+        {
+            RecordRead::Absent => found.skipped = Some("has no manifest"),
+            RecordRead::Refused(why) => found.files.wrong.push(why.to_string()),
+            RecordRead::Unread(why) => found.files.unread.push(why),
+            RecordRead::Good(manifest) => {
+                found.files = check(store, &manifest).await;
+                let incomplete = manifest
+                    .collections
+                    .into_iter()
+                    .filter(|there| !there.complete);
+                found.incomplete = incomplete.map(|there| there.name).collect();
+            }
+        },
+    }
+    found
+}
+
+fn tell(one: &Verified) {
+    let (backup, found) = (one.backup, &one.files);
+    if let Some(why) = one.skipped {
+        return println!("{backup}  {why}: it counts for nothing");
+    }
+    for name in &one.incomplete {
+        println!("{backup}  {name} is not whole");
     }
     for why in &found.wrong {
         println!("{backup}  WRONG: {why}");

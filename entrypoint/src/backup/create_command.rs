@@ -27,23 +27,36 @@ const GONE: &str = "the request is gone and no backup has come of it: `set.reque
 /// Asks, and waits when that is wanted. Exit code 0, or 1 when there is no such request, or no
 /// backup.
 pub async fn take(config: &Config, wish: &RequestedBackup, wait: bool) -> u8 {
+    take_as(config, wish, wait, false).await
+}
+
+pub(crate) async fn take_as(config: &Config, wish: &RequestedBackup, wait: bool, json: bool) -> u8 {
     let done = async {
         let record = asked(config, wish).await?;
         let (what, by, token) = (what(&record.scope), &record.by, &record.token);
-        println!(
-            "asked for {what}, by {by} at {}: request {token}",
-            record.at
-        );
-        match wait {
-            true => waited(config, &record).await.map(Some),
-            false => Ok(None),
+        if !json {
+            println!(
+                "asked for {what}, by {by} at {}: request {token}",
+                record.at
+            );
         }
+        let made = match wait {
+            true => Some(waited(config, &record).await?),
+            false => None,
+        };
+        if json {
+            let backup = made.map(|(backup, _)| backup);
+            println!(
+                "{:#}",
+                serde_json::json!({"request": record, "set": backup})
+            );
+        } else if let Some((_, line)) = made {
+            println!("{line}");
+        }
+        Ok::<_, String>(())
     };
     match done.await {
-        Ok(line) => {
-            line.iter().for_each(|line| println!("{line}"));
-            0
-        }
+        Ok(()) => 0,
         Err(why) => {
             eprintln!("entrypoint: backup: {}", why.trim_end());
             1
@@ -62,7 +75,7 @@ async fn asked(config: &Config, wish: &RequestedBackup) -> Result<Record, String
     }
 }
 
-async fn waited(config: &Config, record: &Record) -> Result<String, String> {
+async fn waited(config: &Config, record: &Record) -> Result<(BackupId, String), String> {
     let store = store::open(&config.store, &config.aws).map_err(|error| chain(&error))?;
     let backup_store = BackupStore::of(config, store).map_err(|error| chain(&error))?;
     let end = Instant::now() + LONGEST;
@@ -79,7 +92,7 @@ async fn waited(config: &Config, record: &Record) -> Result<String, String> {
             Ok(Some(found)) => {
                 backup = Some(found);
                 if let Some(over) = outcome(&backup_store, found).await {
-                    return over;
+                    return over.map(|line| (found, line));
                 }
                 format!("backup {found} is being made")
             }

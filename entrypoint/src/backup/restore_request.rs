@@ -5,6 +5,7 @@
 //! compare-and-set: who asks reads its own record back, and is told when another one stands there.
 
 mod choice;
+mod on_record;
 #[cfg(test)]
 mod tests;
 
@@ -12,28 +13,26 @@ use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
 use planner::backup::catalog::KnownBackup;
-use planner::backup::create::plan::CollectionDescriptions;
 use planner::backup::folder::RecordRead;
 use planner::backup::restore::choose::unexplained_losses;
 use planner::backup::restore::decision::{self, DECISION_KEY, DecidedRestore, RestoreDecision};
 use planner::backup::restore::deleted_collections;
 use planner::backup::restore::everything;
 use planner::backup::restore::job;
-use planner::ids::{GenerationId, StoreId, Token};
+use planner::ids::{StoreId, Token};
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
-use planner::records::backup::{BackupManifest, CollectionDescription, Tombstone};
-use planner::records::{self, FORMAT, JOB_KEY, MARK, RestoreJob, RestoreJobState, RestoreProgress};
+use planner::records::backup::{BackupManifest, Tombstone};
+use planner::records::{self, FORMAT, JOB_KEY, RestoreJob, RestoreJobState, RestoreProgress};
 use planner::release::{UNKNOWN, is_older};
 use planner::time::Utc;
 use qdrant_api::Client;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use self::choice::{ExistingCollections, counts, newest, opens, pieces};
+pub(super) use self::on_record::{accepted, believed, reading, unfinished, wish};
 use super::catalog::{BackupCatalog, Known, look};
 use super::{BackupStore, now};
 use crate::config::{Config, RepairMode};
@@ -495,101 +494,4 @@ fn owner(name: &str) -> Result<String, NotTaken> {
         name if name.len() > LONGEST_NAME => bad("the owner of a restore has 200 letters at most"),
         name => Ok(name.to_owned()),
     }
-}
-
-/// The job that stands in the key map.
-///
-/// # Errors
-/// What is there is not believed; for people.
-pub(super) fn believed(value: Option<Value>) -> Result<Option<RestoreJob>, String> {
-    record(JOB_KEY, value)
-}
-
-/// The job that stands in the key map, whether it is over or not.
-///
-/// # Errors
-/// It could not be read, or is not believed; for people.
-pub(super) async fn job(client: &Client) -> Result<Option<RestoreJob>, String> {
-    let value = client.metadata_key(JOB_KEY).await;
-    believed(value.map_err(|error| chain(&error))?)
-}
-
-/// The collections that a restore by hand is making: they are half there, or carry its mark where its
-/// record cannot be read.
-pub(super) async fn unfinished(
-    client: &Client,
-    described: &CollectionDescriptions,
-) -> BTreeSet<CollectionName> {
-    match job(client).await {
-        Ok(job) => job
-            .iter()
-            .flat_map(RestoreJob::unfinished)
-            .cloned()
-            .collect(),
-        Err(_) => {
-            let marked = |seen: &Observed<CollectionDescription>| {
-                let config = seen.known().map(|description| &description.config);
-                config.is_some_and(|config| config["metadata"].get(MARK).is_some())
-            };
-            let marked = described.iter().filter(|(_, seen)| marked(seen));
-            marked.map(|(name, _)| name.clone()).collect()
-        }
-    }
-}
-
-/// The backup that a restore by hand reads.
-///
-/// # Errors
-/// It is not known; for people.
-pub(in crate::backup) async fn reading(client: &Client) -> Result<Option<BackupId>, String> {
-    let job = job(client).await?;
-    Ok(job.filter(|job| !job.is_over()).map(|job| job.backup))
-}
-
-/// The collections that ended in this generation though no backup of it says so
-/// ([`planner::backup::restore::deleted_collections::accepted`]). None where the key map cannot be
-/// read: a later backup says it as well.
-pub(super) async fn accepted(
-    client: &Client,
-    generation: &GenerationId,
-) -> BTreeSet<CollectionName> {
-    let read = async { Ok((read_restore(client).await?, wish(client).await?)) };
-    match read.await {
-        Ok((restore, wish)) => {
-            deleted_collections::accepted(generation, restore.as_ref(), wish.as_ref())
-        }
-        Err::<_, String>(why) => {
-            tracing::debug!("whether a restore says more of what has ended is not known: {why}");
-            BTreeSet::new()
-        }
-    }
-}
-
-/// The decision that stands in the key map.
-///
-/// # Errors
-/// It could not be read, or is not believed; for people.
-pub(super) async fn wish(client: &Client) -> Result<Option<RestoreDecision>, String> {
-    let value = client.metadata_key(DECISION_KEY).await;
-    record(DECISION_KEY, value.map_err(|error| chain(&error))?)
-}
-
-fn record<T: DeserializeOwned>(key: &str, value: Option<Value>) -> Result<Option<T>, String> {
-    let Some(value) = value.filter(|value| !value.is_null()) else {
-        return Ok(None);
-    };
-    let refused = |why: String| {
-        format!(
-            "the key {key} in Qdrant's key map is not read: {why}; delete it, \
-             or use a version of the image that reads it"
-        )
-    };
-    // First, so that a newer record is called newer and not broken.
-    match value.get("format").and_then(Value::as_u64) {
-        Some(format) if format == u64::from(FORMAT) => {}
-        Some(format) => return Err(refused(format!("it has format {format}"))),
-        None => return Err(refused("it has no format".to_owned())),
-    }
-    let read = serde_json::from_value(value);
-    read.map(Some).map_err(|error| refused(error.to_string()))
 }

@@ -1,5 +1,6 @@
 //! What `check-config` prints. Owns the layout; secrets are hidden before they get here.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::{Config, Source, vars::ALL};
@@ -40,4 +41,13 @@ pub fn render_check(config: &Config) -> String {
         let _ = writeln!(text, "warning: {warning}");
     }
     text
+}
+
+/// The same for programs.
+pub fn check_as_json(config: &Config) -> serde_json::Value {
+    serde_json::json!({
+        "variables": config.effective,
+        "for_qdrant": BTreeMap::from_iter(config.qdrant_env_overrides().iter().cloned()),
+        "warnings": config.warnings,
+    })
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Write};
 
 use super::{
     qdrant::{SETTINGS, Value, When},
-    rules::RULES,
+    rules,
     vars::{ALL, Declared, Group},
 };
 
@@ -115,10 +115,13 @@ do not expire.
 and be signed by `QDRANT__TLS__CA_CERT`, for the tasks call each other by address; another one is refused at the
 start. Qdrant reads them again for REST alone: replace the tasks before they expire.
 
-**TLS for clients can be switched on in a rollout** if peers speak plainly: a task that has no TLS yet is asked
-without. **It cannot be switched off in one, and TLS between peers cannot be switched at all**: the new tasks and the
-running ones do not understand each other, so the new ones wait, say why, and do not join. Stop all tasks and start
-them with the other setting; the cluster comes back from its newest backup (docs/backups.md). Between peers at
+**To switch it on or off in a running cluster** takes three rollouts, each to its end, and [patch](../patches/README.md) `0013`:
+
+1. Set `ENTRYPOINT_MIXED_TLS=true`. Tasks then try TLS first and go on without where it is not spoken, which Qdrant logs.
+2. Change the two variables. Until the end clients must try both, which a load balancer cannot: it reaches only one kind.
+3. Remove `ENTRYPOINT_MIXED_TLS`, so that nobody is asked without TLS any more.
+
+A new task whose peers would not understand it waits and says why. Between peers at
 IPv6 addresses Qdrant 1.19 has no TLS. While the store does not answer, no new task can make its certificate and start.
 ";
 
@@ -160,7 +163,7 @@ pub fn render_markdown() -> String {
     }
     text.push_str(TLS);
     text.push_str(RULES_HEAD);
-    for rule in RULES {
+    for rule in rules::all() {
         let _ = writeln!(text, "- {}", rule.text);
     }
     text.push_str(KINDS_HEAD);

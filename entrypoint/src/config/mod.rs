@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-pub use self::check::render_check;
+pub use self::check::{check_as_json, render_check};
 pub use self::docs::render_markdown;
 pub use self::env::{Env, ProcessEnv};
 pub use self::error::{ConfigError, Printable};
@@ -89,6 +89,8 @@ pub struct Config {
     pub control_port: u16,
     /// The address that it listens on.
     pub bind: IpAddr,
+    /// Other tasks may have TLS or not.
+    pub mixed_tls: bool,
     /// Override of our own address.
     pub address: Option<IpAddr>,
     /// Override of our zone.
@@ -198,7 +200,7 @@ pub struct Aws {
 }
 
 /// One variable with the value that is in effect.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Effective {
     /// Name of the variable.
     pub name: &'static str,
@@ -211,7 +213,8 @@ pub struct Effective {
 }
 
 /// Where a value comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Source {
     /// The environment.
     Set,
@@ -264,6 +267,7 @@ impl Config {
             qdrant_bin: r.read(&vars::QDRANT_BIN),
             control_port: r.read(&vars::CONTROL_PORT),
             bind: r.read(&vars::BIND),
+            mixed_tls: r.read(&vars::MIXED_TLS),
             address: r.read(&vars::ADDRESS),
             zone: r.read(&vars::ZONE),
             task_id: r.read(&vars::TASK_ID),

@@ -220,6 +220,8 @@ variables! {
         "The port of /livez, /readyz, /metrics and /v1/*.");
     BIND: IpAddr = var("ENTRYPOINT_BIND", Group::Process, || IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         "The address that the control port listens on; on a network of IPv6 alone `::`.");
+    MIXED_TLS: bool = var("ENTRYPOINT_MIXED_TLS", Group::Process, || false,
+        "Whether this task calls tasks with TLS and tasks without, while [TLS is switched](#tls).");
 
     ADDRESS: Option<IpAddr> = derived("ENTRYPOINT_ADDRESS", Group::Identity,
         "task metadata, else the only network interface, else the one that DNS lists",
@@ -378,7 +380,7 @@ variables! {
     QDRANT_ENABLE_TLS: bool = var("QDRANT__SERVICE__ENABLE_TLS", Group::Qdrant, || false,
         "TLS on Qdrant's ports for clients, and on the control port, which takes plain HTTP as well.");
     QDRANT_P2P_TLS: bool = var("QDRANT__CLUSTER__P2P__ENABLE_TLS", Group::Qdrant, || false,
-        "TLS between peers. A cluster has it from its beginning to its end.");
+        "TLS between peers.");
     QDRANT_TLS_CERT: Option<PathBuf> = derived("QDRANT__TLS__CERT", Group::Qdrant, MADE,
         "A certificate of yours, with its chain, for clients and for peers; it names this task's address.");
     QDRANT_TLS_KEY: Option<PathBuf> = derived("QDRANT__TLS__KEY", Group::Qdrant, MADE, "Its key.");

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use planner::ids::PeerId;
+use planner::membership::mixed_tls::alike;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -136,11 +137,6 @@ pub(super) fn follow_address(storage: &Path, uri: &str) -> Result<(), DiskError>
     addresses.insert(us, uri.into());
     let bytes = serde_json::to_vec(&all).map_err(|error| unreadable(&path, &error))?;
     replace(storage, FILE, &bytes)
-}
-
-/// Whether peers at these two speak TLS both, or neither.
-pub(crate) fn alike(one: &str, other: &str) -> bool {
-    one.starts_with("https:") == other.starts_with("https:")
 }
 
 fn unreadable(path: &Path, error: &serde_json::Error) -> DiskError {

@@ -68,6 +68,7 @@ impl ActionRunner<'_> {
         let label = seen.disk.label.as_ref();
         self.qdrant
             .expect_restore(label.is_some_and(|label| label.restore));
+        self.qdrant.expect_peers(seen);
         match action {
             Action::Wait => Ok(()),
             Action::Claim {
@@ -108,7 +109,10 @@ impl ActionRunner<'_> {
             Action::StartFounder => Ok(self.qdrant.start(Start::Found).await?),
             Action::StartMember => {
                 self.let_go(seen).await?;
-                self.disk.follow_address(self.qdrant.uri())?;
+                match self.disk.follow_address(self.qdrant.uri()) {
+                    Err(DiskError::Mixed { .. }) if self.qdrant.may_differ_in_tls() => {}
+                    followed => followed?,
+                }
                 Ok(self.qdrant.start(Start::Own).await?)
             }
             Action::StopForClaim(held) => self.stop_for_claim(held).await,

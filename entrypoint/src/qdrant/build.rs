@@ -21,7 +21,7 @@ const LONGEST: Duration = Duration::from_secs(10);
 const LARGEST: u64 = 4 << 10;
 
 /// What each patch gives that a Qdrant without it lacks; the marker itself gives nothing.
-const GIVES: [(&str, &str); 12] = [
+const GIVES: [(&str, &str); 13] = [
     (
         "no-accidental-founder",
         "an empty disk founds a second cluster whenever nobody tells it of the first; only this entrypoint keeps it from that",
@@ -66,6 +66,10 @@ const GIVES: [(&str, &str); 12] = [
     (
         "closed-for-restore",
         "what clients write during the restore after a total loss is acknowledged and lost",
+    ),
+    (
+        "mixed-tls",
+        "TLS between peers cannot be switched in a rollout",
     ),
 ];
 

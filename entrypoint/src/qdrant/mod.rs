@@ -6,37 +6,40 @@ mod apart;
 mod build;
 mod env;
 mod keys;
+mod observe;
 mod ports;
 pub mod process;
+mod start;
+#[cfg(test)]
+mod tests;
 mod watch;
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use planner::ids::PeerId;
-use planner::observation::{Child as ChildView, Qdrant as View};
-use planner::observed::Observed;
-use planner::records::{ClusterIdentity, DataLabel};
+use planner::membership::mixed_tls::unreachable_peer;
+use planner::observation::Observation;
+use planner::records::ClusterIdentity;
 use planner::restart::{RestartPolicy, Restarts};
-use qdrant_api::{ApiKey, BaseUrl, Client, Cluster, ClusterInfo, ConsensusThread};
+use qdrant_api::{ApiKey, BaseUrl, Client, ClusterInfo};
 
 use crate::config::Config;
+use crate::events;
 use crate::membership::suspension::Suspension;
 use crate::qdrant::process::recovery::{self, Recovery};
-use crate::qdrant::process::{Child, Environment, Exit, Oom, Output, SpawnError, Spec, Stopped};
+use crate::qdrant::process::{Child, Exit, Oom, SpawnError, Stopped};
 use crate::tls::Tls;
-use crate::{disk, events};
 
-use self::apart::{ClosedClientPorts, IsolatedPorts};
 use self::watch::{CommitProbe, ReadyWatch};
 
 pub use self::build::Build;
 pub use self::keys::{parse_restore, read_cluster_identity, read_orders, read_restore};
 pub use self::ports::check as check_ports;
+pub(crate) use self::start::FOUNDER;
+pub use self::start::Start;
 pub use self::watch::probe_commit;
 
 /// What went wrong with our own Qdrant.
@@ -50,7 +53,7 @@ pub enum QdrantError {
     Apart(#[source] std::io::Error),
     /// Its peers would not understand it, or it them.
     #[error(
-        "the peers of the running cluster are reached at {theirs} and this one would be at {ours}: TLS between peers cannot be switched on or off in a rollout; set QDRANT__CLUSTER__P2P__ENABLE_TLS as it was, or stop all tasks first and let the new ones restore (docs/configuration.md, TLS)"
+        "the peers of the running cluster are reached at {theirs} and this one would be at {ours}: TLS between peers cannot be switched on or off before every task has ENTRYPOINT_MIXED_TLS=true and our patches; set QDRANT__CLUSTER__P2P__ENABLE_TLS as it was, and roll that out first (docs/configuration.md, TLS)"
     )]
     Mixed {
         /// Through which peer it was to join.
@@ -61,59 +64,6 @@ pub enum QdrantError {
     /// The REST client could not be built.
     #[error("set up the client for Qdrant at {0}")]
     Client(String, #[source] Box<dyn std::error::Error + Send + Sync>),
-}
-
-/// Tells a Qdrant with our patch *no accidental founder* that it is to begin a cluster on its empty disk; any
-/// other does so without, and takes no notice.
-pub(crate) const FOUNDER: &str = "QDRANT_FOUNDER";
-
-/// A restore has Qdrant fetch its files from this program.
-const URL_RECOVERY: &str = "QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY";
-
-/// As what Qdrant is started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start<'a> {
-    /// As the first peer of a new cluster, when nothing is on its disk yet.
-    Found,
-    /// With what is on its disk.
-    Own,
-    /// To join through this peer.
-    Join {
-        /// The peer's URI.
-        uri: &'a str,
-    },
-    /// Its Raft state is begun anew with itself as the only voter; the data stays.
-    Reinit,
-    /// Its Raft state is begun anew to join through this peer; peer id and data stay.
-    Rejoin {
-        /// The peer's URI.
-        uri: &'a str,
-    },
-}
-
-impl<'a> Start<'a> {
-    fn bootstrap(self) -> Option<&'a str> {
-        match self {
-            Self::Found | Self::Own | Self::Reinit => None,
-            Self::Join { uri } | Self::Rejoin { uri } => Some(uri),
-        }
-    }
-
-    /// Qdrant does this again at every start with the flag (docs/qdrant.md).
-    fn reinit(self) -> bool {
-        matches!(self, Self::Reinit | Self::Rejoin { .. })
-    }
-
-    fn args(self, uri: &str) -> Vec<OsString> {
-        let mut args: Vec<OsString> = vec!["--uri".into(), uri.into()];
-        if let Some(bootstrap) = self.bootstrap() {
-            args.extend(["--bootstrap".into(), bootstrap.into()]);
-        }
-        if self.reinit() {
-            args.push("--reinit".into());
-        }
-        args
-    }
 }
 
 /// What every start of Qdrant has in common.
@@ -130,7 +80,7 @@ struct Here {
     address: IpAddr,
     api_key: Option<ApiKey>,
     tls: Option<Tls>,
-    /// Whether clients speak TLS with it.
+    /// Whether TLS is tried first.
     secure: bool,
 }
 
@@ -180,8 +130,13 @@ pub struct Qdrant {
     refuses_us: Option<String>,
     /// It was to join peers that it would not understand.
     mixed: Option<String>,
+    wants_mixed_tls: bool,
+    /// The URI of a peer that would not understand it, or it that peer.
+    unreachable: Option<String>,
     last_exit: Option<Exit>,
     last: Option<ClusterInfo>,
+    /// The commit index at which its key map held no orders, and when.
+    no_orders_at: Option<(u64, Instant)>,
     ready: ReadyWatch,
     cluster_identity: Option<ClusterIdentity>,
     commit: CommitProbe,
@@ -197,6 +152,11 @@ impl Qdrant {
         );
         let mut env = env::of(config, address, std::env::vars_os());
         env.extend(tls.iter().flat_map(Tls::env));
+        env.extend(
+            config
+                .mixed_tls
+                .then(|| ("QDRANT_MIXED_TLS".into(), "true".into())),
+        );
         let api_key = config
             .qdrant
             .api_key
@@ -204,7 +164,8 @@ impl Qdrant {
             .map(|key| ApiKey::new(key.expose()))
             .transpose()
             .map_err(|error| QdrantError::Client(uri.clone(), Box::new(error)))?;
-        let secure = config.qdrant.tls;
+        // Others are asked as our own is.
+        let secure = config.qdrant.tls || config.mixed_tls;
         let here = Here {
             // A user's certificate names the address of the task, and loopback hardly ever. Where IPv6 is off, `::` means
             // all addresses of IPv4, and there is no loopback of IPv6.
@@ -243,8 +204,11 @@ impl Qdrant {
             restoring: false,
             refuses_us: None,
             mixed: None,
+            wants_mixed_tls: config.mixed_tls,
+            unreachable: None,
             last_exit: None,
             last: None,
+            no_orders_at: None,
             ready: ReadyWatch::default(),
             cluster_identity: None,
             commit: CommitProbe::default(),
@@ -292,6 +256,25 @@ impl Qdrant {
         self.restoring = restoring;
     }
 
+    /// Whether it can call peers with TLS and peers without.
+    pub fn mixes_tls(&self) -> bool {
+        self.wants_mixed_tls
+            && self
+                .build
+                .as_ref()
+                .is_ok_and(|build| build.patches.contains("mixed-tls"))
+    }
+
+    /// Whether it and the members that answer can call each other, whoever of them has TLS.
+    pub fn may_differ_in_tls(&self) -> bool {
+        self.mixes_tls() && self.unreachable.is_none()
+    }
+
+    /// Among whom it would be a peer.
+    pub fn expect_peers(&mut self, seen: &Observation) {
+        self.unreachable = unreachable_peer(seen, self.uri(), self.mixes_tls()).map(str::to_owned);
+    }
+
     /// What a person must look at.
     pub fn alarm(&self) -> Option<String> {
         if self.mixed.is_some() {
@@ -301,88 +284,6 @@ impl Qdrant {
         Some(format!(
             "our own Qdrant refuses this task's API key ({why}): is a key set where only Qdrant reads it? `entrypoint check-config` prints what is read"
         ))
-    }
-
-    /// Starts it.
-    pub async fn start(&mut self, how: Start<'_>) -> Result<(), QdrantError> {
-        let args = how.args(&self.start.uri);
-        let bootstrap = how.bootstrap();
-        if let Some(theirs) = bootstrap.filter(|uri| !disk::alike(uri, &self.start.uri)) {
-            let mixed = QdrantError::Mixed {
-                theirs: theirs.to_owned(),
-                ours: self.start.uri.clone(),
-            };
-            self.mixed = Some(mixed.to_string());
-            return Err(mixed);
-        }
-        let mut env = self.env(how);
-        let recovering = self.recover_next.take();
-        self.recovering = recovering.is_some();
-        if let Some(message) = recovering {
-            env.push((recovery::RECOVERY_MODE.into(), message));
-        }
-        let mut spec = Spec::new(self.start.program.clone(), args, Environment::Exactly(env));
-        // Qdrant writes its own lines to our own output.
-        spec.output = Output::Inherited;
-        let child = process::spawn(spec).await?;
-        tracing::info!(
-            event = events::QDRANT_STARTED,
-            pid = child.pid(),
-            uri = self.start.uri,
-            bootstrap,
-            reinit = how.reinit(),
-            "Qdrant was started"
-        );
-        self.joining = bootstrap.is_some();
-        self.forget();
-        self.still.of(Some(child.clone()));
-        self.child = Some(child);
-        Ok(())
-    }
-
-    /// The variables for this start.
-    fn env(&self, how: Start<'_>) -> env::Variables {
-        let founds = (how == Start::Found).then_some(FOUNDER);
-        let restores = self.restoring.then_some(URL_RECOVERY);
-        let allowed = founds.into_iter().chain(restores);
-        let mut env = self.start.env.clone();
-        env.extend(allowed.map(|name| (name.into(), "true".into())));
-        env
-    }
-
-    /// Starts it with what is on its disk where nobody reaches it: on loopback, at ports that nobody knows,
-    /// with a key that nobody has. Gives who may talk to it.
-    pub async fn start_apart(&mut self, patience: Duration) -> Result<Client, QdrantError> {
-        let key = uuid::Uuid::new_v4().simple().to_string();
-        let apart = IsolatedPorts::find().map_err(QdrantError::Apart)?;
-        let secret = ApiKey::new(key.clone())
-            .map_err(|error| QdrantError::Client("loopback".to_owned(), Box::new(error)))?;
-        let there = Here {
-            address: Ipv4Addr::LOCALHOST.into(),
-            api_key: Some(secret),
-            tls: None,
-            secure: false,
-        };
-        let client = there.client(apart.http, patience)?;
-        self.start_with(apart.env(&key)).await?;
-        Ok(client)
-    }
-
-    /// Starts it with what is on its disk where no client reaches it, and its peers do: at ports for clients
-    /// that nobody knows. From then on it is asked there, with this patience.
-    pub async fn start_shut(&mut self, patience: Duration) -> Result<(), QdrantError> {
-        let shut = ClosedClientPorts::find().map_err(QdrantError::Apart)?;
-        self.client = self.here.client(shut.http, patience)?;
-        self.start_with(shut.env()).await
-    }
-
-    async fn start_with(&mut self, over: Vec<(OsString, OsString)>) -> Result<(), QdrantError> {
-        let env = std::mem::take(&mut self.start.env);
-        self.start.env.clone_from(&env);
-        self.start.env.extend(over);
-        let started = self.start(Start::Own).await;
-        self.start.env = env;
-        started
     }
 
     /// It has joined: from now on its ends are ordinary ends.
@@ -399,6 +300,7 @@ impl Qdrant {
     fn forget(&mut self) {
         self.resting_until = None;
         self.last = None;
+        self.no_orders_at = None;
         self.refuses_us = None;
         self.mixed = None;
         self.ready = ReadyWatch::default();
@@ -563,96 +465,6 @@ impl Qdrant {
         self.last.as_ref()
     }
 
-    /// Looks at it: the process, then its REST interface. `restoring` is the data label of a
-    /// generation whose restore we have not seen finished.
-    pub async fn look(&mut self, probe_commit: bool, restoring: Option<&DataLabel>) -> ChildView {
-        self.notice_exit();
-        if self.child.is_none() {
-            return match &self.resting_until {
-                Some((until, why)) if Instant::now() < *until => ChildView::Resting(why.clone()),
-                _ => ChildView::Stopped,
-            };
-        }
-        let still = self.still.clone();
-        tokio::select! {
-            biased;
-            () = still.begins() => {
-                ChildView::Running(Observed::Unknown("it was made to stand still".to_owned()))
-            }
-            view = self.ask(probe_commit, restoring) => view,
-        }
-    }
-
-    async fn ask(&mut self, probe_commit: bool, restoring: Option<&DataLabel>) -> ChildView {
-        let answer = self.client.cluster().await;
-        self.refuses_us = match &answer {
-            Err(error) if matches!(error.code(), Some(401 | 403)) => Some(error.to_string()),
-            _ => None,
-        };
-        let info = match answer {
-            Ok(Cluster::Enabled(info)) => info,
-            Ok(Cluster::Disabled) => {
-                return ChildView::Running(Observed::Unknown("cluster mode is off".to_owned()));
-            }
-            Err(error) => return ChildView::Running(Observed::Unknown(crate::log::chain(&error))),
-        };
-        let cluster_identity = self.cluster_identity().await;
-        let orders = match read_orders(&self.client).await {
-            Ok(orders) => Observed::Known(orders),
-            Err(why) => Observed::Unknown(why),
-        };
-        let restored = match restoring {
-            Some(label) => self.restored(label).await,
-            None => Observed::Unknown("not asked for".to_owned()),
-        };
-        let commits = self.commit.look(&self.client, probe_commit);
-        let view = View {
-            peer_id: PeerId(info.peer_id),
-            leads: info.leads_itself(),
-            has_leader: info.raft.leader.is_some(),
-            is_voter: info.raft.is_voter,
-            peers: info
-                .peers
-                .keys()
-                .copied()
-                .map(PeerId)
-                .collect::<BTreeSet<_>>(),
-            consensus_stopped: matches!(info.consensus_thread, ConsensusThread::Stopped),
-            ready: self.ready.look(&self.client),
-            cluster_identity,
-            commits,
-            commit: info.raft.commit,
-            orders,
-            restored,
-        };
-        self.last = Some(info);
-        ChildView::Running(Observed::Known(view))
-    }
-
-    /// The formed record in our key map. A complete one does not change any more, but for that its restore
-    /// is finished, which is read elsewhere.
-    async fn cluster_identity(&mut self) -> Observed<Option<ClusterIdentity>> {
-        if let Some(cluster_identity) = &self.cluster_identity
-            && cluster_identity.complete
-        {
-            return Observed::Known(Some(cluster_identity.clone()));
-        }
-        match read_cluster_identity(&self.client).await {
-            Ok(cluster_identity) => {
-                self.cluster_identity.clone_from(&cluster_identity);
-                Observed::Known(cluster_identity)
-            }
-            Err(why) => Observed::Unknown(why),
-        }
-    }
-
-    async fn restored(&self, label: &DataLabel) -> Observed<bool> {
-        match read_restore(&self.client).await {
-            Ok(restore) => Observed::Known(restore.is_some_and(|r| r.is_finished_for(label))),
-            Err(why) => Observed::Unknown(why),
-        }
-    }
-
     /// Ends with the child; for ever when there is none.
     pub async fn ended(child: Option<Child>) {
         match child {
@@ -660,79 +472,6 @@ impl Qdrant {
                 child.wait().await;
             }
             None => std::future::pending().await,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use axum::http::StatusCode;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_qdrant_that_refuses_our_key_is_an_alarm_until_it_does_not() {
-        let at = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = at.local_addr().unwrap().port().to_string();
-        let refuses = axum::Router::new().fallback(|| async { StatusCode::UNAUTHORIZED });
-        let server = tokio::spawn(async move { axum::serve(at, refuses).await });
-        let env = BTreeMap::from([
-            ("QDRANT__SERVICE__HOST", "127.0.0.1"),
-            ("QDRANT__SERVICE__HTTP_PORT", &port),
-        ]);
-        let config = Config::from_env(&env).unwrap();
-        let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
-        let view = qdrant.ask(false, None).await;
-        assert!(matches!(&view, ChildView::Running(Observed::Unknown(why)) if why.contains("401")));
-        let alarm = qdrant.alarm().unwrap();
-        assert!(alarm.contains("refuses this task's API key"), "{alarm}");
-        server.abort();
-        assert!(server.await.unwrap_err().is_cancelled());
-        qdrant.ask(false, None).await;
-        assert_eq!(qdrant.alarm(), None);
-    }
-
-    #[test]
-    fn a_restore_fetches_its_files_whatever_is_set() {
-        let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
-        let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
-        let refused = (URL_RECOVERY.into(), "false".into());
-        qdrant.start.env.push(refused.clone());
-        assert_eq!(qdrant.env(Start::Own).last(), Some(&refused));
-        qdrant.expect_restore(true);
-        let allowed = (URL_RECOVERY.into(), "true".into());
-        assert_eq!(qdrant.env(Start::Own).last(), Some(&allowed));
-    }
-
-    #[tokio::test]
-    async fn nobody_joins_peers_that_speak_otherwise() {
-        let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
-        let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
-        let uri = "https://10.0.0.2:6335";
-        for join in [Start::Join { uri }, Start::Rejoin { uri }] {
-            let why = qdrant.start(join).await.unwrap_err().to_string();
-            assert!(why.contains("cannot be switched on or off"), "{why}");
-            assert_eq!(why.lines().count(), 1, "{why}");
-            assert_eq!(qdrant.alarm(), Some(why));
-        }
-    }
-
-    #[test]
-    fn the_flag_goes_with_a_start_anew_and_with_no_other() {
-        let uri = "http://10.0.0.2:6335";
-        let own = ["--uri", "http://10.0.0.1:6335"];
-        let join = ["--bootstrap", uri];
-        let reinit = ["--reinit"];
-        for (start, more) in [
-            (Start::Found, vec![]),
-            (Start::Own, vec![]),
-            (Start::Join { uri }, join.to_vec()),
-            (Start::Reinit, reinit.to_vec()),
-            (Start::Rejoin { uri }, [&join[..], &reinit].concat()),
-        ] {
-            assert_eq!(start.args(own[1]), [&own[..], &more].concat(), "{start:?}");
         }
     }
 }

@@ -48,6 +48,7 @@ impl Task {
                 created: identity.created,
                 size: Some(config.cluster_size),
                 repository: true,
+                mixes_tls: qdrant.mixes_tls(),
                 ..NodeDetails::default()
             },
             child: qdrant.describe(),

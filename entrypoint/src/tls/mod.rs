@@ -118,7 +118,7 @@ impl Tls {
         ledger: &mut StoreRecords,
     ) -> Result<Option<Self>, TlsError> {
         let qdrant = &config.qdrant;
-        if !qdrant.tls && !qdrant.p2p_tls {
+        if !qdrant.tls && !qdrant.p2p_tls && !config.mixed_tls {
             return Ok(None);
         }
         if qdrant.p2p_tls && address.is_ipv6() {
@@ -132,11 +132,10 @@ impl Tls {
         Ok(Some(Self {
             client: wire::Tls {
                 config: Arc::new(identity.client()?),
-                // Peers cannot be switched to TLS while they run: where they have it, nobody need be asked without.
-                or_plain: !qdrant.p2p_tls,
+                or_plain: !qdrant.p2p_tls || config.mixed_tls,
             },
             server: Arc::new(identity.server()?),
-            everywhere: qdrant.tls,
+            everywhere: qdrant.tls || config.mixed_tls,
             files,
         }))
     }

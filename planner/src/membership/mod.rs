@@ -9,6 +9,7 @@ pub(crate) mod joiner;
 pub(crate) mod may_found;
 pub(crate) mod member;
 pub mod memory;
+pub mod mixed_tls;
 pub(crate) mod newcomer;
 pub(crate) mod quarantine;
 pub mod quorum_recovery;

@@ -48,6 +48,9 @@ pub struct NodeDetails {
     /// It takes shards into the backup repository, and restores them from there. Tasks of earlier images do not.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub repository: bool,
+    /// Its Qdrant can call peers with TLS and peers without.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub mixes_tls: bool,
     /// When ECS created it, in milliseconds since 1970 by the clock of ECS, not of the task.
     #[serde(default)]
     pub created: Option<u64>,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use planner::decision::{Action, Alarm, Decision, Phase, Reason};
+use planner::membership::mixed_tls::unreachable_peer;
 use planner::observation::{Child, Probe};
 use planner::records::{NodeState, Stage};
 use planner::settings::ELECTION;
@@ -220,4 +221,23 @@ fn a_joiner_whose_generation_is_over_kills_first_and_frees_its_disk_then() {
     scene.seen.child = Child::Stopped;
     let dataless = Action::Discard(planner::decision::DiscardReason::Dataless);
     acts(&scene.round(), &dataless);
+}
+
+#[test]
+fn peers_differ_in_tls_only_where_both_call_either_kind() {
+    for (ours, we_mix, they_mix, refused) in [
+        ("http://us", false, false, false),
+        ("https://us", true, true, false),
+        ("https://us", true, false, true),
+        ("https://us", false, true, true),
+    ] {
+        let (mut scene, mut member) = (Scene::empty(), report(2, NodeState::Member, None));
+        member.details.mixes_tls = they_mix;
+        scene.at(2, probe(member, None));
+        scene.neighbour(3);
+        assert_eq!(
+            unreachable_peer(&scene.seen, ours, we_mix).is_some(),
+            refused
+        );
+    }
 }

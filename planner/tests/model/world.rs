@@ -193,7 +193,7 @@ pub struct Shared {
     pub members: BTreeMap<TaskId, MemberRecord>,
     /// There are backups.
     pub backups: bool,
-    /// The last words of generations that have ended in order.
+    /// The clean-shutdown records of generations that have ended in order.
     pub ends: BTreeMap<u64, CleanShutdown>,
     /// Writes without an answer, with the name of the writer.
     pub late: Vec<(u8, Write)>,

@@ -1,7 +1,12 @@
 //! Proves that a cluster with TLS is one like any other, with certificates that its tasks make: peers that speak it form,
 //! heal and keep every write; and with TLS on every port clients are answered over it, also by a task that came later.
+//! Rollouts switch it on and off under writes.
 
-use anyhow::Context;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Instant;
+
+use anyhow::{Context, ensure};
 use qdrant_api::wire::Tls;
 use qdrant_api::{
     ApiKey, Client, CreateCollection, Distance, Payload, Point, PointId, VectorParams,
@@ -12,6 +17,8 @@ use serde_json::Value;
 
 use super::healing::{begin, end, kill_and_heal, setup};
 use super::prelude::*;
+use super::rolling;
+use crate::ecs::Change;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -37,11 +44,22 @@ pub const SCENARIO: Scenario = Scenario {
             },
             run: |world| Box::pin(everybody(world)),
         },
+        Case {
+            name: "on-and-off",
+            setup: |world| {
+                rolling::setup(world, 100, 134);
+                world.real = true;
+                world.longest = Duration::from_secs(900);
+                world.allowed.events.extend(["alarm", "action.failed"]);
+            },
+            run: |world| Box::pin(on_and_off(world)),
+        },
     ],
 };
 
 const P2P: &str = "QDRANT__CLUSTER__P2P__ENABLE_TLS";
 const SERVICE: &str = "QDRANT__SERVICE__ENABLE_TLS";
+const MIXED: &str = "ENTRYPOINT_MIXED_TLS";
 const COLLECTION: &str = "secrets";
 const POINTS: u64 = 100;
 
@@ -76,6 +94,103 @@ async fn everybody(world: &World) -> Result<(), Failure> {
             ));
         }
     }
+    Ok(())
+}
+
+async fn on_and_off(world: &World) -> Result<(), Failure> {
+    form(world).await?;
+    let deploy = |mixed: bool, tls: bool| {
+        let env = [(MIXED, mixed), (P2P, tls), (SERVICE, tls)];
+        let env = env
+            .map(|(name, on)| (name.to_owned(), on.to_string()))
+            .into();
+        world.ecs.deploy(Change {
+            env,
+            ..Change::default()
+        })
+    };
+    let too_early = deploy(true, true);
+    let refused = || {
+        let mut tasks = world.ecs.running().into_iter();
+        let log =
+            std::fs::read_to_string(&tasks.find(|task| task.revision == too_early)?.log).ok()?;
+        log.contains("roll that out first").then_some(())
+    };
+    world
+        .aim(
+            "a task that the others cannot call stays out",
+            timing::REST,
+            refused,
+        )
+        .await?;
+    let either = Tls {
+        or_plain: true,
+        ..trust(world)?
+    };
+    fill(&client(&*world.leader()?, &either)?)
+        .await
+        .context("write")?;
+    let mut written = POINTS;
+    for (mixed, tls) in [
+        (true, false),
+        (true, true),
+        (false, true),
+        (true, true),
+        (true, false),
+        (false, false),
+    ] {
+        written = write_until_rolled_out(world, &either, deploy(mixed, tls), written).await?;
+        all_ready(world, None).await?;
+        every_copy_has(world, &either, written).await?;
+        world.step(format!(
+            "TLS {tls}, mixed {mixed}: every copy has its share of {written} points"
+        ));
+    }
+    Ok(())
+}
+
+/// Writes the ids from `next` on, each until some task has acknowledged it; gives the first that was not written.
+async fn write_until_rolled_out(
+    world: &World,
+    tls: &Tls,
+    revision: u32,
+    mut next: u64,
+) -> anyhow::Result<u64> {
+    let mut acknowledged = Instant::now();
+    let mut pace = tokio::time::interval(timing::LOOK);
+    loop {
+        for task in world.ecs.running() {
+            pace.tick().await;
+            match write(&client(&task, tls)?, next..next + 1).await {
+                Ok(()) if rolling::of_revision(world, revision).is_ok() => return Ok(next + 1),
+                Ok(()) => (next, acknowledged) = (next + 1, Instant::now()),
+                Err(why) => ensure!(
+                    acknowledged.elapsed() < timing::REST,
+                    "nobody takes writes: {why}"
+                ),
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn every_copy_has(world: &World, tls: &Tls, written: u64) -> anyhow::Result<()> {
+    let mut counts = BTreeSet::new();
+    for task in world.ecs.running() {
+        let client = client(&task, tls)?;
+        let placed = client.collection_cluster(COLLECTION).await?;
+        let here = placed
+            .replicas()
+            .filter(|copy| copy.peer_id == placed.peer_id && copy.state.is_active());
+        for shard in here.map(|copy| copy.shard_id).collect::<Vec<_>>() {
+            counts.insert((shard, client.count_local(COLLECTION, shard).await?));
+        }
+    }
+    let all: u64 = counts.iter().map(|(_, count)| count).sum();
+    ensure!(
+        counts.len() == 2 && all == written,
+        "{counts:?} of {written}"
+    );
     Ok(())
 }
 
@@ -129,12 +244,16 @@ async fn fill(client: &Client) -> Result<(), qdrant_api::Error> {
         write_consistency_factor: None,
     };
     client.create_collection(COLLECTION, &with).await?;
+    write(client, 0..POINTS).await
+}
+
+async fn write(client: &Client, ids: Range<u64>) -> Result<(), qdrant_api::Error> {
     let point = |id| Point {
         id: PointId::Num(id),
         vector: vec![1.0, 2.0],
         payload: Payload::new(),
     };
-    let points: Vec<_> = (0..POINTS).map(point).collect();
+    let points: Vec<_> = ids.map(point).collect();
     let written = client.upsert_points(COLLECTION, &points, true, None).await;
     written.map(drop)
 }

@@ -1,0 +1,128 @@
+//! What a round learns of our own Qdrant.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use planner::ids::PeerId;
+use planner::observation::{Child as ChildView, Qdrant as View};
+use planner::observed::Observed;
+use planner::records::{ClusterIdentity, ControllerOrders, DataLabel};
+use qdrant_api::{Cluster, ClusterInfo, ConsensusThread};
+
+use super::{Qdrant, read_cluster_identity, read_orders, read_restore};
+
+const NO_ORDERS_HOLD: Duration = Duration::from_secs(30);
+
+impl Qdrant {
+    /// Looks at it: the process, then its REST interface. `restoring` is the data label of a
+    /// generation whose restore we have not seen finished.
+    pub async fn look(&mut self, probe_commit: bool, restoring: Option<&DataLabel>) -> ChildView {
+        self.notice_exit();
+        if self.child.is_none() {
+            return match &self.resting_until {
+                Some((until, why)) if Instant::now() < *until => ChildView::Resting(why.clone()),
+                _ => ChildView::Stopped,
+            };
+        }
+        let still = self.still.clone();
+        tokio::select! {
+            biased;
+            () = still.begins() => {
+                ChildView::Running(Observed::Unknown("it was made to stand still".to_owned()))
+            }
+            view = self.ask(probe_commit, restoring) => view,
+        }
+    }
+
+    pub(super) async fn ask(
+        &mut self,
+        probe_commit: bool,
+        restoring: Option<&DataLabel>,
+    ) -> ChildView {
+        let answer = self.client.cluster().await;
+        self.refuses_us = match &answer {
+            Err(error) if matches!(error.code(), Some(401 | 403)) => Some(error.to_string()),
+            _ => None,
+        };
+        let info = match answer {
+            Ok(Cluster::Enabled(info)) => info,
+            Ok(Cluster::Disabled) => {
+                return ChildView::Running(Observed::Unknown("cluster mode is off".to_owned()));
+            }
+            Err(error) => return ChildView::Running(Observed::Unknown(crate::log::chain(&error))),
+        };
+        let cluster_identity = self.cluster_identity().await;
+        let orders = self.orders(&info).await;
+        let restored = match restoring {
+            Some(label) => self.restored(label).await,
+            None => Observed::Unknown("not asked for".to_owned()),
+        };
+        let commits = self.commit.look(&self.client, probe_commit);
+        let view = View {
+            peer_id: PeerId(info.peer_id),
+            leads: info.leads_itself(),
+            has_leader: info.raft.leader.is_some(),
+            is_voter: info.raft.is_voter,
+            peers: info
+                .peers
+                .keys()
+                .copied()
+                .map(PeerId)
+                .collect::<BTreeSet<_>>(),
+            consensus_stopped: matches!(info.consensus_thread, ConsensusThread::Stopped),
+            ready: self.ready.look(&self.client),
+            cluster_identity,
+            commits,
+            commit: info.raft.commit,
+            orders,
+            restored,
+        };
+        self.last = Some(info);
+        ChildView::Running(Observed::Known(view))
+    }
+
+    /// The formed record in our key map. A complete one does not change any more, but for that its restore
+    /// is finished, which is read elsewhere.
+    async fn cluster_identity(&mut self) -> Observed<Option<ClusterIdentity>> {
+        if let Some(cluster_identity) = &self.cluster_identity
+            && cluster_identity.complete
+        {
+            return Observed::Known(Some(cluster_identity.clone()));
+        }
+        match read_cluster_identity(&self.client).await {
+            Ok(cluster_identity) => {
+                self.cluster_identity.clone_from(&cluster_identity);
+                Observed::Known(cluster_identity)
+            }
+            Err(why) => Observed::Unknown(why),
+        }
+    }
+
+    async fn restored(&self, label: &DataLabel) -> Observed<bool> {
+        match read_restore(&self.client).await {
+            Ok(restore) => Observed::Known(restore.is_some_and(|r| r.is_finished_for(label))),
+            Err(why) => Observed::Unknown(why),
+        }
+    }
+
+    /// That there are no orders holds while consensus stands still. Qdrant tells an index a moment before it counts
+    /// the operation as pending, so only the second look at one is believed. An order is read in every round.
+    async fn orders(&mut self, info: &ClusterInfo) -> Observed<ControllerOrders> {
+        let applied =
+            |info: &ClusterInfo| (info.raft.pending_operations == 0).then_some(info.raft.commit);
+        let stands =
+            applied(info).is_some() && applied(info) == self.last.as_ref().and_then(applied);
+        let none = Observed::Known(ControllerOrders::default());
+        let holds = |(commit, read): (u64, Instant)| {
+            commit == info.raft.commit && read.elapsed() < NO_ORDERS_HOLD
+        };
+        if stands && self.no_orders_at.is_some_and(holds) {
+            return none;
+        }
+        let orders = read_orders(&self.client)
+            .await
+            .map_or_else(Observed::Unknown, Observed::Known);
+        self.no_orders_at = (stands && orders == none).then(|| (info.raft.commit, Instant::now()));
+        orders
+    }
+}

@@ -1,0 +1,73 @@
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use axum::http::StatusCode;
+use planner::observation::Child as ChildView;
+use planner::observed::Observed;
+
+use super::start::URL_RECOVERY;
+use super::*;
+
+#[tokio::test]
+async fn a_qdrant_that_refuses_our_key_is_an_alarm_until_it_does_not() {
+    let at = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = at.local_addr().unwrap().port().to_string();
+    let refuses = axum::Router::new().fallback(|| async { StatusCode::UNAUTHORIZED });
+    let server = tokio::spawn(async move { axum::serve(at, refuses).await });
+    let env = BTreeMap::from([
+        ("QDRANT__SERVICE__HOST", "127.0.0.1"),
+        ("QDRANT__SERVICE__HTTP_PORT", &port),
+    ]);
+    let config = Config::from_env(&env).unwrap();
+    let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
+    let view = qdrant.ask(false, None).await;
+    assert!(matches!(&view, ChildView::Running(Observed::Unknown(why)) if why.contains("401")));
+    let alarm = qdrant.alarm().unwrap();
+    assert!(alarm.contains("refuses this task's API key"), "{alarm}");
+    server.abort();
+    assert!(server.await.unwrap_err().is_cancelled());
+    qdrant.ask(false, None).await;
+    assert_eq!(qdrant.alarm(), None);
+}
+
+#[test]
+fn a_restore_fetches_its_files_whatever_is_set() {
+    let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
+    let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
+    let refused = (URL_RECOVERY.into(), "false".into());
+    qdrant.start.env.push(refused.clone());
+    assert_eq!(qdrant.env(Start::Own).last(), Some(&refused));
+    qdrant.expect_restore(true);
+    let allowed = (URL_RECOVERY.into(), "true".into());
+    assert_eq!(qdrant.env(Start::Own).last(), Some(&allowed));
+}
+
+#[tokio::test]
+async fn nobody_joins_peers_that_speak_otherwise() {
+    let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
+    let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
+    let uri = "https://10.0.0.2:6335";
+    for join in [Start::Join { uri }, Start::Rejoin { uri }] {
+        let why = qdrant.start(join).await.unwrap_err().to_string();
+        assert!(why.contains("cannot be switched on or off"), "{why}");
+        assert_eq!(why.lines().count(), 1, "{why}");
+        assert_eq!(qdrant.alarm(), Some(why));
+    }
+}
+
+#[test]
+fn the_flag_goes_with_a_start_anew_and_with_no_other() {
+    let uri = "http://10.0.0.2:6335";
+    let own = ["--uri", "http://10.0.0.1:6335"];
+    let join = ["--bootstrap", uri];
+    let reinit = ["--reinit"];
+    for (start, more) in [
+        (Start::Found, vec![]),
+        (Start::Own, vec![]),
+        (Start::Join { uri }, join.to_vec()),
+        (Start::Reinit, reinit.to_vec()),
+        (Start::Rejoin { uri }, [&join[..], &reinit].concat()),
+    ] {
+        assert_eq!(start.args(own[1]), [&own[..], &more].concat(), "{start:?}");
+    }
+}
