@@ -37,6 +37,7 @@ struct World {
     nodes: usize,
     /// The peer that leads; we are peer 1.
     leader: usize,
+    commit: u64,
     keys: BTreeMap<String, Value>,
     own: BTreeMap<String, usize>,
     reports: BTreeMap<usize, usize>,
@@ -64,7 +65,7 @@ impl World {
         };
         json!({
             "status": "enabled", "peer_id": 1, "peers": peers,
-            "raft_info": {"term": 1, "commit": 9, "pending_operations": 0,
+            "raft_info": {"term": 1, "commit": self.commit, "pending_operations": 0,
                 "leader": self.leader, "role": role, "is_voter": true},
             "consensus_thread_status": {"consensus_thread_status": "working", "last_update": ""},
             "message_send_failures": {},
@@ -88,6 +89,7 @@ impl World {
                 "PUT" => {
                     let value = serde_json::from_slice(body).unwrap();
                     self.keys.insert(key.to_owned(), value);
+                    self.commit += 1;
                     json!(true)
                 }
                 _ => self.keys.get(key).cloned().unwrap_or_default(),
@@ -229,6 +231,7 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> Asked {
         net,
         nodes: 1,
         leader: 1,
+        commit: 9,
         keys: BTreeMap::new(),
         own: BTreeMap::new(),
         reports: BTreeMap::new(),
