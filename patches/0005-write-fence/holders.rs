@@ -24,6 +24,8 @@ struct Holders {
     counted: HashSet<PeerId>,
     /// Whoever has not applied this entry may not know all of them.
     fence: u64,
+    /// The entry that began the last transfer into the copy on this node.
+    filled_since: u64,
     /// This node was the source of a transfer when it ended, and forwards nothing any more.
     interrupted: bool,
 }
@@ -51,7 +53,7 @@ pub fn set_all(collection: &str, shard: ShardId, states: &HashMap<PeerId, Replic
     let holders = Holders {
         counted: counted.map(|(peer, _)| *peer).collect(),
         fence: raft_position::applying(),
-        interrupted: false,
+        ..Holders::default()
     };
     let mut shards = SHARDS.write();
     let shards = shards.entry(collection.to_owned()).or_default();
@@ -73,7 +75,40 @@ pub fn set_one(collection: &str, shard: ShardId, peer: PeerId, state: Option<Rep
 pub fn begin_to_fill(collection: &str, shard: ShardId) {
     change(collection, shard, |holders| {
         holders.fence = raft_position::applying();
+        holders.filled_since = holders.fence;
     });
+}
+
+/// The download of a snapshot for a source that had applied so much, until another transfer begins to fill the copy: that one
+/// would wait for it, and a source that is frozen sends nothing.
+///
+/// # Errors
+/// Those of `download`, or a later transfer has begun.
+pub async fn until_replaced<T, E: From<CollectionError>>(
+    collection: &str,
+    shard: ShardId,
+    applied: Option<u64>,
+    download: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let replaced = |_: &u64| {
+        let shards = SHARDS.read();
+        let holders = shards.get(collection).and_then(|shards| shards.get(&shard));
+        holders.zip(applied).is_some_and(|(holders, applied)| applied < holders.filled_since)
+    };
+    let mut changes = raft_position::applied();
+    let replaced = async { changes.wait_for(replaced).await.is_ok() };
+    tokio::select! {
+        result = download => result,
+        true = replaced => {
+            let why = format!("A later transfer has begun to fill shard {collection}:{shard}");
+            Err(CollectionError::pre_condition_failed(why).into())
+        }
+    }
+}
+
+/// The collection is deleted.
+pub fn forget(collection: &str) {
+    SHARDS.write().remove(collection);
 }
 
 /// Whether a transfer from this node is listed that an earlier process began. Raft may be just about to finish it, so that
@@ -116,7 +151,8 @@ fn wants(wanted: u64, applied: u64, collection: &str, shard: ShardId) -> Collect
 /// # Errors
 /// It has to catch up and send again.
 pub fn check_sender(collection: &str, shard: ShardId) -> CollectionResult<()> {
-    raft_position::sender().map_or(Ok(()), |applied| check(collection, shard, applied))
+    let applied = raft_position::sender().applied;
+    applied.map_or(Ok(()), |applied| check(collection, shard, applied))
 }
 
 /// The sender of the current request takes this node for a holder, and it has no copy. Who has not followed Raft as far as this node
@@ -126,7 +162,8 @@ pub fn check_sender(collection: &str, shard: ShardId) -> CollectionResult<()> {
 /// It has to catch up and send again.
 pub fn check_who_misses_a_copy(collection: &str, shard: ShardId) -> CollectionResult<()> {
     let here = *raft_position::applied().borrow();
-    raft_position::sender().map_or(Ok(()), |applied| wants(here, applied, collection, shard))
+    let applied = raft_position::sender().applied;
+    applied.map_or(Ok(()), |applied| wants(here, applied, collection, shard))
 }
 
 /// The Raft entry that the sender has to apply before it sends again, if `error` is such a refusal.
@@ -139,7 +176,7 @@ pub fn refused_until(error: &CollectionError) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use ReplicaState::{Active, Initializing, Partial, Recovery};
-    use raft_position::{answer, set_applied, set_applying};
+    use raft_position::{Sender, answer, set_applied, set_applying};
 
     use super::*;
 
@@ -175,6 +212,11 @@ mod tests {
         set_applying(50);
         begin_to_fill("c", 0);
         assert_eq!((refused(49), refused(50)), (Some(50), None));
+        let ended = |applied| {
+            let download = std::future::pending::<CollectionResult<()>>();
+            futures::FutureExt::now_or_never(until_replaced("c", 0, applied, download)).is_some()
+        };
+        assert!(ended(Some(49)) && !ended(Some(50)) && !ended(None));
 
         // The end of the transfer that was interrupted is not even in the log yet.
         set_interrupted("c", 0, true);
@@ -182,13 +224,17 @@ mod tests {
         set_interrupted("c", 0, false);
         assert_eq!(refused(50), None);
 
-        let sender = |applied| answer(applied, async { check_sender("c", 0).is_ok() });
+        let sender = |applied| {
+            answer(Sender::read(applied, None), async {
+                check_sender("c", 0).is_ok()
+            })
+        };
         assert!(!sender(Some("49")).await && sender(Some("50")).await);
         assert!(sender(None).await, "nodes without the fence do not say how far they are");
 
         set_applied(60);
         let missed = |applied| {
-            answer(applied, async {
+            answer(Sender::read(applied, None), async {
                 refused_until(&check_who_misses_a_copy("gone", 0).err()?)
             })
         };

@@ -1,7 +1,8 @@
 //! How far this node has followed Raft, and how it says so with each write that it sends to another node.
 //!
 //! A node that was frozen or cut off takes writes again before it has read what was decided meanwhile. The holders
-//! of a shard can only notice that if the sender says which Raft entry it has applied. Old nodes say nothing.
+//! of a shard can only notice that if the sender says which Raft entry it has applied. It numbers what it sends as well, for
+//! a request that was given up may still arrive. Old nodes say nothing.
 
 use std::future::Future;
 use std::sync::LazyLock;
@@ -14,6 +15,9 @@ use tonic::{GrpcMethod, Request};
 
 /// Where a request says it.
 pub const HEADER: &str = "x-raft-applied";
+
+/// Where a request says its [`Number`], as `stream-count`.
+pub const NUMBER_HEADER: &str = "x-request-number";
 
 /// The methods of `PointsInternal` that change nothing. One that is not known here counts as a write.
 const READS: [&str; 7] = [
@@ -32,8 +36,43 @@ static APPLYING: AtomicU64 = AtomicU64::new(0);
 /// The last entry that is applied as a whole.
 static APPLIED: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
 
+static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
+
+static SENT: AtomicU64 = AtomicU64::new(0);
+
+/// The place of a request in a stream. A process has two: its own requests, and its forwards, which go beside them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Number {
+    pub stream: u64,
+    pub count: u64,
+}
+
+/// What the headers of a request say. Old nodes say nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sender {
+    /// The last entry that it had applied.
+    pub applied: Option<u64>,
+    pub number: Option<Number>,
+}
+
+impl Sender {
+    /// From the values of [`HEADER`] and [`NUMBER_HEADER`].
+    pub fn read(applied: Option<&str>, number: Option<&str>) -> Self {
+        let number = number.and_then(|number| {
+            let (stream, count) = number.split_once('-')?;
+            Some(Number {
+                stream: stream.parse().ok()?,
+                count: count.parse().ok()?,
+            })
+        });
+        let applied = applied.and_then(|applied| applied.parse().ok());
+        Self { applied, number }
+    }
+}
+
 tokio::task_local! {
-    static SENDER: Option<u64>;
+    static SENDER: Sender;
+    static FORWARD: ();
 }
 
 /// The entry `index` is about to be applied.
@@ -79,54 +118,61 @@ pub fn sign(request: &mut Request<()>) {
     if changes {
         let applied = AsciiMetadataValue::from(*APPLIED.borrow());
         request.metadata_mut().insert(HEADER, applied);
+        let stream = *PROCESS ^ u64::from(FORWARD.try_with(|()| ()).is_ok());
+        let number = format!("{stream}-{}", SENT.fetch_add(1, Ordering::Relaxed));
+        let number = number.parse().expect("digits are ASCII");
+        request.metadata_mut().insert(NUMBER_HEADER, number);
     }
 }
 
-/// Answers a request so that [`sender`] knows what its header said.
-pub fn answer<F: Future>(header: Option<&str>, answer: F) -> TaskLocalFuture<Option<u64>, F> {
-    SENDER.scope(header.and_then(|value| value.parse().ok()), answer)
+/// Sends what the source of a transfer forwards.
+pub fn forward<F: Future>(request: F) -> TaskLocalFuture<(), F> {
+    FORWARD.scope((), request)
 }
 
-/// Hands the current request's sender on to a task of its own.
-pub fn for_same_sender<F: Future>(task: F) -> TaskLocalFuture<Option<u64>, F> {
-    SENDER.scope(sender(), task)
+/// Answers a request so that [`sender`] knows what its headers said.
+pub fn answer<F: Future>(sender: Sender, answer: F) -> TaskLocalFuture<Sender, F> {
+    SENDER.scope(sender, answer)
 }
 
-/// The last entry that the sender of the current request had applied. `None` if it did not say, as old nodes do not.
-pub fn sender() -> Option<u64> {
-    SENDER.try_with(|sender| *sender).ok().flatten()
+/// What the sender of the current request has said.
+pub fn sender() -> Sender {
+    SENDER.try_with(|sender| *sender).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn signed(service: &'static str, method: &'static str) -> Option<String> {
+    fn signed(service: &'static str, method: &'static str) -> Sender {
         let mut request = Request::new(());
         request
             .extensions_mut()
             .insert(GrpcMethod::new(service, method));
         sign(&mut request);
-        let value = request.metadata().get(HEADER)?;
-        Some(value.to_str().unwrap().to_owned())
+        let header = |name| request.metadata().get(name)?.to_str().ok();
+        Sender::read(header(HEADER), header(NUMBER_HEADER))
     }
 
     #[tokio::test]
     async fn a_write_says_how_far_its_sender_is_and_a_read_does_not() {
         set_applied(41);
         set_applying(42);
+        let mut numbers = Vec::new();
         for (service, method) in [
             ("qdrant.PointsInternal", "Upsert"),
             ("qdrant.PointsInternal", "AddedLater"),
             ("qdrant.ShardSnapshots", "Recover"),
         ] {
-            let header = signed(service, method);
-            assert_eq!(header.as_deref(), Some("41"), "{method}");
-            assert_eq!(answer(header.as_deref(), async { sender() }).await, Some(41));
+            let heard = answer(signed(service, method), async { sender() }).await;
+            assert_eq!(heard.applied, Some(41), "{method}");
+            numbers.push(heard.number.unwrap());
         }
-        assert_eq!(signed("qdrant.PointsInternal", "Scroll"), None);
-        assert_eq!(signed("qdrant.CollectionsInternal", "Get"), None);
-        assert_eq!(answer(None, async { sender() }).await, None);
-        assert_eq!(sender(), None);
+        assert!(numbers.is_sorted_by(|a, b| a.stream == b.stream && a.count < b.count));
+        let forwarded = forward(async { signed("qdrant.PointsInternal", "Upsert") }).await;
+        assert_ne!(forwarded.number.unwrap().stream, numbers[0].stream);
+        assert_eq!(signed("qdrant.PointsInternal", "Scroll").applied, None);
+        assert_eq!(signed("qdrant.CollectionsInternal", "Get").applied, None);
+        assert_eq!((sender().applied, sender().number), (None, None));
     }
 }

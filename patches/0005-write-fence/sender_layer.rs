@@ -2,7 +2,7 @@
 
 use std::task::{Context, Poll};
 
-use api::grpc::raft_position::{HEADER, answer};
+use api::grpc::raft_position::{HEADER, NUMBER_HEADER, Sender, answer};
 use tokio::task::futures::TaskLocalFuture;
 use tower::Service;
 use tower_layer::Layer;
@@ -28,15 +28,15 @@ where
 {
     type Response = S::Response;
     type Error = S::Error;
-    type Future = TaskLocalFuture<Option<u64>, S::Future>;
+    type Future = TaskLocalFuture<Sender, S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.0.poll_ready(cx)
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let header = request.headers().get(HEADER).cloned();
-        let header = header.as_ref().and_then(|value| value.to_str().ok());
-        answer(header, self.0.call(request))
+        let header = |name| request.headers().get(name)?.to_str().ok();
+        let sender = Sender::read(header(HEADER), header(NUMBER_HEADER));
+        answer(sender, self.0.call(request))
     }
 }

@@ -58,7 +58,7 @@ fn two_holders() {
         "two holders",
         Setting {
             entries,
-            ..Setting::PAIR
+            ..Setting::LATE
         },
     );
 }
@@ -134,7 +134,7 @@ fn every_rule_is_needed() {
         (Rule::DisabledHoldersCount, disabled),
         (Rule::RestartedSourceRefuses, restart),
         (Rule::FinishNamesItsStart, Setting::PAIR),
-        (Rule::CopyIsSentOnce, Setting::PAIR),
+        (Rule::OvertakenCopiesAreRefused, Setting::LATE),
     ] {
         breaks(NOTHING_MISSING, &format!("{rule:?}"), setting.without(rule));
     }

@@ -24,8 +24,8 @@ pub enum Rule {
     RestartedSourceRefuses,
     /// The finish of a transfer does not end a later one between the same nodes.
     FinishNamesItsStart,
-    /// A copy without an answer ends the transfer. It is not sent again within it.
-    CopyIsSentOnce,
+    /// A copy is refused once a later one of the same source has arrived.
+    OvertakenCopiesAreRefused,
     /// Who refuses is not taken for one that failed.
     RefusalIsNoFailure,
 }
@@ -45,6 +45,8 @@ pub struct Setting {
     pub moves: bool,
     /// Replicas are dropped, declared dead, transfers aborted, at any time.
     pub losses: bool,
+    /// Copies are given up and sent again, and the word that one has arrived may be of an earlier transfer.
+    pub late: bool,
     /// A holder may be disabled locally, since an earlier write failed there.
     pub disabled: bool,
     /// Holders of a version that knows no fence.
@@ -65,10 +67,17 @@ impl Setting {
         methods: &[Method::StreamRecords, Method::Snapshot],
         moves: false,
         losses: true,
+        late: false,
         disabled: false,
         old_holders: Few::NONE,
         old_coordinator: false,
         left_out: None,
+    };
+
+    /// The same, where things arrive late.
+    pub const LATE: Self = Self {
+        late: true,
+        ..Self::PAIR
     };
 
     /// Two holders and a third node.
@@ -87,7 +96,7 @@ impl Setting {
         methods: &[Method::StreamRecords, Method::Snapshot, Method::WalDelta],
         moves: true,
         disabled: true,
-        ..Self::PAIR
+        ..Self::LATE
     };
 
     pub fn keeps(&self, rule: Rule) -> bool {

@@ -94,10 +94,15 @@ impl World {
         }
         for running in newest.running() {
             let Transfer { from, to, .. } = running.transfer;
-            if self.is_offered(setting, self.recovered, running.start) {
+            // This one may be the word of an earlier transfer, and does no harm.
+            if self.is_offered(self.recovered, running.start) {
                 entries.push(Entry::ToPartial { from, to });
             }
-            if self.is_offered(setting, self.finished, running.start) {
+            let finished = match setting.keeps(Rule::FinishNamesItsStart) {
+                true => self.finished.has(running.start),
+                false => self.is_offered(self.finished, running.start),
+            };
+            if finished {
                 entries.push(Entry::Finish { from, to });
             }
             if setting.losses {
@@ -112,14 +117,12 @@ impl World {
     }
 
     /// Qdrant finds a transfer by its source and target; an earlier one may have had the same.
-    fn is_offered(&self, setting: &Setting, offered: Few, start: usize) -> bool {
+    fn is_offered(&self, offered: Few, start: usize) -> bool {
         let ends = |start: usize| match self.history.entries().get(start - 1) {
             Some(Entry::Start(transfer)) => Some((transfer.from, transfer.to)),
             _ => None,
         };
-        offered.has(start)
-            || !setting.keeps(Rule::FinishNamesItsStart)
-                && (1..start).any(|earlier| offered.has(earlier) && ends(earlier) == ends(start))
+        (1..=start).any(|earlier| offered.has(earlier) && ends(earlier) == ends(start))
     }
 
     /// The world after a step, or nothing where the step is not possible.

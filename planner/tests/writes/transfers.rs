@@ -32,6 +32,8 @@ pub fn send_copy(world: &mut World, node: usize) -> Option<()> {
         has_write: world.nodes[node].has_write,
         sender: world.nodes[node].applied,
         start: driver.running.start,
+        given_up: false,
+        overtaken: false,
     });
     world.copies.sort_unstable();
     world.nodes[node].driver = Some(Driver {
@@ -42,10 +44,11 @@ pub fn send_copy(world: &mut World, node: usize) -> Option<()> {
 }
 
 pub fn give_up_copy(world: &mut World, setting: &Setting, node: usize) -> Option<()> {
-    let driver = driver_at(world, node, Stage::Copying)?;
-    if setting.keeps(Rule::CopyIsSentOnce) {
-        return None;
+    let driver = driver_at(world, node, Stage::Copying).filter(|_| setting.late)?;
+    for copy in world.copies.iter_mut().filter(|copy| copy.from == node) {
+        copy.given_up = true;
     }
+    world.copies.sort_unstable();
     world.nodes[node].driver = Some(Driver {
         stage: Stage::Begun,
         queued: false,
@@ -69,14 +72,21 @@ pub fn receive_copy(world: &mut World, setting: &Setting, copy: usize) {
         false => Sender::Applied(copy.sender),
     };
     let fenced = setting.keeps(Rule::CopiesAreFenced) && world.refuses(setting, copy.to, sender);
-    let taken = open && !fenced;
+    let late = setting.keeps(Rule::OvertakenCopiesAreRefused) && copy.overtaken;
+    let taken = open && !fenced && !late;
+    // Of two that were given up either may be the later one, so neither counts on being refused.
+    for other in &mut world.copies {
+        let same = (other.from, other.start) == (copy.from, copy.start);
+        other.overtaken |= same && other.given_up && !copy.given_up;
+    }
+    world.copies.sort_unstable();
     if taken {
         let keeps = copy.method == Method::WalDelta && world.nodes[copy.to].has_write;
         world.nodes[copy.to].has_write = copy.has_write || keeps;
     }
     // The source may have given up, or have begun another transfer.
     let waiting = driver_at(world, copy.from, Stage::Copying)
-        .filter(|driver| driver.running.start == copy.start);
+        .filter(|driver| driver.running.start == copy.start && !copy.given_up);
     let Some(driver) = waiting else {
         return;
     };

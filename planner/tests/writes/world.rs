@@ -49,6 +49,10 @@ pub struct SentCopy {
     /// What the source had applied when it sent this.
     pub sender: usize,
     pub start: usize,
+    /// The source waits for its answer no longer.
+    pub given_up: bool,
+    /// A later copy of the same source has arrived.
+    pub overtaken: bool,
 }
 
 /// The one write of a world. Its coordinator may have any beginning of the log applied, at any time.
@@ -246,9 +250,11 @@ impl World {
     /// One more entry is committed, if Qdrant does not refuse it.
     pub fn commit(&mut self, setting: &Setting, entry: Entry) -> Option<()> {
         self.history = Arc::new(self.history.with(entry)?);
-        if setting.keeps(Rule::FinishNamesItsStart) {
-            let runs = Few::of(self.history.newest().running().map(|running| running.start));
+        let runs = Few::of(self.history.newest().running().map(|running| running.start));
+        if !setting.late {
             self.recovered = self.recovered.both(runs);
+        }
+        if setting.keeps(Rule::FinishNamesItsStart) {
             self.finished = self.finished.both(runs);
         }
         Some(())

@@ -183,11 +183,10 @@ impl Collection {
             sync,
             ..
         } = *done;
-        if self.transfer(shard_id, from, to).is_none() {
+        if !self.transfers.contains(done) {
             return Err(no_transfer(name, shard_id, from, to));
         }
-        self.transfers
-            .retain(|t| (t.shard_id, t.from, t.to) != (shard_id, from, to));
+        self.transfers.retain(|running| running != done);
         self.put(shard_id, to, ReplicaState::Active);
         if sync {
             return Ok(Vec::new());
@@ -214,6 +213,7 @@ impl Collection {
         let mut effects = self.abort(name, &old, me);
         let new = Transfer {
             method: method.to_owned(),
+            id: old.id.wrapping_add(1),
             ..old
         };
         effects.extend(self.start(name, &new, me)?);

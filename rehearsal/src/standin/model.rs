@@ -46,6 +46,8 @@ pub struct Transfer {
     pub sync: bool,
     /// How it is done.
     pub method: String,
+    /// Tells it from an earlier one between the same peers (patch `write-fence`).
+    pub id: u64,
 }
 
 /// A replicated operation that is no configuration change.

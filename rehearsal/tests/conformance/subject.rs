@@ -72,6 +72,11 @@ impl Lab {
         Build::parse(&said).unwrap().patches.contains(name)
     }
 
+    /// Whether it has the patch `write-fence`, as the stand-in does.
+    pub fn fences_writes(&self) -> bool {
+        self.program.as_os_str() == env!("CARGO_BIN_EXE_standin") || self.has_patch("write-fence")
+    }
+
     /// Node `n` (1..=200), on the address and the disk that belong to `n`.
     pub fn node(&self, n: u8) -> Spec {
         let ip = Ipv4Addr::new(127, 77, self.block, n);

@@ -1,10 +1,10 @@
 //! Copying and moving shards (trap T9).
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::subject::{Lab, s, until};
+use crate::subject::{Lab, Node, holds, s, until};
 
 const CLUSTER: &str = "/collections/c/cluster";
 
@@ -172,7 +172,69 @@ async fn restart_by_another_method(lab: Lab) {
     assert_eq!(over.status, 404, "{over:?}");
 }
 
+/// A source that is frozen for a moment at the end of a move says on its return that it is finished. Without
+/// `write-fence` that ends a later move to the same peer, which has a part of the points, and deletes the only copy.
+async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
+    const POINTS: u64 = 3000;
+    if !lab.fences_writes() {
+        eprintln!("skipped: this Qdrant has no `write-fence`");
+        return;
+    }
+    let mut nodes = lab.cluster(5).await;
+    nodes[0].create(1, 1, 10).await;
+    nodes[0].write(0..POINTS).await;
+    let mut ids = Vec::new();
+    for node in &nodes {
+        ids.push(node.view().await.id);
+    }
+    let holder = nodes[0].replicas().await.unwrap().keys().next().unwrap().1;
+    let route = |from: u64, to: u64| json!({"shard_id": 0, "from_peer_id": from, "to_peer_id": to, "method": "stream_records"});
+    // The founder leads, and goes on while the source is frozen.
+    if holder != ids[1] {
+        let first = json!({"move_shard": route(holder, ids[1])});
+        nodes[0].post(CLUSTER, first).await.result();
+        until("the source has it", s(60), async || {
+            under_way(&nodes[0], 0).await
+        })
+        .await;
+    }
+    // A listed peer that is dead keeps the source waiting for ten seconds after the last point.
+    nodes[4].kill();
+    let (source, target) = (&nodes[1], &nodes[2]);
+    let ask = async |what: &str| {
+        target
+            .post(CLUSTER, json!({what: route(ids[1], ids[2])}))
+            .await
+    };
+    ask("move_shard").await.result();
+    let has_all = async || match target.local_points().await? {
+        POINTS => Ok(()),
+        points => Err(format!("{points} points")),
+    };
+    until("all points have arrived", s(60), has_all).await;
+    // The moment to hit, and for less than makes the source forget its leader. A busy machine may miss it: then the
+    // move is over and both are refused.
+    holds("they stay", s(9), has_all).await;
+    source.pause();
+    let answers = [ask("abort_transfer").await, ask("move_shard").await];
+    let answered = async || target.cluster().await.map(drop);
+    holds("the others go on", Duration::from_millis(1200), answered).await;
+    source.resume();
+    until("the end", s(60), async || under_way(target, 0).await).await;
+    assert_eq!(target.count().await, Ok(POINTS), "{answers:?}");
+}
+
+/// Whether this node lists so many transfers.
+async fn under_way(node: &Node, transfers: usize) -> Result<(), String> {
+    let listed = &node.get(CLUSTER).await.result()["shard_transfers"];
+    match listed.as_array().map(Vec::len) == Some(transfers) {
+        true => Ok(()),
+        false => Err(listed.to_string()),
+    }
+}
+
 crate::behaviours!(
+    a_late_finish_ends_no_later_transfer,
     replicate_then_drop,
     restart_by_another_method,
     move_takes_the_source_away,

@@ -221,6 +221,7 @@ fn recovery(name: &str, shard_id: u32, from: u64, to: u64) -> Op {
         to,
         sync: true,
         method,
+        id: rand::random(),
     };
     Op::StartTransfer {
         collection: name.into(),

@@ -22,12 +22,9 @@ const CALL: Duration = Duration::from_secs(15);
 
 /// Whether the transfer is still listed.
 fn is_running(node: &Node, collection: &str, transfer: &Transfer) -> bool {
-    let Transfer {
-        shard_id, from, to, ..
-    } = *transfer;
     node.read(|inner| {
         let collection = inner.model.collections.get(collection);
-        collection.is_some_and(|c| c.transfer(shard_id, from, to).is_some())
+        collection.is_some_and(|c| c.transfers.contains(transfer))
     })
 }
 

@@ -122,6 +122,7 @@ fn plan(model: &Model, name: String, change: Change) -> Result<Op, ApiError> {
             to,
             sync,
             method,
+            id: rand::random(),
         };
         Ok(Op::StartTransfer {
             collection: name.clone(),

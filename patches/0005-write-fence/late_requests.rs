@@ -1,0 +1,116 @@
+//! What a node has given up and sent again may still arrive, and must not overwrite what came after it.
+//!
+//! A copy takes the same write twice, for the source of a transfer forwards what others have sent already; and what a transfer
+//! sends has no clock, or is forced past it. But a transfer sends one thing after the other, and so does each clock. So a lower
+//! number than the last one of the same stream is of a request that its sender has given up.
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use api::grpc::raft_position::Number;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use crate::operations::ClockTag;
+use crate::operations::types::{CollectionError, CollectionResult};
+use crate::shards::CollectionId;
+use crate::shards::shard::{PeerId, ShardId};
+
+/// Who waits holds locks that a snapshot which has the turn may come to need.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// What is sent to a shard in order: the writes of one clock, or else what a transfer sends.
+type Lane = (ShardId, Option<(PeerId, u32)>);
+
+/// For each stream the count of its newest request.
+type Newest = HashMap<u64, u64>;
+
+type Lanes = HashMap<CollectionId, HashMap<Lane, Arc<Mutex<Newest>>>>;
+
+static LANES: LazyLock<parking_lot::Mutex<Lanes>> = LazyLock::new(Default::default);
+
+/// While it is held, nothing else of its lane changes the copy.
+pub type Turn = Option<OwnedMutexGuard<Newest>>;
+
+/// Waits until earlier requests have done with the copy. Those of old nodes have no number and wait for nobody.
+///
+/// # Errors
+/// A later request was there before, or an earlier one does not end. Both are transient: a source skips what is refused for good.
+pub async fn turn(
+    collection: &str,
+    shard: ShardId,
+    clock: Option<ClockTag>,
+    number: Option<Number>,
+) -> CollectionResult<Turn> {
+    let Some(number) = number else {
+        return Ok(None);
+    };
+    let refused = |why: &str| {
+        CollectionError::pre_condition_failed(format!(
+            "Refused a change of shard {collection}:{shard}: {why}",
+        ))
+    };
+    let clock = clock.filter(|clock| !clock.force);
+    let lane = (shard, clock.map(|clock| (clock.peer_id, clock.clock_id)));
+    let newest = {
+        let mut lanes = LANES.lock();
+        let lanes = lanes.entry(collection.to_owned()).or_default();
+        Arc::clone(lanes.entry(lane).or_default())
+    };
+    // A time-out looks at the lock first, so a node that was frozen refuses nothing for that.
+    let mut newest = tokio::time::timeout(PATIENCE, newest.lock_owned())
+        .await
+        .map_err(|_| refused("what was sent earlier is still being applied"))?;
+    let count = newest.entry(number.stream).or_default();
+    if *count > number.count {
+        return Err(refused("what was sent after it has arrived"));
+    }
+    *count = number.count;
+    Ok(Some(newest))
+}
+
+/// The collection is deleted.
+pub fn forget(collection: &str) {
+    LANES.lock().remove(collection);
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    async fn send(name: &str, stream: u64, count: u64, clock: Option<ClockTag>) -> CollectionResult<Turn> {
+        turn(name, 0, clock, Some(Number { stream, count })).await
+    }
+
+    #[tokio::test]
+    async fn a_batch_that_was_overtaken_is_refused() {
+        let taken = async |stream, count, clock| send("batch", stream, count, clock).await.is_ok();
+        assert!(taken(7, 20, None).await);
+        assert!(taken(7, 20, None).await, "one request has many updates");
+        assert!(send("batch", 7, 19, None).await.unwrap_err().is_transient());
+        assert!(!taken(7, 19, Some(ClockTag::new(1, 0, 5).force(true))).await);
+        assert!(taken(8, 1, None).await, "another source counts by itself");
+        assert!(turn("batch", 0, None, None).await.is_ok(), "old nodes count nothing");
+    }
+
+    #[tokio::test]
+    async fn a_write_that_was_overtaken_is_refused() {
+        let clock = |id| Some(ClockTag::new(1, id, 5));
+        let taken = async |stream, count, id| send("write", stream, count, clock(id)).await.is_ok();
+        assert!(taken(7, 20, 0).await);
+        assert!(!taken(7, 19, 0).await);
+        assert!(taken(7, 19, 1).await, "clocks write beside each other");
+        assert!(taken(8, 19, 0).await, "a forward goes beside the write itself");
+    }
+
+    #[tokio::test]
+    async fn what_is_sent_again_waits_for_the_first_attempt() {
+        let first = send("again", 7, 1, None).await.unwrap();
+        let mut second = Box::pin(send("again", 7, 2, None));
+        assert!(second.as_mut().now_or_never().is_none());
+        drop(first);
+        assert!(second.await.is_ok());
+    }
+}
