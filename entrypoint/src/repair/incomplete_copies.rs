@@ -71,6 +71,14 @@ impl Incomplete {
             let known = self.copies.entry(shard.clone()).or_default();
             *known = missing_writes::remember(known, found);
         }
+        // Qdrant brings a Dead copy back from any Active one, without asking us.
+        for (shard, copies) in &mut self.copies {
+            let there = view.collection(&shard.collection);
+            let transfers = there.into_iter().flat_map(|there| &there.transfers);
+            for transfer in transfers.filter(|transfer| transfer.shard == shard.shard) {
+                inherit(copies, transfer.from, transfer.to);
+            }
+        }
         for made in self.made(view) {
             let copies = self.copies.entry(made.shard).or_default();
             match made.lacks {
@@ -110,9 +118,8 @@ impl Incomplete {
     pub fn asked(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer()
             && let Some(copies) = self.copies.get_mut(shard)
-            && let Some(lacks) = copies.get(&from).copied()
         {
-            copies.entry(to).or_insert(lacks);
+            inherit(copies, from, to);
         }
     }
 
@@ -158,6 +165,12 @@ impl Incomplete {
             })
         });
         remembered_lists::write(client, INCOMPLETE_KEY, &mut self.recorded, all.collect()).await
+    }
+}
+
+fn inherit(copies: &mut missing_writes::IncompleteCopies, from: PeerId, to: PeerId) {
+    if let Some(lacks) = copies.get(&from).copied() {
+        copies.entry(to).or_insert(lacks);
     }
 }
 
@@ -215,6 +228,17 @@ mod tests {
         known.observe(&source.into(), &seen("Dead", ""));
         known.asked(&made());
         known.observe(&Found::new(), &seen("Partial", ""));
+        assert_eq!(lacks(&known), Some(MissingData::Writes));
+    }
+
+    #[test]
+    fn so_is_one_that_qdrant_makes_by_itself() {
+        let mut known = Incomplete::default();
+        let source = [(shard(), [(PeerId(1), Some(MissingData::Writes))].into())];
+        known.observe(&source.into(), &seen("Dead", ""));
+        let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
+        known.observe(&Found::new(), &seen("Recovery", transfer));
+        known.observe(&Found::new(), &seen("Active", ""));
         assert_eq!(lacks(&known), Some(MissingData::Writes));
     }
 

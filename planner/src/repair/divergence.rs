@@ -134,6 +134,8 @@ impl Divergence {
         let known = |lack| match lack {
             // An estimate proves nothing.
             MissingData::Points if seen.exact.is_none() => MissingData::Unclear,
+            // Seen at two looks already, and the writer's next write would hide it for good.
+            MissingData::Writes => MissingData::Writes,
             lack if sure => lack,
             _ => MissingData::Unclear,
         };

@@ -74,12 +74,19 @@ pub fn lacking(
     counts: &BTreeMap<PeerId, u64>,
     copies: usize,
 ) -> IncompleteCopies {
-    if let Some(behind) = behind.filter(|behind| !behind.is_empty()) {
-        let older = behind.iter().filter(|_| behind.len() < copies);
-        return older.map(|peer| (*peer, MissingData::Writes)).collect();
-    }
     let holders = |count: u64| counts.values().filter(|other| **other == count).count();
-    let Some(most) = (counts.values().copied()).find(|count| holders(*count) * 2 > copies) else {
+    let most = (counts.values().copied()).find(|count| holders(*count) * 2 > copies);
+    if let Some(behind) = behind.filter(|behind| !behind.is_empty()) {
+        if behind.len() >= copies {
+            return IncompleteCopies::new();
+        }
+        // The newest tick may be of a write that only this copy took, beside a hole of its own.
+        let fewer = counts.iter().filter(|(_, count)| Some(**count) < most);
+        let fewer = fewer.map(|(peer, _)| (*peer, MissingData::Unclear));
+        let older = behind.iter().map(|peer| (*peer, MissingData::Writes));
+        return fewer.chain(older).collect();
+    }
+    let Some(most) = most else {
         return IncompleteCopies::new();
     };
     let odd = counts.iter().filter(|(_, count)| **count != most);
@@ -91,10 +98,18 @@ pub fn lacking(
 }
 
 /// What is known after a look that found this. Missing writes do not come back by themselves, and later
-/// ones hide that they are missing: only a new copy ends that. Missing points are believed until a look says otherwise.
+/// ones hide that they are missing: only a new copy ends that. Missing points are believed until a look finds
+/// all copies the same, and so is a doubt about a copy that others would be made from.
 pub fn remember(known: &IncompleteCopies, found: &ComparedCopies) -> IncompleteCopies {
+    let remakes = found.values().flatten().any(|lack| lack.is_proven());
+    let stays = |peer, lack| match lack {
+        MissingData::Writes => true,
+        _ if found.get(peer) == Some(&None) => false,
+        MissingData::Points => true,
+        MissingData::Unclear => remakes,
+    };
     let mut all: IncompleteCopies = (known.iter())
-        .filter(|(_, lack)| **lack == MissingData::Writes || found.is_empty() && lack.is_proven())
+        .filter(|(peer, lack)| stays(*peer, **lack))
         .map(|(peer, lack)| (*peer, *lack))
         .collect();
     for (peer, lack) in found

@@ -117,6 +117,25 @@ fn missing_writes_are_remembered_although_later_ones_hide_them() {
     assert_eq!(remember(&known, &found), all.into());
 }
 
+/// The third copy has a hole, and the only trace of a write whose writer died before the others had it.
+#[test]
+fn good_copies_are_not_made_anew_from_one_with_a_hole_and_a_newer_tick() {
+    let behind = [ONE, TWO].into();
+    let writes = [(ONE, MissingData::Writes), (TWO, MissingData::Writes)];
+    let with_third = |lack| writes.into_iter().chain([(THREE, lack)]).collect();
+    let doubted: IncompleteCopies = with_third(MissingData::Unclear);
+    assert_eq!(lacking(Some(&behind), &counts(&[100, 100, 91]), 3), doubted);
+    assert_eq!(
+        lacking(Some(&behind), &counts(&[100, 100, 101]), 3),
+        writes.into()
+    );
+    // Under writes nothing is counted, and a look says nothing of the third.
+    let found = writes.map(|(peer, lack)| (peer, Some(lack))).into();
+    for lack in [MissingData::Points, MissingData::Unclear] {
+        assert_eq!(remember(&[(THREE, lack)].into(), &found), with_third(lack));
+    }
+}
+
 fn look(divergence: &mut Divergence, points: &[u64], seen: &[[u64; 2]]) -> Option<DivergenceState> {
     let points = counts(points).into_iter();
     let seen = ComparedShard {
@@ -142,16 +161,12 @@ fn a_stale_overwrite_is_found_while_others_write() {
         let lacks = divergence.lacks(&shard(0));
         match n {
             0 => assert_eq!(lacks, None, "not at rest yet"),
-            n if n < u64::from(LOOKS) => {
-                assert_eq!(
-                    lacks,
-                    Some(&[(THREE, Some(MissingData::Unclear))].into()),
-                    "suspected"
-                );
-                assert!(divergence.is_undecided());
-            }
             _ => assert_eq!(lacks, Some(&[(THREE, Some(MissingData::Writes))].into())),
         }
+        assert_eq!(
+            divergence.is_undecided(),
+            (1..u64::from(LOOKS)).contains(&n)
+        );
     }
     assert_eq!(
         verdicts,
