@@ -65,7 +65,7 @@ pub enum DiskError {
     },
     /// Its peers would not understand it, or it them.
     #[error(
-        "the data in {path} belongs to a cluster whose peers are reached at {theirs}, and this one would be at {ours}: TLS between peers cannot be switched on or off without ENTRYPOINT_MIXED_TLS; set QDRANT__CLUSTER__P2P__ENABLE_TLS as it was"
+        "the data in {path} belongs to a cluster whose peers are reached at {theirs}, and this one would be at {ours}: TLS between peers is switched only while the other peers run, in three rollouts with ENTRYPOINT_MIXED_TLS; set QDRANT__CLUSTER__P2P__ENABLE_TLS as it was"
     )]
     Mixed {
         /// The storage directory.

@@ -83,7 +83,14 @@ impl Repository {
     ) -> Result<Pruned, Error> {
         let (read, mut all) = self.every_index()?;
         self.mark_unlisted(&mut all)?;
-        let needed = self.needed()?;
+        let needed = match self.needed() {
+            // Nothing may go, perhaps for months. Every backup adds index files meanwhile, and all are listed.
+            Err(damage @ Error::Damaged { .. }) => {
+                self.replace(&read, &all)?;
+                return Err(damage);
+            }
+            needed => needed?,
+        };
         let blobs = all
             .packs
             .iter()

@@ -326,7 +326,13 @@ fn no_single_file_but_a_pack_costs_any_data() {
             }
             if kind == Kind::Snapshot && files.read(kind, id).unwrap().is_some() {
                 // Nobody knows what it needs, so nothing goes until a person has removed it.
+                write(&ours, &noise(17, MIB));
                 let refused = ours.prune(later(25), Patience::default()).unwrap_err();
+                assert_eq!(
+                    files.list(Kind::Index).unwrap().len(),
+                    1,
+                    "they do not pile up"
+                );
                 assert!(refused.to_string().contains(&kind.path(id)), "{refused}");
                 files.remove(kind, id).unwrap();
             }

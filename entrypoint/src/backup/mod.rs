@@ -64,6 +64,7 @@ mod describe_collection;
 mod idle;
 mod increment;
 mod order;
+mod prune_repository;
 mod record_blobs;
 mod repository;
 mod repository_snapshots;

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ::repository::{Error, Fault, Files, Id, Kind, Reader, Repository, Written};
+use ::repository::{Error, Fault, Files, Id, Kind, Patience, Pruned, Reader, Repository, Written};
 use planner::records::backup::ids::Sha256;
 
 use super::increment::{Increment, Remembered};
@@ -75,6 +75,29 @@ impl BackupRepository {
         match there {
             true => self.open().map(Some),
             false => Ok(None),
+        }
+    }
+
+    /// Finds lost and damaged files, so that nothing new relies on them, and names them.
+    pub(super) fn mend(&self) -> Result<Vec<String>, StoreError> {
+        self.open()?.mend().map_err(translated)
+    }
+
+    /// Takes out what no snapshot needs, and what killed writers have left. It may take minutes.
+    pub(super) fn prune(&self) -> Result<Pruned, StoreError> {
+        let Some(there) = self.existing()? else {
+            return Ok(Pruned::default());
+        };
+        let (now, patience) = (jiff::Timestamp::now(), Patience::default());
+        for leftover in self.store.leftovers(&Prefix::new(FOLDER)?)? {
+            self.store
+                .remove_leftover(&leftover, patience.young.unsigned_abs())?;
+        }
+        match there.prune(now, patience).map_err(translated) {
+            Err(error) if error.is_full() => {
+                there.prune_in_place(now, patience).map_err(translated)
+            }
+            pruned => pruned,
         }
     }
 

@@ -1,12 +1,8 @@
-//! Keeps one snapshot for each backup in the backup repository, and prunes what no backup needs.
+//! Keeps one snapshot for each backup in the backup repository.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ::repository::{Node, Patience, Repository, Snapshot};
-use planner::backup::catalog::KnownBackup;
-use planner::backup::prune::repository::{RepositoryStep, next_repository_step};
+use ::repository::{Node, Repository, Snapshot};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry, REPOSITORY_FORMAT};
@@ -18,14 +14,7 @@ use super::cluster_settings::{ClusterSettings, FILE};
 use super::repository::{BackupRepository, translated};
 use crate::events;
 use crate::log::chain;
-use crate::priority;
 use crate::store::{Op, StoreError};
-
-/// How often what nobody needs is looked for. The index is written anew as well, of which each shard of each
-/// backup adds a file.
-const EVERY: Duration = Duration::from_secs(6 * 3600);
-/// For so long whoever has just come to lead leaves it alone: who led before may be at it.
-const FIRST: Duration = Duration::from_secs(3600);
 
 impl BackupStore {
     /// Has the repository keep what this manifest lists, so that it must come before the manifest.
@@ -81,25 +70,19 @@ impl BackupStore {
     /// Looks for lost files of the repository, so that the backup that begins now relies on none. It begins
     /// all the same if that fails, or takes longer than `patience`.
     pub(super) async fn mend(&self, patience: Duration) {
-        let mend = |restic: &BackupRepository| {
-            for file in restic.open()?.mend().map_err(translated)? {
+        match self.lost_files(patience).await {
+            Ok(files) => files.iter().for_each(|file| {
                 tracing::warn!(
                     event = events::REPOSITORY_MENDED,
                     "{file} was lost or damaged"
                 );
-            }
-            Ok(())
-        };
-        let why = match tokio::time::timeout(patience, self.repository(Op::Write, mend)).await {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => chain(&error),
-            Err(_) => format!("it takes longer than {patience:?}"),
-        };
-        tracing::warn!(event = events::REPOSITORY_UNCHECKED, "{why}");
+            }),
+            Err(error) => tracing::warn!(event = events::REPOSITORY_UNCHECKED, "{}", chain(&error)),
+        }
     }
 
     /// Without `settings` it stands for a snapshot that was lost with them, which a restore then says.
-    async fn snapshot(
+    pub(super) async fn snapshot(
         &self,
         manifest: &BackupManifest,
         settings: Option<&ClusterSettings>,
@@ -161,14 +144,23 @@ fn unwritable(why: impl std::error::Error + Send + Sync + 'static) -> StoreError
 
 /// The folders of a snapshot: all that is needed to bring a collection back by hand.
 fn root(manifest: &BackupManifest) -> Result<Vec<Node>, StoreError> {
-    let mut collections = Vec::new();
+    let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
     for there in &manifest.collections {
-        collections.push(Node::Folder(folder(&there.name), collection(there)?));
+        let folder = Node::Folder(folder(&there.name), collection(there)?);
+        match there.complete {
+            true => complete.push(folder),
+            false => incomplete.push(folder),
+        }
     }
-    Ok(vec![
+    let mut root = vec![
         file("backup.json", manifest)?,
-        Node::Folder("collections".to_owned(), collections),
-    ])
+        Node::Folder("collections".to_owned(), complete),
+    ];
+    // Apart, so that nobody who has only restic takes some shards for all.
+    if !incomplete.is_empty() {
+        root.push(Node::Folder("incomplete".to_owned(), incomplete));
+    }
+    Ok(root)
 }
 
 fn collection(there: &CollectionEntry) -> Result<Vec<Node>, StoreError> {
@@ -202,131 +194,26 @@ fn folder(name: &CollectionName) -> String {
     }
 }
 
-/// Takes out of the repository what no backup needs, every six hours, beside everything else.
-pub(super) struct RepositoryPruning {
-    backup_store: BackupStore,
-    last: Instant,
-    after: Duration,
-    under_way: Option<tokio::task::JoinHandle<()>>,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl RepositoryPruning {
-    pub(super) fn new(backup_store: BackupStore) -> Self {
-        Self {
-            backup_store,
-            last: Instant::now(),
-            after: FIRST,
-            under_way: None,
-        }
-    }
-
-    /// Begins it when its time has come and nothing speaks against it. Gives what does, for people.
-    pub(super) async fn look(&mut self, backups: &[KnownBackup]) -> Result<(), String> {
-        let under_way = self.under_way.as_ref().is_some_and(|it| !it.is_finished());
-        if under_way || self.last.elapsed() < self.after {
-            return Ok(());
-        }
-        let there = self.backup_store.repository(Op::List, snapshots).await;
-        let Some(there) = there.map_err(|error| chain(&error))? else {
-            return Ok(());
+    #[test]
+    fn a_collection_that_lacks_a_shard_is_not_among_the_others() {
+        let filled = |manifest: &BackupManifest| -> Vec<String> {
+            let folders = root(manifest).unwrap().into_iter();
+            let filled = folders.filter_map(|node| match node {
+                Node::Folder(name, inside) if !inside.is_empty() => Some(name),
+                _ => None,
+            });
+            filled.collect()
         };
-        match next_repository_step(backups, &there) {
-            RepositoryStep::Wait(why) => return Err(why),
-            RepositoryStep::Keep(backup) => return self.again(backup).await,
-            RepositoryStep::Forget(backup) => {
-                let forgotten = self.backup_store.forget(backup).await;
-                return forgotten.map_err(|error| chain(&error));
-            }
-            RepositoryStep::Prune => {}
-        }
-        (self.last, self.after) = (Instant::now(), EVERY);
-        let restic = self.backup_store.restic();
-        self.under_way = Some(tokio::spawn(prune(restic)));
-        Ok(())
-    }
-
-    /// Keeps a backup whose snapshot somebody has removed.
-    async fn again(&self, backup: BackupId) -> Result<(), String> {
-        use planner::backup::folder::RecordRead;
-        use planner::records::backup::layout::BackupEntry;
-        match self
-            .backup_store
-            .read::<BackupManifest>(backup, BackupEntry::Manifest)
-            .await
-        {
-            RecordRead::Good(manifest) => {
-                let kept = self.backup_store.snapshot(&manifest, None).await;
-                kept.map_err(|error| format!("backup {backup}: {}", chain(&error)))
-            }
-            // It has changed since it was looked at.
-            RecordRead::Absent | RecordRead::Refused(_) => Ok(()),
-            RecordRead::Unread(why) => Err(why),
-        }
-    }
-}
-
-/// The backups that have a snapshot; `None`: there is no repository.
-fn snapshots(restic: &BackupRepository) -> Result<Option<BTreeSet<BackupId>>, StoreError> {
-    let Some(there) = restic.existing()? else {
-        return Ok(None);
-    };
-    let all = there.snapshots().map_err(translated)?;
-    let tags = all.iter().flat_map(|(_, about)| &about.tags);
-    Ok(Some(tags.filter_map(|tag| tag.parse().ok()).collect()))
-}
-
-/// It may take minutes, or hang with the store: so it has a thread of its own, and nobody waits for it.
-async fn prune(restic: Arc<BackupRepository>) {
-    let (tell, pruned) = tokio::sync::oneshot::channel();
-    let work = move || {
-        priority::lower(priority::LATER);
-        let there = restic.existing();
-        let pruned = there.and_then(|there| {
-            there
-                .map(|it| {
-                    let (now, patience) = (jiff::Timestamp::now(), Patience::default());
-                    match it.prune(now, patience).map_err(translated) {
-                        Err(error) if error.is_full() => {
-                            it.prune_in_place(now, patience).map_err(translated)
-                        }
-                        pruned => pruned,
-                    }
-                })
-                .transpose()
-        });
-        // Nobody hears it when the process ends.
-        let _ = tell.send(pruned);
-    };
-    let started = std::thread::Builder::new()
-        .name("prune".to_owned())
-        .spawn(work);
-    if let Err(error) = started {
-        return tracing::warn!(event = events::BACKUP_KEPT, "nothing is pruned: {error}");
-    }
-    match pruned.await {
-        Ok(Ok(pruned)) => {
-            let ::repository::Pruned {
-                marked,
-                removed,
-                recovered,
-            } = pruned.unwrap_or_default();
-            tracing::info!(
-                event = events::REPOSITORY_PRUNED,
-                marked,
-                removed,
-                recovered
-            );
-        }
-        Ok(Err(error)) => {
-            let why = chain(&error);
-            tracing::warn!(
-                event = events::BACKUP_KEPT,
-                "the backup repository was not pruned: {why}"
-            );
-        }
-        Err(_) => tracing::error!(
-            event = events::BACKUP_KEPT,
-            "pruning crashed; please report it"
-        ),
+        let mut manifest = crate::backup::tests::sample::manifest();
+        assert_eq!(filled(&manifest), ["incomplete"]);
+        manifest
+            .collections
+            .iter_mut()
+            .for_each(|it| it.complete = true);
+        assert_eq!(filled(&manifest), ["collections"]);
     }
 }

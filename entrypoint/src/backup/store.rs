@@ -68,6 +68,8 @@ struct Shared {
     restic: Arc<BackupRepository>,
     /// For what is done to the repository as a whole.
     snapshots: Lane<BackupRepository>,
+    /// For the look at all of its packs, which goes on when it is given up and must not hold up a backup's end.
+    mending: Lane<BackupRepository>,
 }
 
 /// What lies in the folder of a backup.
@@ -116,6 +118,7 @@ impl BackupStore {
             written: Desk::new(1),
             read: Desk::new(READ),
             snapshots: Lane::start("snapshots", Arc::clone(&restic))?,
+            mending: Lane::start("mending", Arc::clone(&restic))?,
             restic,
         };
         Ok(Self {
@@ -453,6 +456,15 @@ impl BackupStore {
         let patience = self.shared.files.max(AS_A_WHOLE);
         let call = Call::new(op, super::repository::FOLDER, patience);
         self.shared.snapshots.write(call, work).await
+    }
+
+    /// Looks for its lost files for so long at most; gives those that there were.
+    pub(super) async fn lost_files(&self, patience: Duration) -> Result<Vec<String>, StoreError> {
+        let call = Call::new(Op::Write, super::repository::FOLDER, patience);
+        self.shared
+            .mending
+            .write(call, BackupRepository::mend)
+            .await
     }
 
     /// What backups into the repository have cost on this task.

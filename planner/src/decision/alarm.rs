@@ -156,7 +156,7 @@ impl fmt::Display for Alarm {
                 }
                 write!(
                     f,
-                    ": nothing is restored by itself ({why}); mend that, or move sets/ away to begin empty"
+                    ": nothing is restored by itself ({why}); mend that, or move sets/ and restic/ away together to begin empty"
                 )
             }
             Self::RemovedWithData => f.write_str(

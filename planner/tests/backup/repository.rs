@@ -137,8 +137,9 @@ fn nothing_is_pruned_beside_what_is_not_known_or_not_finished() {
 
 #[test]
 fn the_snapshot_of_a_backup_that_was_removed_by_hand_goes_after_a_day() {
-    let backups = [in_repository(SLOT)];
-    let kept = |id| after(&backups, &[id, SLOT]);
+    const OLDEST: &str = "20260101T000000Z";
+    let backups = [in_repository(OLDEST), in_repository(SLOT)];
+    let kept = |id| after(&backups, &[OLDEST, id, SLOT]);
     assert_eq!(
         kept("20260227T090000Z"),
         RepositoryStep::Forget(backup_id("20260227T090000Z"))
@@ -147,4 +148,11 @@ fn the_snapshot_of_a_backup_that_was_removed_by_hand_goes_after_a_day() {
     assert_eq!(kept("20260227T093000Z"), RepositoryStep::Prune);
     // Where no backup is seen nothing is known.
     assert_eq!(after(&[], &["20250101T000000Z"]), RepositoryStep::Prune);
+}
+
+#[test]
+fn backups_whose_folders_were_all_moved_away_keep_their_snapshots() {
+    let since = [in_repository(SLOT)];
+    let snapshots = ["20250101T000000Z", "20260101T000000Z", SLOT];
+    assert_eq!(after(&since, &snapshots), RepositoryStep::Prune);
 }

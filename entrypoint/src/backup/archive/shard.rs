@@ -91,10 +91,9 @@ impl Shard {
     /// Says that the archive has ended.
     pub(super) fn finish(mut self) -> Result<Summary, Fault> {
         self.close_segment()?;
+        // Not the clocks: v1.18.3 sends those that it has written so far. Where they fail, no log follows.
         let needed = [
             (Step::Segments, "every segment"),
-            (Step::NewestClocks, "newest_clocks.json"),
-            (Step::OldestClocks, "oldest_clocks.json"),
             (Step::Wal, "the write-ahead log (wal/)"),
             (Step::ReplicaState, "replica_state.json"),
             (Step::ShardConfig, "shard_config.json"),

@@ -42,7 +42,10 @@ pub(super) enum Writing {
 impl Target {
     pub(super) fn begin(&self, key: &Key) -> Result<Writing, StoreError> {
         match self {
-            Self::File(store) => store.begin(key).map(Writing::File),
+            Self::File(store) => {
+                store.reserve()?;
+                store.begin(key).map(Writing::File)
+            }
             Self::Repository(restic, folder) => {
                 let shard = Box::new(restic.begin(folder)?);
                 Ok(Writing::Repository(

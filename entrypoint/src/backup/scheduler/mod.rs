@@ -31,7 +31,7 @@ use super::cached_look::CachedLook;
 use super::catalog::{Known, look};
 use super::idle::Idle;
 use super::prune::Pruner;
-use super::repository_snapshots::RepositoryPruning;
+use super::prune_repository::RepositoryPruning;
 use super::request::{self, OnRecord};
 use super::{BackupStore, cluster_view, now, restore_request};
 use crate::config::RepairMode;
@@ -157,13 +157,13 @@ impl BackupScheduler {
             self.failed.clear();
             self.said.clear();
             self.stood = None;
-            self.tidying = RepositoryPruning::new(self.backup_store.clone());
             self.wrong = None;
             self.tight = false;
             self.show();
             if posts.wait_for(Option::is_some).await.is_err() {
                 return;
             }
+            self.tidying = RepositoryPruning::new(self.backup_store.clone());
             let mut ends = posts.clone();
             tokio::select! {
                 // Nothing is half done that is not begun anew or ended by the next one.
@@ -335,7 +335,8 @@ impl BackupScheduler {
             .alarm
             .map(|wrong| wrong.to_string())
             .or_else(|| long_unread.map(|why| format!("no backups are made meanwhile: {why}")))
-            .or_else(|| unaccounted(there.seen()));
+            .or_else(|| unaccounted(there.seen()))
+            .or_else(|| self.tidying.stuck());
         let wanted = match tick.verdict {
             DueBackup::Due(backup) => Wanted {
                 backup,

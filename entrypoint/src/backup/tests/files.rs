@@ -192,7 +192,7 @@ async fn a_file_that_is_there_is_left_alone() {
     assert!(matches!(error, FileError::AlreadyThere { .. }), "{error:?}");
     let there = fs::read(bench.dir.path().join(name(1))).unwrap();
     assert!(there == theirs, "other bytes");
-    assert_eq!(bench.files(), [name(0), name(1)]);
+    assert_eq!(bench.files(), [".reserve".to_owned(), name(0), name(1)]);
 }
 
 #[tokio::test]

@@ -32,15 +32,15 @@ use crate::store::{BlobStore, DirectoryStore};
 /// For calls that hang; long enough for every other one, also where the disk is busy.
 const SHORT: Duration = Duration::from_secs(1);
 /// For calls that do not.
-const LONG: Duration = Duration::from_secs(20);
+pub(super) const LONG: Duration = Duration::from_secs(20);
 
-struct Bench {
-    dir: TempDir,
+pub(super) struct Bench {
+    pub(super) dir: TempDir,
     store: Arc<FaultyStore>,
-    backup_store: BackupStore,
+    pub(super) backup_store: BackupStore,
 }
 
-fn bench(patience: Duration) -> Bench {
+pub(super) fn bench(patience: Duration) -> Bench {
     let dir = TempDir::new().unwrap();
     let store = FaultyStore::new(Arc::new(DirectoryStore::new(dir.path())));
     let backup_store =

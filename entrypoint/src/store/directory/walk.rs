@@ -29,6 +29,10 @@ const DIRECTORY_MODE: u32 = 0o750;
 /// Most entries of one directory that are looked at, foreign names and temporary files included.
 const MAX_ENTRIES: usize = 4 * MAX_LISTED;
 
+/// The same where files are visited. Between two prunes each changed shard of each backup adds an index file to one
+/// directory, and nothing is backed up, restored or pruned without listing it.
+const MAX_VISITED: usize = 64 * MAX_LISTED;
+
 fn flags() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC
 }
@@ -222,7 +226,7 @@ pub(super) fn visit(
             .try_clone()
             .map_err(|e| StoreError::of(Op::List, shown(&path), e))?;
         let wanted = |name: &str| is_segment(name) || hidden(name);
-        for (name, kind) in entries_where(dir, &path, Op::List, wanted)? {
+        for (name, kind) in entries_where(dir, &path, Op::List, MAX_VISITED, wanted)? {
             match kind {
                 Kind::Directory => match parent.join(&name) {
                     Ok(key) if parent.segments().count() + 1 < MAX_DEPTH => {
@@ -286,13 +290,14 @@ pub(super) enum Kind {
 
 /// The entries of a directory whose names could be segments of a key; all others are not ours.
 pub(super) fn entries(dir: File, path: &Path, op: Op) -> Result<Vec<(String, Kind)>, StoreError> {
-    entries_where(dir, path, op, is_segment)
+    entries_where(dir, path, op, MAX_ENTRIES, is_segment)
 }
 
 fn entries_where(
     dir: File,
     path: &Path,
     op: Op,
+    most: usize,
     wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<(String, Kind)>, StoreError> {
     let fail = |errno: Errno| StoreError::of(op, shown(path), errno);
@@ -303,7 +308,7 @@ fn entries_where(
     let mut found = Vec::new();
     for (seen, entry) in dir.iter().enumerate() {
         let entry = entry.map_err(fail)?;
-        if seen > MAX_ENTRIES {
+        if seen > most {
             return Err(StoreError::TooMany { path: shown(path) });
         }
         let Ok(name) = entry.file_name().to_str() else {

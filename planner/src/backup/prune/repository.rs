@@ -49,7 +49,10 @@ pub fn next_repository_step(
     let newest = backups.iter().map(|backup| backup.id).max();
     let is_old = |id: &BackupId| newest.is_some_and(|newest| newest.time().since(id.time()) > DAY);
     let is_dead = |id: &&BackupId| !backups.iter().any(|backup| backup.id == **id);
-    match snapshots.iter().filter(is_dead).find(|id| is_old(id)) {
+    // What is older than every folder may be of folders that somebody has moved away to keep them.
+    let is_among = |id: &&BackupId| backups.iter().any(|backup| backup.id < **id);
+    let mut dead = snapshots.iter().filter(is_dead).filter(is_among);
+    match dead.find(|id| is_old(id)) {
         Some(dead) => RepositoryStep::Forget(*dead),
         None => RepositoryStep::Prune,
     }

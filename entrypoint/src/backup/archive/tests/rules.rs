@@ -16,10 +16,6 @@ fn what_a_restore_needs_must_be_there() {
             missing(Parts::new().clocks().wal().state().config()),
             "every segment",
         ),
-        (
-            missing(segments().wal().state().config()),
-            "newest_clocks.json",
-        ),
         (missing(segments().clocks().state().config()), "wal/"),
         (
             missing(segments().clocks().wal().config()),
@@ -56,6 +52,14 @@ fn what_a_restore_needs_must_be_there() {
             what
         }
     );
+}
+
+#[test]
+fn clocks_that_an_older_qdrant_has_not_written_yet_are_not_missed() {
+    let segments = || Parts::new().segment(ID);
+    for parts in [segments(), segments().json("newest_clocks.json", "{}")] {
+        verify(&parts.wal().state().config().bytes()[..]).unwrap();
+    }
 }
 
 #[test]

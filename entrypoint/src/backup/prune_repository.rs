@@ -1,0 +1,162 @@
+//! Prunes from the backup repository what no backup needs.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use ::repository::Pruned;
+use planner::backup::catalog::KnownBackup;
+use planner::backup::folder::RecordRead;
+use planner::backup::prune::repository::{RepositoryStep, next_repository_step};
+use planner::records::backup::BackupManifest;
+use planner::records::backup::ids::BackupId;
+use planner::records::backup::layout::BackupEntry;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::BackupStore;
+use super::repository::{BackupRepository, translated};
+use crate::log::chain;
+use crate::store::{Op, StoreError};
+use crate::{events, priority};
+
+/// How often what nobody needs is looked for. The index is written anew as well, of which each shard of each
+/// backup adds a file.
+const EVERY: Duration = Duration::from_secs(6 * 3600);
+/// For so long whoever has just come to lead leaves it alone: who led before may be at it.
+const FIRST: Duration = Duration::from_secs(3600);
+
+/// Takes out of the repository what no backup needs, every six hours, beside everything else.
+pub(super) struct RepositoryPruning {
+    backup_store: BackupStore,
+    last: Instant,
+    after: Duration,
+    under_way: Option<oneshot::Receiver<Result<Pruned, StoreError>>>,
+    /// Why the last one failed, where only a person can help.
+    stuck: Option<String>,
+}
+
+impl RepositoryPruning {
+    pub(super) fn new(backup_store: BackupStore) -> Self {
+        Self {
+            backup_store,
+            last: Instant::now(),
+            after: FIRST,
+            under_way: None,
+            stuck: None,
+        }
+    }
+
+    /// What a person must mend before anything is freed.
+    pub(super) fn stuck(&self) -> Option<String> {
+        self.stuck.clone()
+    }
+
+    /// Begins it when its time has come and nothing speaks against it. Gives what does, for people.
+    pub(super) async fn look(&mut self, backups: &[KnownBackup]) -> Result<(), String> {
+        match self.under_way.as_mut().map(oneshot::Receiver::try_recv) {
+            None => {}
+            Some(Err(TryRecvError::Empty)) => return Ok(()),
+            Some(ended) => {
+                self.under_way = None;
+                return self.ended(ended.map_err(|_| "pruning crashed; please report it")?);
+            }
+        }
+        if self.last.elapsed() < self.after {
+            return Ok(());
+        }
+        let there = self.backup_store.repository(Op::List, snapshots).await;
+        let Some(there) = there.map_err(|error| chain(&error))? else {
+            return Ok(());
+        };
+        match next_repository_step(backups, &there) {
+            RepositoryStep::Wait(why) => return Err(why),
+            RepositoryStep::Keep(backup) => return self.again(backup).await,
+            RepositoryStep::Forget(backup) => {
+                let forgotten = self.backup_store.forget(backup).await;
+                return forgotten.map_err(|error| chain(&error));
+            }
+            RepositoryStep::Prune => {}
+        }
+        (self.last, self.after) = (Instant::now(), EVERY);
+        // It may take minutes, or hang with the store: so it has a thread of its own, and nobody waits for it.
+        let (restic, (tell, pruned)) = (self.backup_store.restic(), oneshot::channel());
+        let work = move || {
+            priority::lower(priority::LATER);
+            // Nobody hears it when another task leads by then.
+            let _ = tell.send(restic.prune());
+        };
+        let started = std::thread::Builder::new()
+            .name("prune".to_owned())
+            .spawn(work);
+        started.map_err(|error| format!("nothing is pruned: {error}"))?;
+        self.under_way = Some(pruned);
+        Ok(())
+    }
+
+    fn ended(&mut self, pruned: Result<Pruned, StoreError>) -> Result<(), String> {
+        let why =
+            |error: &StoreError| format!("the backup repository is not pruned: {}", chain(error));
+        let lasts = |error: &&StoreError| error.is_damage() || error.is_full();
+        self.stuck = pruned.as_ref().err().filter(lasts).map(why);
+        let Pruned {
+            marked,
+            removed,
+            recovered,
+        } = pruned.map_err(|error| why(&error))?;
+        tracing::info!(
+            event = events::REPOSITORY_PRUNED,
+            marked,
+            removed,
+            recovered
+        );
+        Ok(())
+    }
+
+    /// Keeps a backup whose snapshot somebody has removed.
+    async fn again(&self, backup: BackupId) -> Result<(), String> {
+        match self
+            .backup_store
+            .read::<BackupManifest>(backup, BackupEntry::Manifest)
+            .await
+        {
+            RecordRead::Good(manifest) => {
+                let kept = self.backup_store.snapshot(&manifest, None).await;
+                kept.map_err(|error| format!("backup {backup}: {}", chain(&error)))
+            }
+            // It has changed since it was looked at.
+            RecordRead::Absent | RecordRead::Refused(_) => Ok(()),
+            RecordRead::Unread(why) => Err(why),
+        }
+    }
+}
+
+/// The backups that have a snapshot; `None`: there is no repository.
+fn snapshots(restic: &BackupRepository) -> Result<Option<BTreeSet<BackupId>>, StoreError> {
+    let Some(there) = restic.existing()? else {
+        return Ok(None);
+    };
+    let all = there.snapshots().map_err(translated)?;
+    let tags = all.iter().flat_map(|(_, about)| &about.tags);
+    Ok(Some(tags.filter_map(|tag| tag.parse().ok()).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{LONG, bench};
+    use super::*;
+
+    #[tokio::test]
+    async fn damage_that_stops_every_prune_is_told_until_one_ends_well() {
+        let bench = bench(LONG);
+        bench.backup_store.mend(LONG).await;
+        let snapshots = bench.dir.path().join("restic/snapshots");
+        std::fs::create_dir_all(&snapshots).unwrap();
+        let damaged = snapshots.join("0".repeat(64));
+        std::fs::write(&damaged, "no snapshot").unwrap();
+        let mut pruning = RepositoryPruning::new(bench.backup_store.clone());
+        let prune = || bench.backup_store.restic().prune();
+        assert!(pruning.ended(prune()).is_err());
+        assert!(pruning.stuck().unwrap().contains("snapshots/0000"));
+        std::fs::remove_file(damaged).unwrap();
+        assert_eq!((pruning.ended(prune()), pruning.stuck()), (Ok(()), None));
+    }
+}
