@@ -91,6 +91,8 @@ impl Canary {
         loop {
             let leads = self.posts.borrow_and_update().is_some();
             if leads && !led {
+                // What it found when it led before is no news of today.
+                self.change(|last| *last = None);
                 due = Some(self.next(self.clean().await));
             }
             led = leads;
@@ -101,27 +103,27 @@ impl Canary {
                 }
             };
             tokio::select! {
-                           () = wait => {
-                               let clean = self.clean().await;
-                               if clean && self.pause != Pause::Off {
-                                   self.by_schedule().await;
-                               }
-                               // What it leaves would keep a dead peer in Raft: the controller does not see its copies.
-                               due = Some(self.next(clean && self.clean().await));
-                           }
-                           Some(answer) = self.asked.recv() => {
-                               // Whoever asked may have gone.
-                               let _ = answer.send(self.by_hand().await);
-                               if leads && !self.clean().await {
-            due = Some(self.next(false));
+                () = wait => {
+                    let clean = self.clean().await;
+                    if clean && self.pause != Pause::Off {
+                        self.by_schedule().await;
+                    }
+                    // What it leaves would keep a dead peer in Raft: the controller does not see its copies.
+                    due = Some(self.next(clean && self.clean().await));
+                }
+                Some(answer) = self.asked.recv() => {
+                    // Whoever asked may have gone.
+                    let _ = answer.send(self.by_hand().await);
+                    if leads && !self.clean().await {
+                        due = Some(self.next(false));
+                    }
+                }
+                changed = changed(&mut self.posts, leads) => {
+                    if !changed {
+                        return;
+                    }
+                }
             }
-                           }
-                           changed = changed(&mut self.posts, leads) => {
-                               if !changed {
-                                   return;
-                               }
-                           }
-                       }
         }
     }
 
@@ -140,11 +142,23 @@ impl Canary {
         if self.paused().await {
             return false;
         }
-        let left = leftovers::clean(&self.client).await;
-        if let Err(why) = &left {
-            self.rests(format!("an earlier canary is not cleaned up: {why}"));
+        let Err(why) = leftovers::clean(&self.client).await else {
+            self.change(|last| drop(last.take_if(|last| last.is_leftover())));
+            return true;
+        };
+        self.rests(format!("an earlier canary is not cleaned up: {why}"));
+        // No other runs meanwhile. Where nothing else explains it, it has to count towards the alarm.
+        if self.may().await.is_ok() {
+            self.change(|last| *last = Some(Outcome::leftover(why, last.as_ref())));
         }
-        left.is_ok()
+        false
+    }
+
+    fn change(&self, last: impl FnOnce(&mut Option<Outcome>)) {
+        self.board.send_if_modified(|board| {
+            last(&mut board.status.canary);
+            false
+        });
     }
 
     async fn by_schedule(&self) {

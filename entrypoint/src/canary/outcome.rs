@@ -59,6 +59,29 @@ impl StepName {
 }
 
 impl Outcome {
+    /// None has run, because what an earlier one left cannot be deleted.
+    pub(super) fn leftover(why: String, before: Option<&Self>) -> Self {
+        let step = Step {
+            name: StepName::Delete,
+            seconds: 0.0,
+            problems: vec![why],
+        };
+        Self {
+            at: Timestamp::now(),
+            seconds: 0.0,
+            nodes: 0,
+            steps: vec![step],
+            failed_in_a_row: before.map_or(0, |it| it.failed_in_a_row).saturating_add(1),
+        }
+    }
+
+    /// Whether it is such a one: every other begins by creating.
+    pub(super) fn is_leftover(&self) -> bool {
+        self.steps
+            .first()
+            .is_some_and(|step| step.name == StepName::Delete)
+    }
+
     /// Every step went well on every node.
     pub fn is_well(&self) -> bool {
         self.problems().next().is_none()
@@ -72,5 +95,18 @@ impl Outcome {
                 .iter()
                 .map(move |problem| format!("{name}: {problem}"))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leftover_that_stays_counts_as_one_failure_after_the_other() {
+        let first = Outcome::leftover("it is not deleted".to_owned(), None);
+        let second = Outcome::leftover("it is not deleted".to_owned(), Some(&first));
+        assert!(second.is_leftover() && !second.is_well());
+        assert_eq!(second.failed_in_a_row, 2);
     }
 }

@@ -117,11 +117,11 @@ start. Qdrant reads them again for REST alone: replace the tasks before they exp
 
 **To switch it on or off in a running cluster** takes three rollouts, each to its end, and [patch](../patches/README.md) `0013`:
 
-1. Set `ENTRYPOINT_MIXED_TLS=true`. Tasks then try TLS first and go on without where it is not spoken, which Qdrant logs.
+1. Set `ENTRYPOINT_MIXED_TLS=true`, and your certificates if you bring any. Tasks then try TLS first and go on without where it is not spoken, which Qdrant logs.
 2. Change the two variables. Until the end clients must try both, which a load balancer cannot: it reaches only one kind.
-3. Remove `ENTRYPOINT_MIXED_TLS`, so that nobody is asked without TLS any more.
+3. Remove `ENTRYPOINT_MIXED_TLS`, so that nobody is asked without TLS any more. When switching off, your certificates go only now.
 
-A new task whose peers would not understand it waits and says why. Between peers at
+A new task whose peers would not understand it does not join. Nodes that are all stopped on kept disks cannot be switched. Between peers at
 IPv6 addresses Qdrant 1.19 has no TLS. While the store does not answer, no new task can make its certificate and start.
 ";
 

@@ -132,7 +132,7 @@ impl Tls {
         Ok(Some(Self {
             client: wire::Tls {
                 config: Arc::new(identity.client()?),
-                or_plain: !qdrant.p2p_tls || config.mixed_tls,
+                or_plain: config.mixed_tls,
             },
             server: Arc::new(identity.server()?),
             everywhere: qdrant.tls || config.mixed_tls,

@@ -169,11 +169,14 @@ async fn certificates_that_others_would_refuse_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn whoever_speaks_no_tls_is_asked_without_unless_peers_have_it() {
+async fn whoever_speaks_no_tls_is_asked_without_only_while_it_is_switched() {
     let service = Service::new();
-    let strict = service.task("one", "127.0.0.1").await;
     let only_clients = [("QDRANT__CLUSTER__P2P__ENABLE_TLS", "false")];
-    let lenient = service.try_task("two", HERE, &only_clients).await;
+    let strict = service.try_task("one", HERE, &only_clients).await;
+    let strict = strict.unwrap().unwrap();
+    let lenient = service
+        .try_task("two", HERE, &[("ENTRYPOINT_MIXED_TLS", "true")])
+        .await;
     let lenient = lenient.unwrap().unwrap();
     let listener = TcpListener::bind((HERE, 0)).await.unwrap();
     let at = listener.local_addr().unwrap();
