@@ -66,7 +66,10 @@ impl Shared {
 
     async fn take(self: &Arc<Self>, step: Step) -> anyhow::Result<()> {
         match step {
-            Step::Launch { revision, zone } => self.launch(revision, zone).await,
+            Step::Launch { revision, zone } => {
+                lock(&self.state).replace_failed(revision);
+                self.launch(revision, zone).await
+            }
             Step::Stop { candidates, why } => {
                 let drawn = {
                     let mut state = lock(&self.state);
@@ -217,6 +220,13 @@ impl Shared {
 }
 
 impl State {
+    /// A task of this revision is launched: one that failed is owed no longer.
+    fn replace_failed(&mut self, revision: u32) {
+        if let Some(at) = self.owed.iter().position(|owed| *owed == revision) {
+            self.owed.remove(at);
+        }
+    }
+
     fn service(&self) -> Service {
         Service {
             desired: self.desired,

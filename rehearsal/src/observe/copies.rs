@@ -38,6 +38,8 @@ pub struct Transfer {
     pub to: u64,
     /// Whether the source keeps its copy.
     pub keeps: bool,
+    /// It sends the difference of the logs, as only Qdrant's own revival of a Dead copy does.
+    pub revives: bool,
 }
 
 /// One collection as one node sees it.
@@ -211,6 +213,9 @@ fn collection(result: &Value) -> Option<Collection> {
             from: row.get("from")?.as_u64()?,
             to: row.get("to")?.as_u64()?,
             keeps: row.get("sync")?.as_bool()?,
+            revives: row
+                .get("method")
+                .is_some_and(|method| method == "wal_delta"),
         });
     }
     Some(collection)

@@ -139,8 +139,11 @@ impl Watch {
                 if active.contains(peer) || self.harmed.contains(peer) {
                     continue;
                 }
+                let revives = |t: &Transfer| t.revives && (t.shard, t.to) == (*shard, *peer);
                 match copies.get(peer).map(|copy| copy.state.as_str()) {
                     Some("Dead") => self.deactivated += 1,
+                    // It was Dead between two looks.
+                    Some(_) if now.transfers.iter().any(revives) => self.deactivated += 1,
                     Some(state) => failures.push(taken(peer, state)),
                     // A move may be over between two looks: then another copy has come.
                     None if active.iter().any(|other| !before.contains(other)) => {}
@@ -228,6 +231,7 @@ mod tests {
             from: *from,
             to: *to,
             keeps: *keeps,
+            revives: false,
         };
         let copies = copies.iter().map(|(peer, state)| (*peer, copy(state)));
         let collection = Collection {
@@ -276,7 +280,22 @@ mod tests {
         assert_eq!(judge(&[before.clone(), after.clone()], &[]), [TAKEN]);
         assert_eq!(judge(&[before.clone(), after], &[3]), [""; 0]);
         let overwritten = look(&[(1, A), (2, A), (3, "Recovery")], &[(1, 3, true)]);
-        assert_eq!(judge(&[before, overwritten], &[]), [TAKEN]);
+        assert_eq!(judge(&[before.clone(), overwritten.clone()], &[]), [TAKEN]);
+        let mut revived = overwritten;
+        for collection in revived
+            .holders
+            .iter_mut()
+            .flat_map(|it| it.collections.iter_mut().flatten())
+        {
+            let transfers = std::mem::take(&mut collection.1.transfers).into_iter();
+            collection.1.transfers = transfers
+                .map(|it| Transfer {
+                    revives: true,
+                    ..it
+                })
+                .collect();
+        }
+        assert_eq!(judge(&[before, revived], &[]), [""; 0]);
     }
 
     #[test]

@@ -108,6 +108,7 @@ fn copies_are_counted_on_live_tasks_and_only_when_active() {
         from,
         to,
         keeps: true,
+        revives: false,
     });
     assert!(whole(&moving, &wanted).unwrap_err().contains("on its way"));
 }
