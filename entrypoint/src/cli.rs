@@ -95,9 +95,16 @@ enum Command {
         /// For how long: 30m, 2h; at most seven days.
         #[arg(long = "for", value_parser = humantime::parse_duration)]
         duration: std::time::Duration,
+        /// As JSON.
+        #[arg(long)]
+        json: bool,
     },
     /// End a pause.
-    Resume,
+    Resume {
+        /// As JSON.
+        #[arg(long)]
+        json: bool,
+    },
     /// List, create, verify and pin backups.
     #[command(alias = "snapshots")]
     Backup {
@@ -173,11 +180,17 @@ enum BackupCommand {
         /// Who; otherwise the name of the user.
         #[arg(long)]
         owner: Option<String>,
+        /// As JSON.
+        #[arg(long)]
+        json: bool,
     },
     /// Take the pin of a backup away.
     Unpin {
         /// The backup.
         backup: BackupId,
+        /// As JSON.
+        #[arg(long)]
+        json: bool,
     },
 }
 
@@ -217,6 +230,9 @@ struct Restore {
     /// Who asks; otherwise the name of the user.
     #[arg(long)]
     owner: Option<String>,
+    /// As JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 /// A backup by its name, or the newest.
@@ -240,7 +256,7 @@ impl Restore {
     async fn run(self, config: &Config) -> u8 {
         let owner = self.owner.unwrap_or_else(user);
         if self.call_off {
-            return backup::restore_command::call_off(config, &owner).await;
+            return backup::restore_command::call_off_as(config, &owner, self.json).await;
         }
         let ask = backup::restore_request::Ask {
             owner,
@@ -256,7 +272,15 @@ impl Restore {
             newer_qdrant: self.newer_qdrant,
             dry_run: self.dry_run,
         };
-        backup::restore_command::restore(config, &ask, self.wait).await
+        backup::restore_command::restore_as(config, &ask, self.wait, self.json).await
+    }
+}
+
+/// Prints what a command that only acts has done.
+pub(crate) fn say_done(line: &str, json: bool) {
+    match json {
+        true => println!("{}", serde_json::json!({"done": line.trim_end()})),
+        false => println!("{}", line.trim_end()),
     }
 }
 
@@ -362,15 +386,16 @@ fn command(runtime: &tokio::runtime::Runtime, command: Command) -> u8 {
             owner,
             reason,
             duration,
+            json,
         } => {
             let request = pause::Request {
                 owner,
                 reason,
                 seconds: duration.as_secs(),
             };
-            runtime.block_on(query::pause(&config, &request))
+            runtime.block_on(query::pause_as(&config, &request, json))
         }
-        Command::Resume => runtime.block_on(query::resume(&config)),
+        Command::Resume { json } => runtime.block_on(query::resume_as(&config, json)),
         Command::Backup { command } => runtime.block_on(async {
             match command {
                 BackupCommand::List { json } => backup::command::list(&config, json).await,
@@ -398,20 +423,17 @@ fn command(runtime: &tokio::runtime::Runtime, command: Command) -> u8 {
                     backup,
                     reason,
                     owner,
+                    json,
                 } => {
-                    let owner = owner.unwrap_or_else(user);
-                    backup::pin_command::pin(
-                        &config,
-                        &backup::pin_command::Wish {
-                            backup,
-                            owner,
-                            reason,
-                        },
-                    )
-                    .await
+                    let wish = backup::pin_command::Wish {
+                        backup,
+                        owner: owner.unwrap_or_else(user),
+                        reason,
+                    };
+                    backup::pin_command::pin_as(&config, &wish, json).await
                 }
-                BackupCommand::Unpin { backup } => {
-                    backup::pin_command::unpin(&config, backup).await
+                BackupCommand::Unpin { backup, json } => {
+                    backup::pin_command::unpin_as(&config, backup, json).await
                 }
             }
         }),

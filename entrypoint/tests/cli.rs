@@ -184,3 +184,15 @@ fn a_backup_that_may_or_may_not_be_deleted_is_unread_and_a_broken_one_wrong() {
     std::os::unix::fs::symlink("tombstone.json", folder.join("tombstone.json")).unwrap();
     verify(69, "unread");
 }
+
+#[test]
+fn every_command_that_answers_does_so_as_json() {
+    let alone = "status peers events canary alarms plan pause resume restore check-config";
+    let of_backups = "list verify create prune pin unpin".split(' ');
+    let all = alone.split(' ').map(|name| vec![name, "--help"]);
+    for args in all.chain(of_backups.map(|name| vec!["backup", name, "--help"])) {
+        let help = entrypoint(&args, &[]).stdout;
+        let help = String::from_utf8_lossy(&help);
+        assert!(help.contains("--json"), "{args:?}: {help}");
+    }
+}

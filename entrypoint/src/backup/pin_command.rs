@@ -33,26 +33,34 @@ pub struct Wish {
 /// `backup pin`. Exit code 0, or 1 when the backup is not pinned, or is being deleted all the
 /// same.
 pub async fn pin(config: &Config, wish: &Wish) -> u8 {
+    pin_as(config, wish, false).await
+}
+
+pub(crate) async fn pin_as(config: &Config, wish: &Wish, json: bool) -> u8 {
     let done = async {
         let (backup_store, ours) = open(config).await?;
         pinned(&backup_store, &ours, wish).await
     };
-    end(done.await)
+    end(done.await, json)
 }
 
 /// `backup unpin`. Exit code 0, or 1 when there may still be a pin.
 pub async fn unpin(config: &Config, backup: BackupId) -> u8 {
+    unpin_as(config, backup, false).await
+}
+
+pub(crate) async fn unpin_as(config: &Config, backup: BackupId, json: bool) -> u8 {
     let done = async {
         let (backup_store, ours) = open(config).await?;
         unpinned(&backup_store, &ours, backup).await
     };
-    end(done.await)
+    end(done.await, json)
 }
 
-fn end(done: Result<String, String>) -> u8 {
+fn end(done: Result<String, String>, json: bool) -> u8 {
     match done {
         Ok(line) => {
-            println!("{line}");
+            crate::cli::say_done(&line, json);
             0
         }
         Err(why) => {

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::restore_request::{Ask, Progress, Taken};
 use crate::cli::query::{self, Response};
+use crate::cli::say_done;
 use crate::config::Config;
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -20,21 +21,30 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Asks, and waits when that is wanted, for as long as it takes. Exit code 0, or 1 when it was not taken,
 /// or when nothing came of it.
 pub async fn restore(config: &Config, ask: &Ask, wait: bool) -> u8 {
-    end(asked(config, ask, wait).await)
+    restore_as(config, ask, wait, false).await
+}
+
+pub(crate) async fn restore_as(config: &Config, ask: &Ask, wait: bool, json: bool) -> u8 {
+    end(asked(config, ask, wait, json).await)
 }
 
 /// Calls the restore by hand off that is under way. Exit code 0, or 1 when there is none.
 pub async fn call_off(config: &Config, owner: &str) -> u8 {
+    call_off_as(config, owner, false).await
+}
+
+pub(crate) async fn call_off_as(config: &Config, owner: &str, json: bool) -> u8 {
     let called_off = async {
         let answer = query::call_off_restore(config, owner).await;
         let job: RestoreJob = read(answer.map_err(|error| format!("{error:#}"))?).await?;
-        match job.state {
+        let line = match job.state {
             RestoreJobState::Undoing(why) => {
-                println!("{why}: what was made of backup {} is deleted", job.backup)
+                format!("{why}: what was made of backup {} is deleted", job.backup)
             }
-            RestoreJobState::Failed(why) => println!("{why}"),
-            other => println!("it was quicker: {other:?}"),
-        }
+            RestoreJobState::Failed(why) => why,
+            other => format!("it was quicker: {other:?}"),
+        };
+        say_done(&line, json);
         Ok(())
     };
     end(called_off.await)
@@ -50,18 +60,24 @@ fn end(done: Result<(), String>) -> u8 {
     }
 }
 
-async fn asked(config: &Config, ask: &Ask, wait: bool) -> Result<(), String> {
+async fn asked(config: &Config, ask: &Ask, wait: bool, json: bool) -> Result<(), String> {
     let answer = query::ask_for_restore(config, ask).await;
     let taken: Taken = read(answer.map_err(|error| format!("{error:#}"))?).await?;
     match &taken {
+        _ if json => {}
         Taken::Job(job) => job_lines(job).iter().for_each(|line| println!("{line}")),
         Taken::Wish(wish) => println!("{}", decided(wish)),
     }
-    match (ask.dry_run, wait, taken) {
-        (true, _, _) => println!("nothing was done: this was a dry run"),
-        (false, true, Taken::Job(job)) => return waited(config, Some(&job.token)).await,
-        (false, true, Taken::Wish(_)) => return waited(config, None).await,
-        (false, false, _) => {}
+    let done = match (ask.dry_run, wait, &taken) {
+        (true, _, _) => Some("nothing was done: this was a dry run".to_owned()),
+        (false, true, Taken::Job(job)) => Some(waited(config, Some(&job.token)).await?),
+        (false, true, Taken::Wish(_)) => Some(waited(config, None).await?),
+        (false, false, _) => None,
+    };
+    if json {
+        println!("{:#}", serde_json::json!({"restore": taken, "done": done}));
+    } else if let Some(line) = done {
+        println!("{line}");
     }
     Ok(())
 }
@@ -108,7 +124,7 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
 }
 
 /// Follows the job with this token, or the restore of everything.
-async fn waited(config: &Config, job: Option<&Token>) -> Result<(), String> {
+async fn waited(config: &Config, job: Option<&Token>) -> Result<String, String> {
     let mut said = String::new();
     loop {
         let now = match look(config).await {
@@ -118,7 +134,7 @@ async fn waited(config: &Config, job: Option<&Token>) -> Result<(), String> {
                     None => of_everything(progress.everything.as_ref()),
                 };
                 if let Some(over) = over {
-                    return over.map(|()| println!("{line}"));
+                    return over.map(|()| line);
                 }
                 let doing = query::fetch(config).await.map(|(_, status)| status.restore);
                 match doing {

@@ -90,22 +90,23 @@ async fn ask<B: Serialize>(
 
 /// `entrypoint pause`. Exit code 0, or 1 when it was not set.
 pub async fn pause(config: &Config, request: &pause::Request) -> u8 {
-    said(
-        ask(
-            config,
-            Method::POST,
-            "/v1/pause",
-            COMMIT_TIMEOUT,
-            Some(request),
-        )
-        .await,
-    )
-    .await
+    pause_as(config, request, false).await
+}
+
+pub(super) async fn pause_as(config: &Config, request: &pause::Request, json: bool) -> u8 {
+    let body = Some(request);
+    let answer = ask(config, Method::POST, "/v1/pause", COMMIT_TIMEOUT, body).await;
+    said(answer, json).await
 }
 
 /// `entrypoint resume`. Exit code 0, or 1 when it was not ended.
 pub async fn resume(config: &Config) -> u8 {
-    said(ask::<()>(config, Method::DELETE, "/v1/pause", COMMIT_TIMEOUT, None).await).await
+    resume_as(config, false).await
+}
+
+pub(super) async fn resume_as(config: &Config, json: bool) -> u8 {
+    let answer = ask::<()>(config, Method::DELETE, "/v1/pause", COMMIT_TIMEOUT, None).await;
+    said(answer, json).await
 }
 
 /// Asks for a backup by hand.
@@ -148,7 +149,7 @@ pub(crate) async fn restores(config: &Config) -> anyhow::Result<Response> {
     ask::<()>(config, Method::GET, "/v1/restores", COMMIT_TIMEOUT, None).await
 }
 
-async fn said(answer: anyhow::Result<Response>) -> u8 {
+async fn said(answer: anyhow::Result<Response>, json: bool) -> u8 {
     let (done, text) = match answer {
         Ok(answer) => {
             let done = answer.status().is_success();
@@ -158,7 +159,7 @@ async fn said(answer: anyhow::Result<Response>) -> u8 {
     };
     match done {
         true => {
-            print!("{text}");
+            super::say_done(&text, json);
             0
         }
         false => {
