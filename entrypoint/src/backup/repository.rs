@@ -11,6 +11,7 @@ use ::repository::{Error, Fault, Files, Id, Kind, Patience, Pruned, Reader, Repo
 use planner::records::backup::ids::Sha256;
 
 use super::increment::{Increment, Remembered};
+use super::store::clear;
 use crate::store::{BlobReader, BlobStore, Key, Prefix, StoreError, read_through, sha256};
 
 /// Its folder in the store.
@@ -89,16 +90,16 @@ impl BackupRepository {
             return Ok(Pruned::default());
         };
         let (now, patience) = (jiff::Timestamp::now(), Patience::default());
-        for leftover in self.store.leftovers(&Prefix::new(FOLDER)?)? {
-            self.store
-                .remove_leftover(&leftover, patience.young.unsigned_abs())?;
-        }
-        match there.prune(now, patience).map_err(translated) {
+        // First, for it makes room; a file that cannot be removed must not keep all the others.
+        let young = patience.young.unsigned_abs();
+        let cleared = clear(self.store.as_ref(), &Prefix::new(FOLDER)?, young);
+        let pruned = match there.prune(now, patience).map_err(translated) {
             Err(error) if error.is_full() => {
                 there.prune_in_place(now, patience).map_err(translated)
             }
             pruned => pruned,
-        }
+        }?;
+        cleared.map(|_| pruned)
     }
 
     /// Begins to write the shard that Qdrant has in this folder. Unless that ends well, it is read whole next time.

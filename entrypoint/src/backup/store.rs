@@ -331,16 +331,8 @@ impl BackupStore {
     pub async fn clear(&self, backup: BackupId, older: Duration) -> Result<usize, StoreError> {
         let prefix = Prefix::new(layout::backup_folder(backup))?;
         let call = self.call(Op::Remove, prefix.as_str());
-        let cleared = self.shared.lane.write(call, move |store| {
-            let mut left = 0;
-            for leftover in store.leftovers(&prefix)? {
-                if !store.remove_leftover(&leftover, older)? {
-                    left += 1;
-                }
-            }
-            Ok(left)
-        });
-        cleared.await
+        let clear = move |store: &(dyn BlobStore + 'static)| clear(store, &prefix, older);
+        self.shared.lane.write(call, clear).await
     }
 
     /// Removes the folders of a backup in which nothing is. Who makes one just then has to make it
@@ -480,6 +472,19 @@ impl BackupStore {
     fn call(&self, op: Op, path: &str) -> Call {
         Call::new(op, path, self.shared.patience)
     }
+}
+
+/// Removes what writers left below `prefix` and have not touched for `older`; gives how many such files stay.
+pub(super) fn clear(
+    store: &dyn BlobStore,
+    prefix: &Prefix,
+    older: Duration,
+) -> Result<usize, StoreError> {
+    let mut left = 0;
+    for leftover in store.leftovers(prefix)? {
+        left += usize::from(!store.remove_leftover(&leftover, older)?);
+    }
+    Ok(left)
 }
 
 /// The path of a key in the folder of a backup.
