@@ -145,7 +145,8 @@ impl FinalBackup<'_> {
             return Err(lacks);
         }
         if plan.format == REPOSITORY_FORMAT {
-            self.backup_store.mend(self.left / 4).await;
+            let mended = self.backup_store.mend(self.left / 4).await;
+            mended.map_err(|error| chain(&error))?;
         }
         match self.backup_store.create(&plan).await {
             Ok(Created::Ours) => {

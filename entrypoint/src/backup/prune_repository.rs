@@ -147,7 +147,7 @@ mod tests {
     #[tokio::test]
     async fn damage_that_stops_every_prune_is_told_until_one_ends_well() {
         let bench = bench(LONG);
-        bench.backup_store.mend(LONG).await;
+        bench.backup_store.mend(LONG).await.unwrap();
         let snapshots = bench.dir.path().join("restic/snapshots");
         std::fs::create_dir_all(&snapshots).unwrap();
         let damaged = snapshots.join("0".repeat(64));

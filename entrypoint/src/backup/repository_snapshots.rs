@@ -69,7 +69,10 @@ impl BackupStore {
 
     /// Looks for lost files of the repository, so that the backup that begins now relies on none. It begins
     /// all the same if that fails, or takes longer than `patience`.
-    pub(super) async fn mend(&self, patience: Duration) {
+    ///
+    /// # Errors
+    /// The password is not the repository's.
+    pub(super) async fn mend(&self, patience: Duration) -> Result<(), StoreError> {
         match self.lost_files(patience).await {
             Ok(files) => files.iter().for_each(|file| {
                 tracing::warn!(
@@ -77,8 +80,10 @@ impl BackupStore {
                     "{file} was lost or damaged"
                 );
             }),
+            Err(error) if error.is_wrong_password() => return Err(error),
             Err(error) => tracing::warn!(event = events::REPOSITORY_UNCHECKED, "{}", chain(&error)),
         }
+        Ok(())
     }
 
     /// Without `settings` it stands for a snapshot that was lost with them, which a restore then says.

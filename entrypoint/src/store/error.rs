@@ -331,6 +331,11 @@ impl StoreError {
         }
     }
 
+    /// Whether the backup repository was made with another password.
+    pub(crate) fn is_wrong_password(&self) -> bool {
+        matches!(self, Self::Repository(error) if matches!(**error, repository::Error::Password { .. }))
+    }
+
     /// Whether rights are missing.
     #[must_use]
     pub fn is_permission(&self) -> bool {

@@ -103,8 +103,10 @@ impl BackupScheduler {
             }
             (Err(why), _) => return Err(format!("backup {backup}: {why}")),
         };
-        if record.format == REPOSITORY_FORMAT {
-            self.backup_store.mend(MEND).await;
+        if record.format == REPOSITORY_FORMAT
+            && let Err(error) = self.backup_store.mend(MEND).await
+        {
+            self.failures.refused(&chain(&error));
         }
         match self.backup_store.create(&record).await {
             Ok(Created::Ours) => {
@@ -226,6 +228,7 @@ impl BackupScheduler {
         // One that is there already is another controller's, from the same plan and the same parts.
         let created = created.map_err(|error| chain(&error))?;
         self.failed = failed(plan, &making.parts);
+        self.failures.made(&manifest);
         let took = manifest.ended.since(manifest.started);
         let only = view.peers.len() == 1 && plan.scope == BackupScope::All;
         self.tight = only && final_backup::is_tight(took, self.settings.stop_leaves);

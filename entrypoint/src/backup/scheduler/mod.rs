@@ -6,6 +6,7 @@
 //! find each other's files.
 
 mod create;
+mod failures;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,6 +27,7 @@ use tokio::sync::watch as channel;
 
 use self::create::{RunningBackup, Wanted};
 pub(super) use self::create::{failed, lacks, tell};
+use self::failures::Failures;
 use super::announced_wait::AnnouncedWait;
 use super::cached_look::CachedLook;
 use super::catalog::{Known, look};
@@ -90,6 +92,7 @@ pub struct BackupScheduler {
     stood: Option<BackupSummary>,
     /// The scheduled times that passed without a backup since this task started.
     missed: u64,
+    failures: Failures,
     /// What a person must know of the clock.
     wrong: Option<String>,
     /// This is the only node, and its final backup would not fit into a stop.
@@ -143,6 +146,7 @@ impl BackupScheduler {
             said: AnnouncedWait::default(),
             stood: None,
             missed: 0,
+            failures: Failures::default(),
             wrong: None,
             tight: false,
         }
@@ -157,6 +161,7 @@ impl BackupScheduler {
             self.failed.clear();
             self.said.clear();
             self.stood = None;
+            self.failures = Failures::default();
             self.wrong = None;
             self.tight = false;
             self.show();
@@ -468,7 +473,7 @@ impl BackupScheduler {
     fn show(&self) {
         let making = self.making.as_ref().map(|making| making.plan.backup);
         let said = self.said.text();
-        let wrong = self.wrong.clone();
+        let wrong = self.failures.alarm().or_else(|| self.wrong.clone());
         let wrong = wrong.or(self.tight.then(|| TIGHT.to_owned()));
         self.board.send_if_modified(|board| {
             let status = &mut board.status;

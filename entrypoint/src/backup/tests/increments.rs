@@ -148,7 +148,7 @@ async fn what_the_repository_has_lost_is_read_again() {
     shard.back_up(&bench).await;
     for lost in ["restic/data", "restic"] {
         fs::remove_dir_all(bench.dir.path().join(lost)).unwrap();
-        bench.other().mend(LONG).await;
+        bench.other().mend(LONG).await.unwrap();
         assert_eq!(shard.back_up(&bench).await.read / SIZE, 2, "{lost}");
     }
     fs::remove_file(bench.dir.path().join("restic/config")).unwrap();

@@ -1,6 +1,8 @@
 //! Shards in the backup repository, from the side of the backups.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use planner::names::ShardId;
@@ -14,8 +16,10 @@ use crate::backup::FileError;
 use crate::backup::archive::tests::small;
 use crate::backup::cluster_settings::ClusterSettings;
 use crate::backup::file::Kept;
-use crate::store::Op;
+use crate::config::Config;
+use crate::log::chain;
 use crate::store::testing::Fault;
+use crate::store::{DirectoryStore, Op};
 
 const INDEX: CollectionIndex = CollectionIndex(0);
 
@@ -114,4 +118,18 @@ async fn what_is_no_archive_or_cannot_be_written_leaves_nothing_that_counts() {
     bench.store.inject(Op::Publish, Fault::ErrorAfter);
     assert!(take(&bench.backup_store, &small(10)).await.is_err());
     assert!(take(&bench.other(), &small(10)).await.is_ok());
+}
+
+#[tokio::test]
+async fn another_password_is_told_and_changes_nothing() {
+    let bench = bench(LONG);
+    bench.backup_store.mend(LONG).await.unwrap();
+    let before = bench.files();
+    let env = BTreeMap::from([("ENTRYPOINT_BACKUP_PASSWORD", "another")]);
+    let store = Arc::new(DirectoryStore::new(bench.dir.path()));
+    let other = BackupStore::of(&Config::from_env(&env).unwrap(), store).unwrap();
+    let why = chain(&other.mend(LONG).await.unwrap_err());
+    assert!(why.contains("give the one that it was made with"), "{why}");
+    assert!(take(&other, &small(10)).await.is_err());
+    assert_eq!(bench.files(), before);
 }
