@@ -1,7 +1,7 @@
 //! Proves that nothing is lost of what a task acknowledges that was away until its copies had been made
 //! anew elsewhere, and takes writes as soon as it is back: its list of who holds what is old.
 //!
-//! A Qdrant without the patch `write-fence` loses some of that (decision 0021). There it is proved that it
+//! A Qdrant without the patch `write-fence` loses some of that. There it is proved that it
 //! loses nothing else, and said how much it was.
 
 use futures::future::BoxFuture;
@@ -113,6 +113,8 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
     let since = world.timeline.now();
     world.bring_back(absence);
     let direct = points.directly(&away, RETURNED).await?;
+    // Who was not removed brings a copy too many, and that is dropped only when all were compared at rest.
+    points.halt().await?;
     world.healed("they came back", since, world.size()).await?;
     let wrong = points.compare(world).await?;
     let last = direct.values().max().copied().unwrap_or_default();
