@@ -8,6 +8,8 @@ IMAGE=NAME python3 deploy/tests/as_people_run_it.py
 import itertools
 import json
 import os
+import socket
+import ssl
 import subprocess
 import tempfile
 import time
@@ -76,6 +78,47 @@ class Image(unittest.TestCase):
             assert json.loads(docker("exec", task, "./entrypoint", command, "--json")), command
             assert docker("exec", task, "./entrypoint", command), command
         assert "backup" in docker("exec", task, "./entrypoint", "completions", "bash")
+
+    def test_every_command_that_acts_answers_as_json(self) -> None:
+        task = write(self.start("-eENTRYPOINT_BACKUP_INTERVAL=24h", *QUICK))
+
+        def run(command: str) -> dict[str, str]:
+            return json.loads(docker("exec", task, "./entrypoint", *command.split(), "--json"))
+
+        backup = run("backup create --wait")["set"]
+        for command in (f"backup pin {backup} --reason r", f"backup unpin {backup}"):
+            assert backup in run(command)["done"]
+        for command in ("pause --owner o --reason r --for 1h", "resume"):
+            assert run(command)["done"], command
+        assert run("restore --collection c --as d --wait")["done"] == "1 of 1 collections are restored"
+
+    def test_a_qdrant_that_ends_at_once_is_the_reason_within_ten_seconds(self) -> None:
+        task = self.start("-eQDRANT__STORAGE__WAL__WAL_CAPACITY_MB=plenty")
+        deadline = time.monotonic() + 10
+        until("it says why", lambda: "exited with code" in json.loads(get(task, "/v1/status", 6336))["reason"])
+        assert time.monotonic() < deadline
+
+    def test_all_addresses_where_ipv6_is_off(self) -> None:
+        task = self.start("-eQDRANT__SERVICE__HOST=::", "--sysctl=net.ipv6.conf.all.disable_ipv6=1")
+        assert has_the_point(write(task))
+
+    def test_tls_with_certificates_of_ones_own(self) -> None:
+        cert, key, ca, ca_key = (self.folder / name for name in ("cert.pem", "key.pem", "ca.pem", "ca.key"))
+        new = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1"]
+        leaf = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
+        for rest in (
+            ["-subj", "/CN=authority", "-keyout", ca_key, "-out", ca],
+            ["-subj", "/CN=task", "-keyout", key, "-out", cert, "-CA", ca, "-CAkey", ca_key, *leaf],
+        ):
+            subprocess.run([*new, *rest], check=True, capture_output=True)
+        key.chmod(0o644)
+        self.folder.chmod(0o755)
+        options = [f"-v{self.folder}:/qdrant/tls:ro", "-eENTRYPOINT_ADDRESS=127.0.0.1"]
+        options += ["-eQDRANT__TLS__CA_CERT=/qdrant/tls/ca.pem", "-eQDRANT__SERVICE__ENABLE_TLS=true"]
+        task = ready(self.start(*options, "-eQDRANT__CLUSTER__P2P__ENABLE_TLS=true"))
+        for port in (6333, 6334, 6336):
+            with socket.create_connection((address_of(task), port), timeout=10) as plain:
+                ssl.create_default_context(cafile=ca).wrap_socket(plain, server_hostname="127.0.0.1").close()
 
     def test_what_cannot_work_names_the_way_out(self) -> None:
         self.folder.chmod(0o555)

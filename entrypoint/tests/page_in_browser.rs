@@ -11,10 +11,11 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{Html, IntoResponse};
 use axum::routing::get;
 use axum::{Json, Router};
 use entrypoint::http::page;
@@ -56,13 +57,16 @@ fn overview() -> Value {
     })
 }
 
-/// Serves the page as the control port does. Without an overview it wants a key that nobody has.
-async fn serve(overview: Option<Value>) -> SocketAddr {
-    let answer = async |State(overview): State<Option<Value>>, headers: HeaderMap| -> Response {
-        match overview.filter(|_| !headers.contains_key("api-key")) {
-            None => (StatusCode::UNAUTHORIZED, "no").into_response(),
-            Some(overview) => Json(overview).into_response(),
-        }
+/// Serves the page as the control port does, and these overviews one after the other, the last for ever. Without
+/// any it wants a key that nobody has.
+async fn serve(overviews: Vec<Value>) -> SocketAddr {
+    let asked = Arc::new(AtomicUsize::new(0));
+    let answer = move |headers: HeaderMap| {
+        let overview = overviews.get(asked.fetch_add(1, Ordering::Relaxed));
+        std::future::ready(match overview.or(overviews.last()) {
+            Some(overview) if !headers.contains_key("api-key") => Json(overview).into_response(),
+            _ => (StatusCode::UNAUTHORIZED, "no").into_response(),
+        })
     };
     let html = async || {
         (
@@ -72,8 +76,7 @@ async fn serve(overview: Option<Value>) -> SocketAddr {
     };
     let router = Router::new()
         .route("/", get(html))
-        .route("/v1/overview", get(answer))
-        .with_state(overview);
+        .route("/v1/overview", get(answer));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await });
@@ -117,7 +120,7 @@ async fn drawn(at: SocketAddr, name: &str, screen: &[&str]) -> Option<String> {
 
 #[tokio::test]
 async fn a_browser_draws_the_cluster_and_names_stay_text() {
-    let Some(page) = drawn(serve(Some(overview())).await, "repairing", &[]).await else {
+    let Some(page) = drawn(serve(vec![overview()]).await, "repairing", &[]).await else {
         return;
     };
     for text in [
@@ -136,8 +139,19 @@ async fn a_browser_draws_the_cluster_and_names_stay_text() {
 }
 
 #[tokio::test]
+async fn it_updates_by_itself() {
+    let mut later = overview();
+    later["plan"]["waiting_on"] = json!(["waits for something else"]);
+    let Some(page) = drawn(serve(vec![overview(), later]).await, "later", &[]).await else {
+        return;
+    };
+    assert!(page.contains("waits for something else"), "{page}");
+    assert!(!page.contains("waits for the replacement task"), "{page}");
+}
+
+#[tokio::test]
 async fn without_a_key_nothing_is_seen() {
-    let Some(page) = drawn(serve(None).await, "locked", &[]).await else {
+    let Some(page) = drawn(serve(vec![]).await, "locked", &[]).await else {
         return;
     };
     let seen = page.split("<script").next().unwrap();
@@ -160,7 +174,7 @@ async fn among_a_thousand_shards_the_short_one_comes_first_on_a_dark_phone() {
         "--window-size=500,2400",
         "--blink-settings=preferredColorScheme=0",
     ];
-    let Some(page) = drawn(serve(Some(many)).await, "thousand", &phone).await else {
+    let Some(page) = drawn(serve(vec![many]).await, "thousand", &phone).await else {
         return;
     };
     let first = page.split_once("<h3>tenant-").unwrap().1;

@@ -65,12 +65,18 @@ const SIGNS: &[(&str, &[&str])] = &[
     ("entrypoint_dns_fails", &["dns-empty/servfail"]),
     (
         "entrypoint_restoring",
-        &["lose-everything/", "restore-resize"],
+        &[
+            "lose-everything/",
+            "restore-interrupted",
+            "restore-resize",
+            "s3/lose-everything",
+        ],
     ),
     (
         r#"entrypoint_alarm{name="store_fails"}"#,
         &[
             "dns-and-store-out",
+            "s3/unreachable",
             "snapshots-store/full",
             "store-hangs",
             "store-read-only",

@@ -202,6 +202,13 @@ fn what_is_known_is_told_once() {
     }
 }
 
+#[test]
+fn a_clock_that_is_behind_the_backups_shows_as_an_age_below_zero() {
+    let behind = Timestamp::from_second(1_799_999_940).unwrap();
+    let text = figures(&full(), None, behind).text();
+    assert!(text.contains("entrypoint_set_age_seconds -60\n"), "{text}");
+}
+
 /// `promtool` with these arguments and this on its standard input: whether it is content, and what it says. Content
 /// where there is none.
 fn promtool(args: &[&str], input: &str) -> (bool, String) {
