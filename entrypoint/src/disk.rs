@@ -251,7 +251,7 @@ impl Disk {
     }
 
     /// Raises the term in Qdrant's Raft state to at least this one, so that no peer of the old
-    /// generation is heard any more (decision 0019). The caller has asked
+    /// generation is heard any more. The caller has asked
     /// [`planner::destruction::may_reinit`] just now.
     pub fn raise_term(&self, least: u64) -> Result<(), DiskError> {
         raft::raise_term(&self.storage, least)

@@ -339,7 +339,8 @@ pub fn may_rejoin(
 }
 
 /// The Raft state on this disk is that of the generation that we go over into: it was admitted. Its
-/// terms tell (decision 0019); so do its voters, when one of the old ones is not in the new one.
+/// terms tell ([`GenerationId::first_term`]); so do its voters, when one of the old ones is not in
+/// the new one.
 pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &RejoinMark) -> bool {
     let by_term = disk.term >= generation.first_term();
     let told = !mark.left.is_empty() && !disk.voters.is_empty();

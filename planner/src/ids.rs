@@ -63,7 +63,9 @@ pub struct GenerationId {
 
 impl GenerationId {
     /// The first Raft term of a generation that begins by quorum recovery: each has so many of its
-    /// own (decision 0019).
+    /// own. Raft messages carry no cluster id, so a former majority that wakes could depose the new
+    /// leader; messages of a lower term are ignored. Fencing alone is too slow: a woken Qdrant acts
+    /// before its entrypoint has looked around.
     pub fn first_term(&self) -> u64 {
         self.number.saturating_mul(1 << 32)
     }

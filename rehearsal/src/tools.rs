@@ -75,7 +75,7 @@ impl Qdrant {
     }
 
     /// Whether no copy takes a write from who does not know of the newest one (`write-fence`): without it a
-    /// node that was away loses what it acknowledges on its return (decision 0021). The stand-in has it.
+    /// node that was away loses what it acknowledges on its return. The stand-in has it.
     pub fn fences_writes(&self) -> bool {
         self.standin || self.has_patch("write-fence")
     }

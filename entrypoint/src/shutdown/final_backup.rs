@@ -1,5 +1,8 @@
-//! Makes the final backup when everything ends with this task, and writes the clean-shutdown record
-//! (decision 0026).
+//! Makes the final backup when everything ends with this task, and writes the clean-shutdown record.
+//!
+//! Qdrant 1.19 has no lock against writes, and a failed readiness check stops only polite clients.
+//! So Qdrant is started again where no client reaches it: a write is in the backup, or was never
+//! acknowledged.
 //!
 //! Nothing of this takes the time that Qdrant needs to end: what does not fit is left.
 

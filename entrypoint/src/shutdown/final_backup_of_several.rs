@@ -1,4 +1,4 @@
-//! Makes one final backup of several tasks that end at once (decision 0030).
+//! Makes one final backup of several tasks that end at once.
 //!
 //! Nothing of this takes the time that Qdrant needs to end: what does not fit is left.
 

@@ -1,7 +1,8 @@
 //! Backups: when one is due, who copies what, how they are verified, which are kept, and which one
 //! is restored.
 //!
-//! A backup is a folder of files that are written once, and its manifest comes last (decision 0022).
+//! A backup is a folder of files that are written once, and its manifest comes last. So a folder
+//! without a manifest is no backup, whoever died when, and two controllers cannot disagree.
 //! Everything here is decided from what was read of the store and observed of the cluster;
 //! `docs/backups.md` explains it for people. The records are in [`crate::records::backup`].
 //!

@@ -42,7 +42,7 @@ pub(crate) fn decide(
             may_claim::why_we_cannot_claim(settings, memory, seen, label);
     }
     if decision.state == NodeState::Empty {
-        // What Raft has brought here already may be the last copy (decision 0004).
+        // What Raft has brought here already may be the last copy.
         decision.state = match seen.disk.collections {
             true => NodeState::HoldsData,
             false => NodeState::Joining,

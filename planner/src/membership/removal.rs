@@ -1,7 +1,7 @@
 //! Notices that the cluster goes on without this peer, and stops its Qdrant (R9).
 //!
 //! A verdict is remembered, because the evidence ends with the kill: a stopped Qdrant says
-//! nothing, and a cluster of two has one voice left.
+//! nothing, and a cluster of two has one voice left. Qdrant would be started and killed without end.
 
 use core::time::Duration;
 

@@ -5,6 +5,8 @@
 //! a write in this very round, and only when the task has been silent for several times as long as
 //! those rules ask for and is no peer any more. From then on it counts as what it is: silent. A
 //! task that wakes after all writes its record again with its next heartbeat.
+//!
+//! The records cannot stay for ever, because a list of the store has a limited length.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,6 +7,10 @@
 //! its place never hears of it. So after a sleep that may have been a removal's time, and as soon as a
 //! majority does not list us, Qdrant is stopped where it stands, until a majority lists us again, or
 //! the verdict (R9) kills it.
+//!
+//! A sleep alone is no reason to load all data again, so Qdrant is not killed. The patch
+//! `write-fence` does not replace this: it cannot help a node that knows no holder but itself, and
+//! an image may lack it.
 
 use core::time::Duration;
 

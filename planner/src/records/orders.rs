@@ -1,4 +1,7 @@
 //! The controller's permissions and orders, one record in Qdrant's key map.
+//!
+//! The key map has no compare-and-set, so a controller that is deposed just then can overwrite its
+//! successor's record. That costs a round: no permission destroys anything by itself.
 
 use core::fmt;
 

@@ -3,6 +3,9 @@
 //! The controller drops the copies of an ending peer that live elsewhere and takes it out of Raft,
 //! so that nobody waits for the dead time-out. The ending task itself changes nothing; it only
 //! decides for how long it stays for that.
+//!
+//! The peer stays in Raft while clients are still answered here, because a Qdrant outside Raft
+//! answers them with errors.
 
 use core::fmt;
 use core::time::Duration;

@@ -157,7 +157,7 @@ fn a_consensus_that_stops_again_asks_as_well() {
     );
 }
 
-/// Whoever begins anew takes writes before it knows who holds what (decision 0021): it gets no traffic
+/// Whoever begins anew takes writes before it knows who holds what: it gets no traffic
 /// for what it was let serve with before.
 #[test]
 fn readiness_ends_with_the_data_that_was_given_up() {

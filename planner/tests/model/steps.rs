@@ -164,7 +164,7 @@ impl World {
             Fault::Unlisted => !task.unlisted,
             Fault::DnsFrozen | Fault::DnsFails => task.dns == DnsMode::Fresh,
             // A joiner that slept over it may get in before what is back has formed its claim, and is then
-            // fenced: decision 0026 names that.
+            // fenced. The model leaves that case out.
             Fault::Farewell { back: true, .. } if self.tasks.len() > 1 => false,
             Fault::Farewell { .. } => self.ends && self.may_say_farewell(i),
             Fault::Removed => {

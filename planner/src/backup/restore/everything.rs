@@ -5,6 +5,8 @@
 //! takes over goes on with what is not *done*. What is pending is half, whatever there is of it,
 //! and is made again from the beginning. Files of one backup go to every copy of a shard, so copies
 //! that do not count the same are not restored.
+//!
+//! No task is ready before the end, because clients would create the collections that are missing.
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};

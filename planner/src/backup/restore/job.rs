@@ -3,6 +3,9 @@
 //! It works beside collections that are served, so nothing that it did not make itself is touched before
 //! all is made: what it makes has another name, or one that nobody had, and carries its mark. Names and
 //! aliases change at the end, and from then on nothing is thrown away any more.
+//!
+//! A restore in place, under writers, would leave copies that differ for ever: Qdrant 1.19 has no
+//! lock against writes.
 
 use core::fmt;
 

@@ -2,7 +2,8 @@
 //! for another's claim (R4, R8).
 //!
 //! Before Raft is begun anew every survivor's Qdrant is stopped, the claimant's last of all: a copy
-//! that still took writes would have points that the others miss (decision 0013).
+//! that still took writes would have points that the others miss. A cluster without a quorum still
+//! acknowledges writes on the copies that it reaches.
 
 use core::time::Duration;
 

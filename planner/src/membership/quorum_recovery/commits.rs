@@ -1,5 +1,9 @@
 //! Tells whether consensus still commits. Where there is doubt a write decides, because a role
 //! proves nothing (docs/qdrant.md).
+//!
+//! A member without collections whose consensus is stuck counts as empty: the founder may have died
+//! just after the first joiner became a voter. Every peer has a directory for every collection, so a
+//! disk without one holds nothing that could be lost.
 
 use core::time::Duration;
 

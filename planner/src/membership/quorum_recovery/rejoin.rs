@@ -1,4 +1,8 @@
 //! Decides for a survivor whose next generation is formed: it rejoins with its data (R8).
+//!
+//! A peer that joins anew calls all its copies Active, whatever they missed, and equal point counts
+//! prove nothing. So it drops every copy that a member holds which was stopped after it. It does not
+//! join empty, because it may hold the last copy of a shard.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -147,7 +151,7 @@ fn is_member(settings: &Settings, report: &NodeReport, formed: &ClusterIdentity)
         && report.generation.as_ref() == Some(&formed.generation)
 }
 
-/// What this peer brought has every write that ours has: it rested after us (decision 0013). Of two
+/// What this peer brought has every write that ours has: it was stopped after us. Of two
 /// that had not changed since earlier claims neither is known to.
 fn newer(formed: &ClusterIdentity, peer: PeerId, us: PeerId) -> bool {
     let behind = |peer| formed.behind.contains(&peer);

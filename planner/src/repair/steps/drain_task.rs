@@ -1,4 +1,7 @@
 //! Step: move the copies off the task that is drained.
+//!
+//! The task stays ready until ECS stops it. ECS would replace an unready one with a task of the old
+//! revision.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;

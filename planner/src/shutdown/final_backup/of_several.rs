@@ -3,8 +3,11 @@
 //!
 //! Each has had its Qdrant started again where no client reaches it, while its peers still do. Once
 //! that is so of all of them, nothing is acknowledged any more. Who leads then makes a backup like
-//! any other, but that of the copies that are Active it takes those on the task that was shut last
-//! (decision 0030 says why).
+//! any other, but that of the copies that are Active it takes those on the task that was shut last.
+//! Until the leader has marked a copy Dead, only the node that acknowledged a write knows that the
+//! copy missed it. The copy that was open longest was there for every acknowledged write.
+//!
+//! No clean-shutdown record is written, because nobody knows that the others have really ended.
 
 use core::fmt;
 use core::time::Duration;
