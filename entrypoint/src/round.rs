@@ -307,14 +307,14 @@ impl Task {
             return false;
         }
         let service = self.settings.service.clone();
-        let mut hands = ActionRunner {
+        let mut runner = ActionRunner {
             disk: &self.disk,
             ledger: &mut self.ledger,
             qdrant: &mut self.qdrant,
             service: &service,
             stack: self.settings.stack.as_deref(),
         };
-        match hands.act(action, seen).await {
+        match runner.act(action, seen).await {
             Ok(()) => {
                 self.journal.acted();
                 true

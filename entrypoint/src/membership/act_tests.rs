@@ -53,14 +53,14 @@ impl Bench {
             child: ChildView::Stopped,
             crash_loop: None,
         };
-        let mut hands = ActionRunner {
+        let mut runner = ActionRunner {
             disk: &self.disk,
             ledger: &mut self.ledger,
             qdrant: &mut self.qdrant,
             service: "vectors",
             stack: None,
         };
-        hands.act(&action, &seen).await
+        runner.act(&action, &seen).await
     }
 
     fn label(&self) -> Option<DataLabel> {

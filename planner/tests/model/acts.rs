@@ -1,4 +1,4 @@
-//! The model's hands: what an action does to disk, store and Raft. It follows `entrypoint/src/act.rs`.
+//! What an action does to disk, store and Raft in the model. It follows `entrypoint/src/membership/act.rs`.
 
 use planner::decision::{Action, QuarantineReason};
 use planner::destruction;

@@ -231,7 +231,7 @@ async fn fill(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>, Str
         let free = scratch.free().map_err(|error| chain(&error))?;
         let answered = matches!(error.code(), Some(400 | 500));
         if !answered || !scratch.is_alive() || free < file.bytes {
-            let said = scratch.last_words();
+            let said = scratch.last_lines();
             return Err(format!(
                 "the scratch Qdrant could not restore it: {why}{said}"
             ));

@@ -126,7 +126,7 @@ impl Scratch {
         match scratch.ready(peer).await {
             Ok(()) => Ok(scratch),
             Err(why) => {
-                let said = scratch.last_words();
+                let said = scratch.last_lines();
                 // That its folder stays is said when it is to be used again.
                 let _ = scratch.end().await;
                 Err(other(format!("the scratch Qdrant {why}{said}")))
@@ -181,7 +181,7 @@ impl Scratch {
     }
 
     /// The end of its output, for people.
-    pub fn last_words(&self) -> String {
+    pub fn last_lines(&self) -> String {
         let read = || -> std::io::Result<String> {
             let mut file = File::open(self.folder.join(LOG))?;
             let length = file.metadata()?.len();
