@@ -12,6 +12,8 @@ use planner::records::backup::ids::Sha256;
 
 use super::increment::{Increment, Remembered};
 use super::store::clear;
+use crate::events;
+use crate::log::chain;
 use crate::store::{BlobReader, BlobStore, Key, Prefix, StoreError, read_through, sha256};
 
 /// Its folder in the store.
@@ -90,16 +92,17 @@ impl BackupRepository {
             return Ok(Pruned::default());
         };
         let (now, patience) = (jiff::Timestamp::now(), Patience::default());
-        // First, for it makes room; a file that cannot be removed must not keep all the others.
+        // First, for it makes room; a file that cannot be removed must not stop the prune.
         let young = patience.young.unsigned_abs();
-        let cleared = clear(self.store.as_ref(), &Prefix::new(FOLDER)?, young);
-        let pruned = match there.prune(now, patience).map_err(translated) {
+        if let Err(error) = clear(self.store.as_ref(), &Prefix::new(FOLDER)?, young) {
+            tracing::warn!(event = events::BACKUP_KEPT, "{}", chain(&error));
+        }
+        match there.prune(now, patience).map_err(translated) {
             Err(error) if error.is_full() => {
                 there.prune_in_place(now, patience).map_err(translated)
             }
             pruned => pruned,
-        }?;
-        cleared.map(|_| pruned)
+        }
     }
 
     /// Begins to write the shard that Qdrant has in this folder. Unless that ends well, it is read whole next time.

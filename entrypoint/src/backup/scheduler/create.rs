@@ -16,8 +16,8 @@ use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupPlan, BackupScope, BackupSource, PartOutcome, PartRecord,
-    REPOSITORY_FORMAT,
+    BackupManifest, BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionEntry,
+    PartOutcome, PartRecord, REPOSITORY_FORMAT,
 };
 use planner::repair::cluster_view::ClusterView;
 use planner::shutdown::final_backup;
@@ -321,10 +321,13 @@ pub(in crate::backup) fn tell(manifest: &BackupManifest) {
 
 /// The collections that are not complete in a backup, each with a reason.
 pub(in crate::backup) fn lacks(manifest: &BackupManifest) -> Vec<String> {
-    let lack = manifest.collections.iter().filter(|there| !there.complete);
-    lack.map(|there| match there.missing.first() {
+    let lacking = manifest.collections.iter().filter(|there| !there.complete);
+    lacking.map(lack).collect()
+}
+
+pub(super) fn lack(there: &CollectionEntry) -> String {
+    match there.missing.first() {
         Some(missing) => format!("{}: {missing}", there.name),
         None => there.name.to_string(),
-    })
-    .collect()
+    }
 }

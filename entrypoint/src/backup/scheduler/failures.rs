@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use planner::names::CollectionName;
 use planner::records::backup::{BackupManifest, BackupScope};
 
-use super::lacks;
+use super::create::lack;
 
 /// What the backups of this lead came to.
 #[derive(Debug, Default)]
@@ -32,12 +32,12 @@ impl Failures {
             return;
         }
         let lacking = manifest.collections.iter().filter(|it| !it.complete);
-        let lacking: BTreeSet<_> = lacking.map(|it| it.name.clone()).collect();
-        self.alarm = (!lacking.is_disjoint(&self.lacked)).then(|| {
-            let which = lacks(manifest).join("; ");
-            format!("backups are incomplete again and again; the newest lacks {which}")
+        let mut again = lacking.clone().filter(|it| self.lacked.contains(&it.name));
+        self.alarm = again.next().map(|first| {
+            let (all, first) = (1 + again.count(), lack(first));
+            format!("two backups in a row lack the same collections ({all}), first {first}")
         });
-        self.lacked = lacking;
+        self.lacked = lacking.map(|it| it.name.clone()).collect();
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(failures.alarm(), None);
         failures.made(&manifest);
         let alarm = failures.alarm().unwrap();
-        assert!(alarm.contains("lacks collection-0000: "), "{alarm}");
+        assert!(alarm.contains("(1), first collection-0000: "), "{alarm}");
         for there in &mut manifest.collections {
             there.complete = true;
         }

@@ -473,8 +473,10 @@ impl BackupScheduler {
     fn show(&self) {
         let making = self.making.as_ref().map(|making| making.plan.backup);
         let said = self.said.text();
-        let wrong = self.failures.alarm().or_else(|| self.wrong.clone());
-        let wrong = wrong.or(self.tight.then(|| TIGHT.to_owned()));
+        let tight = self.tight.then(|| TIGHT.to_owned());
+        let wrong = [self.failures.alarm(), self.wrong.clone(), tight];
+        let wrong = wrong.into_iter().flatten();
+        let wrong = wrong.reduce(|one, other| format!("{one}; and {other}"));
         self.board.send_if_modified(|board| {
             let status = &mut board.status;
             let said = said.unwrap_or_default();
