@@ -65,6 +65,11 @@ impl Incomplete {
         })
     }
 
+    /// No copy is known to lack anything.
+    pub(super) fn is_empty(&self) -> bool {
+        self.copies.is_empty()
+    }
+
     /// Takes in what the comparison found, and what has become of the copies.
     pub fn observe(&mut self, found: &BTreeMap<ShardRef, ComparedCopies>, view: &ClusterView) {
         for (shard, found) in found {

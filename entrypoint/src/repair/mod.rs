@@ -261,10 +261,10 @@ impl Controller {
     ) -> Result<(ClusterView, Clocks), SurveyError> {
         // Whether a hung task may be given up is decided without a second look.
         let hung = |peer: &Peer| matches!(peer.liveness, Liveness::Hung { .. });
-        let focus = self
-            .focus
-            .names()
-            .filter(|_| !post.peers.values().any(hung));
+        // Qdrant may copy from an incomplete copy by itself, which must be seen.
+        let complete = self.incomplete.as_ref().is_none_or(Incomplete::is_empty);
+        let focus = self.focus.names();
+        let focus = focus.filter(|_| complete && !post.peers.values().any(hung));
         observe_cluster::survey_of(&self.client, post, &self.clocks, step, focus).await
     }
 
@@ -320,7 +320,8 @@ impl Controller {
             tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
         }
         self.extra = Some(extra);
-        self.sizes.observe(&self.client, &mut view).await;
+        let transfers = self.memory.has_transfer();
+        self.sizes.observe(&self.client, &mut view, transfers).await;
         Ok(view)
     }
 

@@ -303,18 +303,19 @@ async fn collections(
             false => Ok(BTreeMap::new()),
         }
     };
+    let sources = sources.as_ref();
     let clusters = futures::stream::iter(names)
         .map(|name| async move {
-            let cluster = client.collection_cluster(&name).await;
+            let mut cluster = client.collection_cluster(&name).await;
+            if let (Some(sources), Ok(cluster)) = (sources, &mut cluster) {
+                sources.ask(&name, cluster).await;
+            }
             (name, cluster)
         })
         .buffer_unordered(AT_ONCE)
         .collect::<Vec<_>>();
     let (clusters, params) = tokio::join!(clusters, params);
-    for (name, mut cluster) in clusters {
-        if let (Some(sources), Ok(cluster)) = (&sources, &mut cluster) {
-            sources.ask(&name, cluster).await;
-        }
+    for (name, cluster) in clusters {
         let name = CollectionName(name);
         let told = match &params {
             Ok(params) => params.get(&name.0).copied().ok_or_else(untold),

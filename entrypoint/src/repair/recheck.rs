@@ -51,36 +51,44 @@ impl Controller {
         self.sizes.mark(&mut view.service);
         // The probe of this round stands; it was answered a moment ago.
         view.commits = Observed::Known(true);
-        // A survey of many collections takes its time, and the rounds went on meanwhile.
-        match self.newest(takes, posts).await {
-            Some(post) => observe_cluster::people(&mut view, &post),
-            None => return,
-        }
-        // Each is permitted as if those before it were under way.
-        let mut after = view.clone();
-        let permitted = changes.iter().filter(|PlannedAction { action, .. }| {
-            match guard::may_act(&self.settings, &after, action) {
-                Ok(()) => after.assume(action),
-                Err(why) => {
-                    tracing::info!(event = events::REPAIR_REFUSED, "{action}: {why}");
-                    return false;
-                }
-            }
-            true
-        });
-        let permitted: Vec<PlannedAction> = permitted.cloned().collect();
-        self.carry_out(&permitted, &view, takes).await;
+        self.carry_out(changes, view, takes, posts).await;
     }
 
-    /// Does what was permitted upon this view. What takes something away goes in waves, the first of which is one alone: what
-    /// Qdrant does not answer it may still do later, and what was seen grows old.
-    async fn carry_out(&mut self, permitted: &[PlannedAction], view: &ClusterView, takes: bool) {
+    /// Does what is permitted upon this view, in waves. Of what takes something away the first is one alone: what Qdrant
+    /// does not answer it may still do later, and what was seen grows old.
+    async fn carry_out(
+        &mut self,
+        mut left: &[PlannedAction],
+        mut view: ClusterView,
+        takes: bool,
+        posts: &channel::Receiver<Option<ControllerPlace>>,
+    ) {
         let began = Instant::now();
-        let (mut left, mut wave) = (permitted, if takes { 1 } else { ASKED_AT_ONCE });
-        while !left.is_empty() {
-            let (now, later) = left.split_at(wave.min(left.len()));
-            let client = &self.client;
-            let asked = futures::stream::iter(now.to_vec()).map(|planned| async move {
+        let mut wave = if takes { 1 } else { ASKED_AT_ONCE };
+        // Each is permitted as if those before it were under way.
+        let mut after = view.clone();
+        // The survey and each wave take their time, and the rounds go on meanwhile.
+        while !left.is_empty()
+            && let Some(post) = self.newest(takes, posts).await
+            && (wave == 1 || began.elapsed() <= self.settings.fresh)
+        {
+            observe_cluster::people(&mut view, &post);
+            observe_cluster::people(&mut after, &post);
+            let mut permitted = Vec::new();
+            while permitted.len() < wave
+                && let Some(planned) = left.split_off_first()
+            {
+                let action = &planned.action;
+                match guard::may_act(&self.settings, &after, action) {
+                    Ok(()) => {
+                        after.assume(action);
+                        permitted.push(planned.clone());
+                    }
+                    Err(why) => tracing::info!(event = events::REPAIR_REFUSED, "{action}: {why}"),
+                }
+            }
+            let (client, view) = (&self.client, &view);
+            let asked = futures::stream::iter(permitted).map(|planned| async move {
                 let done = act::carry_out(client, &planned.action, view).await;
                 (planned, done)
             });
@@ -89,10 +97,10 @@ impl Controller {
             for (planned, done) in asked {
                 self.note(&planned, done, view);
             }
-            if (takes && refused) || began.elapsed() > self.settings.fresh {
+            if takes && refused {
                 return;
             }
-            (left, wave) = (later, ASKED_AT_ONCE);
+            wave = ASKED_AT_ONCE;
         }
     }
 

@@ -263,6 +263,12 @@ impl ControllerMemory {
         !self.asked.is_empty()
     }
 
+    /// Whether that is a transfer.
+    pub fn has_transfer(&self) -> bool {
+        let mut asked = self.asked.iter();
+        asked.any(|asked| asked.action.transfer().is_some())
+    }
+
     /// The transfers of ours that were under way when they were last seen, and cannot be seen in this round.
     pub fn hidden(&self) -> impl Iterator<Item = (&RepairAction, Duration)> {
         let asked = self.asked.iter();
