@@ -80,14 +80,7 @@ pub struct Measure {
 
 /// Measures a view.
 pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
-    measured(settings, view, &ClusterCounts::of(view))
-}
-
-pub(crate) fn measured(
-    settings: &ControllerSettings,
-    view: &ClusterView,
-    facts: &ClusterCounts<'_>,
-) -> Measure {
+    let facts = &ClusterCounts::of(view);
     let mut sum = Measure::default();
     for peer in view.peers.values() {
         sum.dead += u64::from(peer.liveness.is_dead());

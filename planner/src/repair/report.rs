@@ -4,7 +4,6 @@ use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::facts::ClusterCounts;
 use crate::repair::liveness::Liveness;
-use crate::repair::measure::{Measure, measured};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{ShardHealth, crowd, kept_copies, wanted_copies};
 
@@ -45,8 +44,6 @@ pub struct ClusterReport {
     pub unread: Vec<CollectionName>,
     /// Collections whose factor is lower than this service wants.
     pub low_factor: Vec<CollectionName>,
-    /// How far from rest.
-    pub measure: Measure,
 }
 
 impl ClusterReport {
@@ -65,7 +62,6 @@ pub(crate) fn report(
     facts: &ClusterCounts<'_>,
 ) -> ClusterReport {
     let mut report = ClusterReport {
-        measure: measured(settings, view, facts),
         collections_read: view.collections.known().is_some(),
         ..ClusterReport::default()
     };
@@ -91,10 +87,10 @@ pub(crate) fn report(
             report.low_factor.push(name.clone());
         }
         let wanted = wanted_copies(collection.factor, facts.seats.len());
+        let kept = kept_copies(collection.factor, view);
         for (id, shard) in &collection.shards {
             let health = ShardHealth::of(view, shard);
             let living = health.living.len();
-            let kept = kept_copies(collection.factor, view);
             let pending = health.coming.len() + health.absent.len();
             report.settled += usize::from(living >= kept && pending == 0);
             report.shards += 1;

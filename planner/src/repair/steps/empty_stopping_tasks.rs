@@ -30,10 +30,11 @@ fn clear(round: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
     if held.is_empty() {
         return round.offer(RepairAction::RemoveStoppingPeer { peer }, Purpose::Ending);
     }
-    let drops = held.iter().any(|shard| {
-        let shard = shard.clone();
-        round.offer(RepairAction::DropReplica { shard, peer }, Purpose::Ending)
-    });
+    let mut drops = false;
+    for shard in held.iter().cloned() {
+        let action = RepairAction::DropReplica { shard, peer };
+        drops |= round.has_room() && round.offer(action, Purpose::Ending);
+    }
     drops || held.iter().any(|shard| save(round, shard, peer))
 }
 
