@@ -2,4 +2,4 @@
 
 pub(crate) mod final_backup;
 pub(crate) mod final_backup_of_several;
-pub(crate) mod stop;
+pub(crate) mod on_sigterm;

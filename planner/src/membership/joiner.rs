@@ -9,9 +9,9 @@ use crate::membership::fencing::{self, leave};
 use crate::membership::may_found;
 use crate::membership::memory::TaskMemory;
 use crate::membership::newcomer::{self, JoinTarget};
+use crate::membership::own_removal;
 use crate::membership::quorum_recovery::commits;
 use crate::membership::quorum_recovery::{claim, may_claim, rejoin};
-use crate::membership::removal;
 use crate::membership::{clean_shutdown, evidence};
 use crate::observation::{Child, Observation};
 use crate::observed::Observed;
@@ -59,7 +59,7 @@ fn rules(
     label: &DataLabel,
 ) -> Decision {
     if let Some(decision) = fencing::superseded(settings, memory, seen, label)
-        .or_else(|| removal::stop_removed_peer(settings, memory, seen, label))
+        .or_else(|| own_removal::stop_removed_peer(settings, memory, seen, label))
         .or_else(|| stuck_and_lost(settings, memory, seen, label))
         .or_else(|| claim::stop_for_claim(settings, memory, seen, label))
         .or_else(|| claim::stay_stopped_for_claim(seen, label))

@@ -5,9 +5,9 @@ use crate::membership::duties;
 use crate::membership::fencing::{self, fence, our_store};
 use crate::membership::joiner::stuck_and_lost;
 use crate::membership::memory::{MustNotRun, TaskMemory};
+use crate::membership::own_removal;
 use crate::membership::quorum_recovery::commits;
 use crate::membership::quorum_recovery::{claim, may_claim, survivors};
-use crate::membership::removal;
 use crate::membership::{clean_shutdown, evidence, quarantine, suspension};
 use crate::observation::{Child, Observation, Probe, Qdrant};
 use crate::observed::Observed;
@@ -34,7 +34,7 @@ pub(crate) fn decide(
                 .then(|| claim::stop_for_claim(settings, memory, seen, label))
                 .flatten()
         })
-        .or_else(|| removal::stop_removed_peer(settings, memory, seen, label))
+        .or_else(|| own_removal::stop_removed_peer(settings, memory, seen, label))
         .or_else(|| stuck_and_lost(settings, memory, seen, label))
         .or_else(|| match label.recovery_claim {
             None => clean_shutdown::restart_after_clean_shutdown(settings, memory, seen, label),

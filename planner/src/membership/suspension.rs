@@ -15,7 +15,7 @@
 use core::time::Duration;
 
 use crate::membership::memory::{TaskMemory, count};
-use crate::membership::removal::{ListingReports, listing_reports};
+use crate::membership::own_removal::{ListingReports, listing_reports};
 use crate::observation::Observation;
 use crate::records::DataLabel;
 use crate::settings::Settings;

@@ -13,9 +13,9 @@ use crate::ids::{PeerId, TaskId};
 use crate::membership::fencing::fence;
 use crate::membership::memory::{TaskMemory, count};
 use crate::membership::newcomer::{self, JoinTarget};
+use crate::membership::own_removal;
 use crate::membership::quorum_recovery::claim::node_reports;
 use crate::membership::quorum_recovery::may_claim;
-use crate::membership::removal;
 use crate::observation::{Child, Observation};
 use crate::observed::Observed;
 use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, RejoinMark};
@@ -70,7 +70,7 @@ pub(crate) fn decide(
         );
         return fence(seen, Alarm::BrokenChain(what));
     }
-    if let Some(decision) = removal::stop_rejoining_peer(settings, memory, seen, label) {
+    if let Some(decision) = own_removal::stop_rejoining_peer(settings, memory, seen, label) {
         return decision;
     }
     let claimed = may_claim::claim_for_us(settings, seen, label).is_some();
