@@ -113,9 +113,12 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
     let since = world.timeline.now();
     world.bring_back(absence);
     let direct = points.directly(&away, RETURNED).await?;
-    // Who was not removed brings a copy too many, and that is dropped only when all were compared at rest.
+    // Who was not removed brings a copy too many, which is dropped when all were compared at rest, and it has stayed
+    // for as long as it was away.
     points.halt().await?;
-    world.healed("they came back", since, world.size()).await?;
+    world
+        .healed_within("they came back", since, world.size(), REPLACED)
+        .await?;
     let wrong = points.compare(world).await?;
     let last = direct.values().max().copied().unwrap_or_default();
     world.step(format!(
