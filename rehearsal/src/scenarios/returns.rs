@@ -9,6 +9,8 @@ use futures::future::BoxFuture;
 use super::healing::{begin_under, end, setup_of_several};
 use super::prelude::*;
 use super::victims::Who;
+use crate::observe::copies::Look;
+use crate::verdict::healed::{voters, whole_with};
 use crate::world::absence::Away;
 use crate::world::points::TURNOVER;
 
@@ -74,6 +76,8 @@ fn setup(setup: &mut Setup) {
     setup.longest = Duration::from_secs(600);
     // As Qdrant has it unless it is told otherwise.
     setup.least = 1;
+    let compared = ("ENTRYPOINT_DIVERGENCE_INTERVAL", "12s".to_owned());
+    setup.env.push(compared);
     setup.allowed.events.extend(EVENTS);
 }
 
@@ -113,13 +117,18 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
     let since = world.timeline.now();
     world.bring_back(absence);
     let direct = points.directly(&away, RETURNED).await?;
-    // Who was not removed brings a copy too many, which is dropped when all were compared at rest, and it has stayed
-    // for as long as it was away.
+    // Who was not removed brings a copy too many: that is read as well, before anything is dropped or mended.
+    let wanted = world.healing.wanted();
+    let back = |look: &Look| voters(look).and_then(|()| whole_with(look, &wanted, away.len()));
+    world
+        .until_copies("all copies are Active", timing::HEALED, back)
+        .await?;
+    let wrong = points.compare(world).await?;
+    // It goes when all were compared at rest, and its holder has stayed for as long as it was away.
     points.halt().await?;
     world
         .healed_within("they came back", since, world.size(), REPLACED)
         .await?;
-    let wrong = points.compare(world).await?;
     let last = direct.values().max().copied().unwrap_or_default();
     world.step(format!(
         "{:.1} s the longest gap without a write; {} acknowledged by who came back, the last after {:.1} s; {wrong}",

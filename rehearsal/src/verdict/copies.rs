@@ -32,8 +32,8 @@ pub struct Watch {
     active: BTreeMap<Place, BTreeSet<u64>>,
     /// Listed copies by place, whatever their state.
     listed: BTreeMap<Place, BTreeSet<u64>>,
-    /// How many copies a shard had at first: as many as it was created with.
-    first: BTreeMap<Place, usize>,
+    /// How many copies a shard had when anybody first saw it: as many as it was created with.
+    first: BTreeMap<(String, u32), usize>,
     /// Moves on their way or just over, and when they were last seen.
     moves: BTreeMap<Place, BTreeMap<Transfer, f64>>,
     /// Sources that are gone, by place and target of the move, and since when.
@@ -122,7 +122,10 @@ impl Watch {
                 .collect();
             let before = self.active.insert(place.clone(), active.clone());
             let before = before.unwrap_or_default();
-            let first = *self.first.entry(place.clone()).or_insert(copies.len());
+            let first = *self
+                .first
+                .entry((name.to_owned(), *shard))
+                .or_insert(copies.len());
             let mine = now.transfers.iter().filter(|t| t.shard == *shard);
             let moving = mine.filter(|t| !t.keeps).map(|t| (t.clone(), at));
             let moves = self.moves.entry(place.clone()).or_default();

@@ -45,6 +45,18 @@ pub fn voters(look: &Look) -> Result<(), String> {
 /// # Errors
 /// The first thing that is missing.
 pub fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(), String> {
+    whole_with(look, wanted, 0)
+}
+
+/// The same with up to so many copies more of a shard than wanted.
+///
+/// # Errors
+/// The first thing that is missing.
+pub fn whole_with(
+    look: &Look,
+    wanted: &BTreeMap<String, Wanted>,
+    extra: usize,
+) -> Result<(), String> {
     let live = live_peers(look)?;
     for (name, wanted) in wanted {
         let copies = wanted.copies.min(live.len());
@@ -70,7 +82,7 @@ pub fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(), Strin
                         return Err(format!("{what} for t{task}"));
                     }
                 }
-                if holders.len() != copies {
+                if !(copies..=copies + extra).contains(&holders.len()) {
                     let seen = holders.len();
                     return Err(format!("{name}/{shard} has {seen} of {copies} copies"));
                 }
