@@ -106,12 +106,13 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
     if kill {
         let victims = Who::Follower.choose(world, &[])?;
         world.kill_all(&victims, "meanwhile").await?;
-        let since = world.timeline.now();
-        world
-            .copied_elsewhere("another one died", since, REPLACED)
-            .await?;
     }
-    points.more(world, 30).await?;
+    // Who reaches the store stays a voter: a zone and one more leave no majority until they are back.
+    if (away.len() + usize::from(kill)) * 2 < world.size() {
+        let since = world.timeline.now();
+        world.copied_elsewhere("all that", since, REPLACED).await?;
+        points.more(world, 30).await?;
+    }
     let gap = points.gap();
 
     let since = world.timeline.now();
