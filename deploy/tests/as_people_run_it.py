@@ -114,7 +114,9 @@ class Image(unittest.TestCase):
         key.chmod(0o644)
         self.folder.chmod(0o755)
         options = [f"-v{self.folder}:/qdrant/tls:ro", "-eENTRYPOINT_ADDRESS=127.0.0.1"]
-        options += ["-eQDRANT__TLS__CA_CERT=/qdrant/tls/ca.pem", "-eQDRANT__SERVICE__ENABLE_TLS=true"]
+        files = {"CERT": cert, "KEY": key, "CA_CERT": ca}
+        options += [f"-eQDRANT__TLS__{name}=/qdrant/tls/{file.name}" for name, file in files.items()]
+        options.append("-eQDRANT__SERVICE__ENABLE_TLS=true")
         task = ready(self.start(*options, "-eQDRANT__CLUSTER__P2P__ENABLE_TLS=true"))
         for port in (6333, 6334, 6336):
             with socket.create_connection((address_of(task), port), timeout=10) as plain:
