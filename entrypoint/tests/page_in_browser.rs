@@ -27,7 +27,8 @@ fn node(task: &str, zone: Option<&str>, state: &str) -> Value {
     json!({
         "task": task, "peer": "7000000000000000001", "uri": "http://10.0.0.1:6335", "zone": zone,
         "state": state, "says": "silent for 9 s", "ready": state == "alive", "leads": task == "first",
-        "leaving": false, "revision": "qdrant:1", "qdrant": "1.19.0", "room": {}, "critical": false
+        "leaving": false, "revision": "qdrant:1", "qdrant": "1.19.0", "room": {"alarms": ["disk_high", "node_silent"]},
+        "critical": false
     })
 }
 
@@ -131,10 +132,12 @@ async fn a_browser_draws_the_cluster_and_names_stay_text() {
         "waits for the replacement task",
         "At rest: not every node answers.",
         "peer.gone",
+        ">disk high<",
         "&lt;img src=x",
     ] {
         assert!(page.contains(text), "{text}: {page}");
     }
+    assert!(!page.contains(">node silent<"), "it is of another node");
     assert!(!page.contains("<img") && !page.contains("<title>broken in"));
 }
 

@@ -65,12 +65,7 @@ const SIGNS: &[(&str, &[&str])] = &[
     ("entrypoint_dns_fails", &["dns-empty/servfail"]),
     (
         "entrypoint_restoring",
-        &[
-            "lose-everything/",
-            "restore-interrupted",
-            "restore-resize",
-            "s3/lose-everything",
-        ],
+        &["lose-everything/", "restore-interrupted", "restore-resize"],
     ),
     (
         r#"entrypoint_alarm{name="store_fails"}"#,
