@@ -19,6 +19,10 @@ use crate::repair::progress::{Progress, progress};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::short_shard;
 
+/// Qdrant confirms a transfer when it has applied it: one that does not show after so long has failed
+/// between two looks.
+const TRANSFER_SHOWS: Duration = Duration::from_secs(5);
+
 /// Everything remembered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMemory {
@@ -184,6 +188,7 @@ impl ControllerMemory {
         asked.age = asked.age.saturating_add(step);
         let late = asked.age >= settings.appear_timeout;
         let stalled = asked.age >= settings.stall_timeout;
+        let missed = asked.action.transfer().is_some() && asked.age >= TRANSFER_SHOWS;
         match progress(view, &asked.action) {
             Progress::Done => {
                 self.failures.remove(&asked.action);
@@ -195,7 +200,9 @@ impl ControllerMemory {
                 Some(asked)
             }
             // With an end of it gone it will never be seen, and nothing need wait for it.
-            Progress::Unseen if asked.seen || late || end_is_gone(view, &asked.action) => {
+            Progress::Unseen
+                if asked.seen || late || missed || end_is_gone(view, &asked.action) =>
+            {
                 self.fail(settings, &asked.action);
                 None
             }

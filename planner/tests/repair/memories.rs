@@ -62,7 +62,7 @@ fn a_request_that_shows_nothing_is_waited_for_then_tried_elsewhere() {
     assert_eq!(asked(&observe(&sim, &mut memory, 1)), [replicate()]);
 
     memory.begin(&ControllerSettings::default(), replicate());
-    let waiting = observe(&sim, &mut memory, 59);
+    let waiting = observe(&sim, &mut memory, 4);
     assert_eq!(asked(&waiting), []);
     assert!(matches!(waiting.waiting_on[..], [Waiting::Unseen { .. }]));
 
