@@ -64,16 +64,17 @@ impl Controller {
         posts: &channel::Receiver<Option<ControllerPlace>>,
     ) {
         let began = Instant::now();
-        let mut wave = if takes { 1 } else { ASKED_AT_ONCE };
+        let mut first = true;
         // Each is permitted as if those before it were under way.
         let mut after = view.clone();
         // The survey and each wave take their time, and the rounds go on meanwhile.
         while !left.is_empty()
             && let Some(post) = self.newest(takes, posts).await
-            && (wave == 1 || began.elapsed() <= self.settings.fresh)
+            && (first || began.elapsed() <= self.settings.fresh)
         {
             observe_cluster::people(&mut view, &post);
             observe_cluster::people(&mut after, &post);
+            let wave = if takes && first { 1 } else { ASKED_AT_ONCE };
             let mut permitted = Vec::new();
             while permitted.len() < wave
                 && let Some(planned) = left.split_off_first()
@@ -100,7 +101,7 @@ impl Controller {
             if takes && refused {
                 return;
             }
-            wave = ASKED_AT_ONCE;
+            first = false;
         }
     }
 

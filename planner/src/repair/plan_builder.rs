@@ -64,6 +64,16 @@ impl PlanBuilder<'_> {
         }
     }
 
+    /// Drops as many of these copies of one peer as may go together; says whether there is one.
+    pub(crate) fn drop_copies(&mut self, shards: &[ShardRef], peer: PeerId, why: &Purpose) -> bool {
+        let mut chosen = false;
+        for shard in shards.iter().cloned() {
+            let action = RepairAction::DropReplica { shard, peer };
+            chosen |= self.has_room() && self.offer(action, why.clone());
+        }
+        chosen
+    }
+
     /// Whether another change may be begun beside those that were chosen.
     pub(crate) fn has_room(&self) -> bool {
         self.chosen.len() < AT_ONCE
@@ -102,7 +112,7 @@ impl PlanBuilder<'_> {
     }
 
     /// Whether a transfer may begin in this round; if not, the one that is under way is named.
-    pub(crate) fn may_transfer(&mut self) -> bool {
+    pub(crate) fn no_transfer_runs(&mut self) -> bool {
         let why = match (self.view.transfers().next(), self.memory.hidden().next()) {
             (Some((name, transfer)), _) => Waiting::Transfer {
                 shard: ShardRef {

@@ -67,7 +67,7 @@ fn even_by(round: &mut PlanBuilder<'_>, rule: Rule) -> bool {
             break;
         }
     }
-    if offers.is_empty() || !round.may_transfer() {
+    if offers.is_empty() || !round.no_transfer_runs() {
         return false;
     }
     if let Some(left) = round.replacement_due() {

@@ -75,7 +75,7 @@ fn clear(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
             why: Refusal::LastCopy(name.clone()),
         });
     }
-    if !living.contains(&from) || !round.may_transfer() {
+    if !living.contains(&from) || !round.no_transfer_runs() {
         // Not Active here, so it does not count: another step makes another, then this one is dropped.
         return false;
     }

@@ -35,7 +35,7 @@ pub(crate) fn drop_extra_copies(round: &mut PlanBuilder<'_>) -> bool {
         return false;
     }
     let mut same = same.into_iter();
-    round.may_transfer() && same.any(|(name, shard, _)| drop_one(round, name, shard))
+    round.no_transfer_runs() && same.any(|(name, shard, _)| drop_one(round, name, shard))
 }
 
 fn drop_one(round: &mut PlanBuilder<'_>, name: &ShardRef, shard: &Shard) -> bool {

@@ -30,12 +30,8 @@ fn clear(round: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
     if held.is_empty() {
         return round.offer(RepairAction::RemoveStoppingPeer { peer }, Purpose::Ending);
     }
-    let mut drops = false;
-    for shard in held.iter().cloned() {
-        let action = RepairAction::DropReplica { shard, peer };
-        drops |= round.has_room() && round.offer(action, Purpose::Ending);
-    }
-    drops || held.iter().any(|shard| save(round, shard, peer))
+    round.drop_copies(&held, peer, &Purpose::Ending)
+        || held.iter().any(|shard| save(round, shard, peer))
 }
 
 /// Moves the only copy of a shard that is to have one. While the peer lingers, all others may be asked to stop as
@@ -52,7 +48,7 @@ fn save(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
     let Some(shard) = collection.shards.get(&name.shard) else {
         return false;
     };
-    if !waits || collection.factor > 1 || lives(view, shard) || !round.may_transfer() {
+    if !waits || collection.factor > 1 || lives(view, shard) || !round.no_transfer_runs() {
         return false;
     }
     let places = places(view, &round.facts, &name.collection, shard, Some(from));

@@ -34,15 +34,7 @@ fn remove_dead_peer(round: &mut PlanBuilder<'_>, peer: PeerId, there: &Peer) -> 
         .unwrap_or_default();
     let (last, spare): (Vec<ShardRef>, Vec<ShardRef>) =
         held.into_iter().partition(|shard| is_last(round, shard));
-    let mut dropped = false;
-    for shard in &spare {
-        let action = RepairAction::DropReplica {
-            shard: shard.clone(),
-            peer,
-        };
-        dropped |= round.has_room() && round.offer(action, Purpose::HolderDead);
-    }
-    if dropped {
+    if round.drop_copies(&spare, peer, &Purpose::HolderDead) {
         return true;
     }
     match (spare.is_empty(), last.is_empty(), there.voter) {

@@ -64,7 +64,7 @@ pub(crate) fn remake_incomplete_copies(round: &mut PlanBuilder<'_>) -> bool {
                     shard: *id,
                 };
                 let action = RepairAction::Replicate { shard, from, to };
-                if round.may_transfer() && round.offer(action, Purpose::Lacks(lack)) {
+                if round.no_transfer_runs() && round.offer(action, Purpose::Lacks(lack)) {
                     return true;
                 }
             }

@@ -36,7 +36,7 @@ pub(crate) fn spread_over_zones(round: &mut PlanBuilder<'_>) -> bool {
             if !health.is_complete() || health.living.len() < wanted {
                 continue;
             }
-            if !round.may_transfer() {
+            if !round.no_transfer_runs() {
                 return false;
             }
             let shard_name = ShardRef {
