@@ -15,6 +15,7 @@ pub mod descriptors;
 pub mod discovery;
 pub mod disk;
 pub mod events;
+pub mod heap;
 pub mod http;
 pub mod identity;
 pub mod log;

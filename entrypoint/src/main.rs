@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    entrypoint::heap::share();
     ExitCode::from(entrypoint::cli::main(std::env::args_os().skip(1).collect()))
 }

@@ -95,6 +95,7 @@ impl Sampler {
     /// Looks again and again.
     pub async fn run(mut self) {
         loop {
+            crate::heap::give_back();
             let pid = self.board.borrow().status.child.get("pid").cloned();
             let vitals = Vitals {
                 memory: self.cgroup.memory(),
