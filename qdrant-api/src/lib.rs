@@ -26,6 +26,7 @@ mod recovery_point;
 mod recreate;
 mod request;
 mod samples;
+mod settled;
 mod shards;
 mod sizes;
 mod snapshots;
@@ -55,5 +56,6 @@ pub use points::{
 pub use recovery_point::RecoveryPoint;
 pub use recreate::{CannotRecreate, Recreation};
 pub use samples::{Nearest, Scored, WholePoint};
+pub use settled::SettledCollection;
 pub use shards::{Route, TransferMethod};
 pub use snapshots::{KnownFiles, Recovery, SegmentManifest, ShardStream};

@@ -90,8 +90,12 @@ impl Running<'_> {
         now: Result<CollectionParams, E>,
     ) -> Result<CollectionParams, E> {
         let params = now.or_else(|error| self.remember(name).ok_or(error))?;
-        self.now.params.insert(name.clone(), params);
+        self.told(name, params);
         Ok(params)
+    }
+
+    pub(super) fn told(&mut self, name: &CollectionName, params: CollectionParams) {
+        self.now.params.insert(name.clone(), params);
     }
 
     pub(super) fn knows(&self, name: &CollectionName) -> bool {

@@ -11,8 +11,8 @@ use planner::names::CollectionName;
 use planner::repair::PlannedAction;
 use planner::repair::action::{Purpose, RepairAction};
 
-/// Up to so many collections all are asked for, always.
-const FEW: usize = 20;
+/// Up to so many collections each is asked for, always.
+pub(super) const FEW: usize = 20;
 /// For so long the others go unasked.
 const LONGEST: Duration = Duration::from_secs(10);
 

@@ -19,6 +19,7 @@ pub mod peer_liveness;
 mod recheck;
 mod remembered_lists;
 pub mod service_view;
+mod settled_collections;
 mod shard_sizes;
 mod shown_plan;
 mod stale_records;

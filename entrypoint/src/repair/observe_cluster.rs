@@ -21,7 +21,7 @@ use qdrant_api::{
 use super::ControllerPlace;
 use super::clocks::{Clocks, Running};
 use super::transfer_progress::Sources;
-use super::{pause, remembered_lists};
+use super::{pause, remembered_lists, settled_collections};
 use crate::qdrant::{read_cluster_identity, read_orders};
 
 /// Where the losses are on record, in Qdrant's key map.
@@ -294,9 +294,13 @@ async fn collections(
         all.insert(name, before);
         false
     });
+    let focused = !all.is_empty();
+    if !focused {
+        all = settled_collections::take(client, &mut names, clocks).await;
+    }
     // This one question is about all collections as well.
     let is_new = |name: &String| !clocks.knows(&name.as_str().into());
-    let needed = all.is_empty() || names.iter().any(is_new);
+    let needed = names.iter().any(|name| !focused || is_new(name));
     let params = async {
         match needed {
             true => client.collection_params().await,

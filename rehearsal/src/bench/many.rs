@@ -69,6 +69,10 @@ async fn costs_at_rest(leader: &Task) -> Result<()> {
         (after.1 - before.1) / seconds * 100.0,
         process::resident_kib(pid).context("its memory")?
     );
+    ask::canary(leader).await?;
+    tokio::time::sleep(COUNTED).await;
+    let by_canary = (used()?.0 - after.0) - (after.0 - before.0);
+    println!("a canary brings about {by_canary:.0} requests");
     let (client, mut scrapes, mut canaries) = (ask::client()?, Vec::new(), Vec::new());
     for _ in 0..21 {
         let begun = Instant::now();

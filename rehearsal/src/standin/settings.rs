@@ -46,6 +46,8 @@ pub struct Settings {
     pub fence: bool,
     /// What collections get that are created without a number.
     pub collection: CollectionDefaults,
+    /// No more collections are created.
+    pub max_collections: Option<u64>,
 }
 
 /// `QDRANT__STORAGE__COLLECTION__…`: what collections get that are created without a number
@@ -177,6 +179,7 @@ pub fn parse(
         snapshots: snapshots.into(),
         transfer: Duration::from_millis(read(env, "STANDIN_TRANSFER_MS", 200)?),
         fence: read(env, "STANDIN_FENCE", true)?,
+        max_collections: optional(env, "QDRANT__STORAGE__MAX_COLLECTIONS")?,
         collection: CollectionDefaults {
             shards: optional(env, "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER")?,
             factor: optional(env, "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR")?,

@@ -113,8 +113,8 @@ async fn failures_outlive_the_peer(lab: Lab) {
     assert!(failure["latest_error"].is_string(), "{view:?}");
 }
 
-/// What collections were created with is said at once while most holders of a shard hang and the
-/// description of the collection waits for them (T9).
+/// What collections were created with, and where their copies are, is said at once while most holders
+/// of a shard hang and the description of the collection waits for them (T9).
 async fn parameters_are_told_beside_holders_that_hang(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(2, 2, 10).await;
@@ -134,6 +134,17 @@ async fn parameters_are_told_beside_holders_that_hang(lab: Lab) {
     assert_eq!(params["shard_number"], 2, "{told}");
     assert_eq!(params["replication_factor"], 2, "{told}");
     assert_eq!(params["write_consistency_factor"], 1, "{told}");
+    let told = nodes[0].get("/telemetry?details_level=3").await.result();
+    let there = &told["collections"]["collections"][0];
+    assert_eq!(there["transfers"], json!([]), "{there}");
+    assert_eq!(there["resharding"], json!([]), "{there}");
+    assert_eq!(there["shards"].as_array().map(Vec::len), Some(2), "{there}");
+    for shard in there["shards"].as_array().unwrap() {
+        let states = shard["replicate_states"].as_object().unwrap();
+        assert_eq!(Vec::from_iter(states.values()), ["Active"; 2], "{shard}");
+        let remote = shard["remote"].as_array().unwrap().len();
+        assert_eq!(remote + usize::from(shard["local"].is_object()), 2);
+    }
     for node in &nodes[1..] {
         node.resume();
     }

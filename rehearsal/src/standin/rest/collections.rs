@@ -15,7 +15,7 @@ use crate::standin::config;
 use crate::standin::data;
 use crate::standin::error::ApiError;
 use crate::standin::log;
-use crate::standin::model::{Op, ReplicaState};
+use crate::standin::model::{Collection, Op, ReplicaState};
 use crate::standin::node::{META_OP_WAIT, Node};
 use crate::standin::raft::message::Payload;
 use crate::standin::version;
@@ -49,7 +49,7 @@ pub(super) async fn info(State(api): State<Api>, Path(name): Path<String>) -> Re
     .await
 }
 
-/// `?details_level=`; what there is to say of collections begins at 2.
+/// `?details_level=`; what there is to say of collections begins at 2, of their shards at 3.
 #[derive(Deserialize)]
 pub(super) struct Details {
     #[serde(default)]
@@ -61,8 +61,11 @@ pub(super) async fn telemetry(State(api): State<Api>, Query(asked): Query<Detail
     timed(async {
         let described = api.node.read(|inner| {
             let all = inner.model.collections.iter();
-            all.map(|(name, there)| json!({"id": name, "config": there.config_with_uuid()}))
-                .collect::<Vec<_>>()
+            all.map(|(name, there)| match asked.details_level {
+                ..=2 => json!({"id": name, "config": there.config_with_uuid()}),
+                _ => with_shards(name, there, api.node.id),
+            })
+            .collect::<Vec<_>>()
         });
         let mut collections = json!({"number_of_collections": described.len()});
         if let Some(fields) = collections
@@ -75,6 +78,19 @@ pub(super) async fn telemetry(State(api): State<Api>, Query(asked): Query<Detail
         Ok(json!({"id": api.node.id.to_string(), "app": app, "collections": collections}))
     })
     .await
+}
+
+fn with_shards(name: &str, there: &Collection, me: u64) -> Value {
+    let shards = there.shards.iter().map(|(id, states)| {
+        let others = states.keys().filter(|peer| **peer != me);
+        let remote: Vec<_> = others.map(|peer| json!({"peer_id": peer})).collect();
+        let local = states.contains_key(&me).then(|| json!({}));
+        json!({"id": id, "local": local, "remote": remote, "replicate_states": states})
+    });
+    json!({
+        "id": name, "config": there.config_with_uuid(), "shards": shards.collect::<Vec<_>>(),
+        "transfers": there.transfers, "resharding": [],
+    })
 }
 
 pub(super) async fn create(
@@ -94,6 +110,14 @@ pub(super) async fn create(
         {
             return Err(ApiError::conflict(format!(
                 "Collection `{name}` already exists!"
+            )));
+        }
+        let count = api.node.read(|inner| inner.model.collections.len()) as u64;
+        if let Some(most) = api.node.settings.max_collections
+            && count >= most
+        {
+            return Err(ApiError::bad_request(format!(
+                "Can't create collection with name {name}. Max collections limit reached: {most}"
             )));
         }
         let number = |key: &str, default: u64| match request.get(key) {
