@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use planner::backup::restore::everything::{
     self, Agreement, MustKeep, RestoreStep, TRIES, agree, begun, cleared, copies_are_placed, done,
     empty, enough_peers_are_here, failed, finished, is_all_there_will_be, keys_in_order, lost,
-    may_delete, next_restore_step, undone,
+    may_delete, next_restore_step, undone, without_refused,
 };
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
@@ -52,6 +52,21 @@ fn a_restore_goes_from_its_choice_through_every_collection_to_its_end() {
     }
     assert_eq!(steps, ["articles", "notes"]);
     assert!(now.finished);
+}
+
+#[test]
+fn a_refused_collection_is_left_out_only_beside_one_that_is_restored() {
+    let (articles, notes) = (name("articles"), name("notes"));
+    assert_eq!(without_refused(&record(), &articles), None);
+    let half = done(&record(), &notes, "any");
+    assert_eq!(without_refused(&half, &notes), None, "it is restored");
+    assert_eq!(without_refused(&half, &name("other")), None);
+    let without = without_refused(&half, &articles).unwrap();
+    let gone = vec![articles];
+    let rest = cleared(&without, &gone);
+    assert_eq!(next_restore_step(&without), RestoreStep::Clear(gone));
+    let end = RestoreStep::Finish(Some(backup_id(SLOT)));
+    assert_eq!(next_restore_step(&rest), end);
 }
 
 #[test]

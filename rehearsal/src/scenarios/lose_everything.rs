@@ -55,6 +55,14 @@ pub const SCENARIO: Scenario = Scenario {
             run: |world| Box::pin(newest_lacks_a_shard(world)),
         },
         Case {
+            name: "one-is-refused",
+            setup: |refused| {
+                setup(refused);
+                refused.allowed.events.push("restore.*");
+            },
+            run: |world| Box::pin(one_is_refused(world)),
+        },
+        Case {
             name: "a-person-chooses",
             setup: |choice| {
                 setup(choice);
@@ -218,6 +226,28 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
     let newest = newest(world)?;
     newest.leave_out_a_shard(COLLECTION)?;
     restored(world, points, since, newest.id).await
+}
+
+/// The new Qdrants take one collection only: it is served, and the backup that has the other is pinned.
+async fn one_is_refused(world: &World) -> Result<(), Failure> {
+    let points = begin(world).await?;
+    world
+        .create(&world.leader()?, TENANTS, super::healing::USUAL)
+        .await?;
+    world
+        .healed("another collection", world.timeline.now(), world.size())
+        .await?;
+    let (points, _) = one_more(world, points).await?;
+    let (mut points, then) = one_more(world, points).await?;
+    world.ecs.change("QDRANT__STORAGE__MAX_COLLECTIONS", "1");
+    let since = lose(world, &mut points, then).await?;
+    let from = newest(world)?;
+    restored(world, points, since, from.id).await?;
+    let pin = std::fs::read_to_string(from.folder().join("pin.json")).context("read the pin")?;
+    match pin.contains(TENANTS) {
+        true => Ok(()),
+        false => Err(Failure::new("the pin names what is left out", pin)),
+    }
 }
 
 /// Nobody takes it by itself that the newest backup lacks what an earlier one has; a person does.

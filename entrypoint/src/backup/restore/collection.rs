@@ -15,7 +15,7 @@ use tokio::sync::watch as channel;
 use super::APPLY_SECS;
 use super::context::{Basis, Place, RestoreContext};
 use super::lapse::{in_time, within};
-use super::outcome::{Done, Failed, named, wait};
+use super::outcome::{Done, Failed, named, not_made, wait};
 use crate::backup::describe_collection::api_key;
 use crate::events;
 use crate::http::status::Board;
@@ -53,7 +53,7 @@ impl Making<'_> {
             ))
         })?;
         let with = Recreation::of(&description.config);
-        let mut with = with.map_err(|why| Failed::Wait(format!("{name}: {}", chain(&why))))?;
+        let mut with = with.map_err(|why| Failed::Refused(format!("{name}: {}", chain(&why))))?;
         // One that the backup has is an earlier job's.
         with.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
         site.show(&format!("{name} of backup {backup} is made"));
@@ -102,7 +102,7 @@ impl Making<'_> {
         let (name, client) = (self.name, &self.site.client);
         let made = client.create_collection_from(&name.0, with, APPLY_SECS);
         let made = made.await;
-        made.map_err(|error| named(name, &error))?;
+        made.map_err(|error| not_made(name, &error))?;
         let there = self.site.identities().await?.remove(&name.0);
         // Nobody else has led since there was none of this name, so it is the one that we made.
         self.site.still(self.basis).await?;
@@ -146,12 +146,12 @@ impl Making<'_> {
         }
         for (field, index) in &description.indexes {
             let index: PayloadIndex = serde_json::from_value(index.clone())
-                .map_err(|why| Failed::Wait(format!("index {field} of {name}: {why}")))?;
+                .map_err(|why| Failed::Refused(format!("index {field} of {name}: {why}")))?;
             self.still_ours(uuid).await?;
             let made = client
                 .create_index(&name.0, field, &index.schema(), true, APPLY_SECS)
                 .await;
-            made.map_err(|error| named(name, &error))?;
+            made.map_err(|error| not_made(name, &error))?;
         }
         Ok(())
     }
@@ -160,7 +160,7 @@ impl Making<'_> {
     async fn make_keys(&self, description: &CollectionDescription, uuid: &str) -> Done<()> {
         let (name, client) = (self.name, &self.site.client);
         let order = everything::keys_in_order(&description.keys).map_err(|key| {
-            Failed::Wait(format!(
+            Failed::Refused(format!(
                 "the shards of {name} with the key {key:?} did not follow each other: nothing gives them their numbers again"
             ))
         })?;
@@ -181,7 +181,7 @@ impl Making<'_> {
             let made = client
                 .create_shard_key_with_copies(&name.0, &key, new.shards, copies, APPLY_SECS)
                 .await;
-            made.map_err(|error| named(name, &error))?;
+            made.map_err(|error| not_made(name, &error))?;
         }
         for filler in order.iter().filter(|new| new.filler) {
             let key = api_key(&filler.key);

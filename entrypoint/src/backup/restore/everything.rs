@@ -5,7 +5,7 @@
 //! one ends.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use planner::backup::catalog::BackupState;
 use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
@@ -28,7 +28,7 @@ use super::super::restore_request;
 use super::collection::Making;
 use super::context::{Basis, Counts, Place, RestoreContext};
 use super::outcome::{Done, Failed, wait};
-use super::{APPLY_SECS, Step};
+use super::{APPLY_SECS, PAUSE, Step};
 use crate::backup::cluster_settings::are_set;
 use crate::events;
 use crate::qdrant::{parse_restore, probe_commit, read_cluster_identity};
@@ -37,6 +37,8 @@ use crate::repair::other_qdrant::qdrant_of;
 
 /// How long all wanted tasks are waited for before anything is created.
 const GATHER: Duration = Duration::from_secs(60);
+/// So long Qdrant must refuse a collection at every try before the others are served without it.
+const INSIST: Duration = Duration::from_secs(30);
 
 /// One step of it by the record; `stalled`: nothing has come on for so long. `Err`: nothing could be
 /// done, for people.
@@ -71,7 +73,7 @@ pub(super) async fn step(site: &RestoreContext, stalled: Duration) -> Result<Ste
     };
     match done {
         Ok(()) => Ok(Step::On),
-        Err(Failed::Wait(why) | Failed::Overtaken(why)) => Err(why),
+        Err(Failed::Wait(why) | Failed::Overtaken(why) | Failed::Refused(why)) => Err(why),
         Err(Failed::Set(backup, why)) => {
             let (after, given_up) = match everything::next_restore_step(&step.record) {
                 RestoreStep::Collection(_, name) => {
@@ -117,7 +119,10 @@ impl RestoreOfEverything<'_> {
             RestoreStep::Finished => Ok(()),
             RestoreStep::Choose => self.choose(stalled).await,
             RestoreStep::Clear(names) => self.clear(&names).await,
-            RestoreStep::Collection(backup, name) => self.collection(backup, &name).await,
+            RestoreStep::Collection(backup, name) => match self.collection(backup, &name).await {
+                Err(Failed::Refused(why)) => self.refused(backup, &name, why).await,
+                done => done,
+            },
             RestoreStep::Finish(backup) => self.finish(backup).await,
         }
     }
@@ -230,15 +235,44 @@ impl RestoreOfEverything<'_> {
         let begun = everything::with_older(everything::begun(&record, &manifest), older);
         for there in &manifest.collections {
             if begun.collections.get(&there.name) != Some(&CollectionProgress::Pending) {
-                self.leave_out(backup, &there.name).await?;
+                let name = &there.name;
+                self.leave_out(backup, &format!("{name} is good in no backup"))
+                    .await?;
             }
         }
         self.begin(&begun, &manifest, None).await
     }
 
+    /// One collection that Qdrant refuses does not keep the others from being served.
+    async fn refused(&self, backup: BackupId, name: &CollectionName, mut why: String) -> Done<()> {
+        let Some(without) = everything::without_refused(&self.record, name) else {
+            for (backup, other) in everything::pending(&self.record).iter().skip(1) {
+                match self.collection(*backup, other).await {
+                    Err(Failed::Refused(_)) => {}
+                    // The record counts tries for the collection whose turn it is.
+                    Err(failed) => return Err(Failed::Wait(failed.words())),
+                    Ok(()) => return Ok(()),
+                }
+            }
+            return Err(Failed::Refused(why));
+        };
+        let began = Instant::now();
+        while began.elapsed() < INSIST {
+            self.site.show(&why);
+            tokio::time::sleep(PAUSE).await;
+            self.site.still(&self.basis).await?;
+            match self.collection(backup, name).await {
+                Err(Failed::Refused(again)) => why = again,
+                done => return done,
+            }
+        }
+        self.leave_out(backup, &why).await?;
+        self.write(&without).await
+    }
+
     /// Says that a collection does not come back, and keeps what there is of it for a person.
-    async fn leave_out(&self, backup: BackupId, name: &CollectionName) -> Done<()> {
-        let why = format!("{name} is good in no backup: the others are served without it");
+    async fn leave_out(&self, backup: BackupId, why: &str) -> Done<()> {
+        let why = format!("{why}: the others are served without it");
         tracing::error!(event = events::RESTORE_SKIPPED, "{why}");
         let at = crate::backup::now()
             .ok_or_else(|| Failed::Wait("the wall clock is wrong".to_owned()))?;

@@ -52,7 +52,7 @@ pub(super) async fn step(site: &RestoreContext, there: OnRecord) -> Result<Step,
     };
     match step.next().await {
         Ok(()) => Ok(Step::On),
-        Err(Failed::Wait(why) | Failed::Overtaken(why)) => {
+        Err(Failed::Wait(why) | Failed::Overtaken(why) | Failed::Refused(why)) => {
             Err(format!("{} by {}: {why}", step.job.backup, step.job.by))
         }
         Err(Failed::Set(backup, why)) => {

@@ -12,6 +12,8 @@ pub(super) enum Failed {
     Wait(String),
     /// Somebody else has been at it since it was begun: what we know of it holds no longer. For people.
     Overtaken(String),
+    /// Qdrant does not make this collection as the backup describes it. For people.
+    Refused(String),
     /// Its bytes were read here and are wrong: it has a number of tries. For people.
     Set(BackupId, String),
 }
@@ -21,7 +23,7 @@ pub(super) type Done<T> = Result<T, Failed>;
 impl Failed {
     pub(super) fn words(self) -> String {
         match self {
-            Self::Wait(why) | Self::Overtaken(why) | Self::Set(_, why) => why,
+            Self::Wait(why) | Self::Overtaken(why) | Self::Refused(why) | Self::Set(_, why) => why,
         }
     }
 }
@@ -33,4 +35,12 @@ pub(super) fn wait(error: &(dyn std::error::Error + 'static)) -> Failed {
 /// What Qdrant refuses says nothing of the bytes: an older backup would be refused the same.
 pub(super) fn named(name: &CollectionName, error: &qdrant_api::Error) -> Failed {
     Failed::Wait(format!("{name}: {}", chain(error)))
+}
+
+/// The same while the empty collection is made: there a bad request is about what the backup describes.
+pub(super) fn not_made(name: &CollectionName, error: &qdrant_api::Error) -> Failed {
+    match error.code() {
+        Some(400 | 422) => Failed::Refused(named(name, error).words()),
+        _ => named(name, error),
+    }
 }

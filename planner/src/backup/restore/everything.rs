@@ -43,27 +43,47 @@ pub fn next_restore_step(record: &RestoreProgress) -> RestoreStep {
     if record.finished {
         return RestoreStep::Finished;
     }
-    let of = |wanted: &dyn Fn(&CollectionProgress) -> bool| {
-        let found = record.collections.iter().filter(|(_, at)| wanted(at));
-        found.map(|(name, _)| name.clone()).collect::<Vec<_>>()
-    };
-    let failed = of(&|at| matches!(at, CollectionProgress::Failed(_)));
+    let all = record.collections.iter();
+    let failed = all.filter(|(_, at)| matches!(at, CollectionProgress::Failed(_)));
+    let failed: Vec<_> = failed.map(|(name, _)| name.clone()).collect();
     if !failed.is_empty() {
         return RestoreStep::Clear(failed);
     }
-    // What has failed before comes first: if it fails again, nothing else was restored in vain.
-    let pending = of(&|at| *at == CollectionProgress::Pending).into_iter();
-    match (
-        record.backup,
-        pending.min_by_key(|name| !record.older.contains_key(name)),
-    ) {
-        (Some(backup), Some(name)) => {
-            RestoreStep::Collection(*record.older.get(&name).unwrap_or(&backup), name)
-        }
+    match (record.backup, pending(record).into_iter().next()) {
+        (_, Some((backup, name))) => RestoreStep::Collection(backup, name),
         (Some(backup), None) => RestoreStep::Finish(Some(backup)),
         (None, None) if record.accepted.is_some() => RestoreStep::Finish(None),
-        (None, _) => RestoreStep::Choose,
+        (None, None) => RestoreStep::Choose,
     }
+}
+
+/// The collections that are still to be restored, in their order, each with the backup that it comes from. What
+/// has failed before comes first: if it fails again, nothing else was restored in vain.
+pub fn pending(record: &RestoreProgress) -> Vec<(BackupId, CollectionName)> {
+    let Some(chosen) = record.backup else {
+        return Vec::new();
+    };
+    let all = record.collections.iter();
+    let mut pending: Vec<_> = all
+        .filter(|(_, at)| **at == CollectionProgress::Pending)
+        .map(|(name, _)| (*record.older.get(name).unwrap_or(&chosen), name.clone()))
+        .collect();
+    pending.sort_by_key(|(_, name)| !record.older.contains_key(name));
+    pending
+}
+
+/// The record once a collection that Qdrant refuses is left out, so that the others can be served. `None` while
+/// no other is restored: what refuses everything is no fault of this one, and an empty cluster serves nobody.
+pub fn without_refused(record: &RestoreProgress, name: &CollectionName) -> Option<RestoreProgress> {
+    let mut all = record.collections.values();
+    let others = all.any(|at| matches!(at, CollectionProgress::Done { .. }));
+    let mut record = record.clone();
+    let at = record.collections.get_mut(name)?;
+    if !others || *at != CollectionProgress::Pending {
+        return None;
+    }
+    *at = CollectionProgress::Failed("Qdrant refuses it".to_owned());
+    Some(record)
 }
 
 /// The record of a restore for which no backup was chosen yet.
@@ -232,13 +252,25 @@ pub fn lost(
     there: &Uuids,
     record: &RestoreProgress,
 ) -> Result<Vec<CollectionName>, String> {
+    let made = record.collections.iter().map(|(name, at)| match at {
+        CollectionProgress::Done { uuid } => (name, Some(uuid)),
+        _ => (name, None),
+    });
+    lost_among(view, there, made)
+}
+
+/// The same of any collections, each with the uuid that it was restored as.
+pub(super) fn lost_among<'a>(
+    view: &ClusterView,
+    there: &Uuids,
+    made: impl Iterator<Item = (&'a CollectionName, Option<&'a String>)>,
+) -> Result<Vec<CollectionName>, String> {
     let Observed::Known(all) = &view.collections else {
         return Err("the collections could not be read".to_owned());
     };
     let mut lost = Vec::new();
-    for (name, at) in &record.collections {
-        let other =
-            matches!(at, CollectionProgress::Done { uuid } if there.get(name) != Some(uuid));
+    for (name, uuid) in made {
+        let other = uuid.is_some() && there.get(name) != uuid;
         if other || !is_complete(view, all.get(name), name)? {
             lost.push(name.clone());
         }
@@ -247,7 +279,7 @@ pub fn lost(
 }
 
 /// Every shard of a collection has a living Active copy.
-pub(super) fn is_complete(
+fn is_complete(
     view: &ClusterView,
     there: Option<&Observed<Collection>>,
     name: &CollectionName,

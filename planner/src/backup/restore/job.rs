@@ -9,10 +9,9 @@
 
 use core::fmt;
 
-use crate::backup::restore::everything::{TRIES, Uuids, is_complete};
+use crate::backup::restore::everything::{TRIES, Uuids, lost_among};
 use crate::ids::Token;
 use crate::names::CollectionName;
-use crate::observed::Observed;
 use crate::records::{JobCollectionState, NameChange, RestoreJob, RestoreJobState};
 use crate::repair::cluster_view::ClusterView;
 
@@ -212,18 +211,11 @@ pub fn lost(
     there: &Uuids,
     job: &RestoreJob,
 ) -> Result<Vec<CollectionName>, String> {
-    let Observed::Known(all) = &view.collections else {
-        return Err("the collections could not be read".to_owned());
-    };
-    let mut lost = Vec::new();
-    for (name, piece) in &job.pieces {
-        let other =
-            matches!(&piece.at, JobCollectionState::Done { uuid } if there.get(name) != Some(uuid));
-        if other || !is_complete(view, all.get(name), name)? {
-            lost.push(name.clone());
-        }
-    }
-    Ok(lost)
+    let made = job.pieces.iter().map(|(name, piece)| match &piece.at {
+        JobCollectionState::Done { uuid } => (name, Some(uuid)),
+        _ => (name, None),
+    });
+    lost_among(view, there, made)
 }
 
 impl fmt::Display for JobMustKeep {
