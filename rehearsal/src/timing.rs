@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-/// What every entrypoint of a rehearsal is told. Order and names are those of
-/// `docs/configuration.md`; the relations between them are those of the defaults: a claim outlives
+/// What every entrypoint of a rehearsal is told. The relations
+/// between them are those of the defaults: a claim outlives
 /// several heartbeats and store time-outs, a loss outlives several claims' worth of silence
 /// and an election.
 pub const ENTRYPOINT: &[(&str, &str)] = &[

@@ -1,101 +1,71 @@
 //! `docs/configuration.md`, made from the declarations. Owns the words around the tables.
 
-use std::{collections::BTreeMap, fmt::Write};
-
 use super::{
     qdrant::{SETTINGS, Value, When},
-    rules,
     vars::{ALL, Declared, Group},
 };
 
 const HEAD: &str = "\
 # Configuration
 
-<!-- Made from entrypoint/src/config by its tests. To change it, change the declarations there and run
-     UPDATE_DOCS=1 cargo test -p entrypoint --test config_docs -->
+<!-- Made from entrypoint/src/config: UPDATE_DOCS=1 cargo test -p entrypoint --test config_docs -->
 
-Everything is configured by environment variables. `entrypoint check-config` prints the values in
-effect and where each comes from, with secrets hidden. A value that cannot be read, a contradiction or
-an unknown `ENTRYPOINT_` variable ends the program with exit code 64 before anything is started; every
-mistake is reported, one line each. An empty value is a mistake too: remove the variable to get its
-default.
+Everything is set by environment variables. `entrypoint check-config` prints the values in effect. A value that is
+wrong or empty, a contradiction or a misspelt name ends the program with exit code 64, and one line says what to give
+instead. Durations have a unit: `250ms`, `5s`, `4m`, at most `24h`.
 
-Most people need five:
+## The five that most people need
 
-| Variable | Example | For |
-|---|---|---|
-| `ENTRYPOINT_CLUSTER_SIZE` | `6` | how many tasks there are |
-| `ENTRYPOINT_DNS_NAME` | `qdrant.search.internal` | where they find each other |
-| `ENTRYPOINT_STORE` | `s3://bucket/search` | what they share, backups included |
-| `ENTRYPOINT_STOP_TIMEOUT` | `120s` | the same as `stopTimeout` of the task |
-| `QDRANT__SERVICE__API_KEY` | from a secret | who may ask |
 ";
 
-const GROUPS: &[(Group, &str)] = &[
-    (Group::Cluster, "Cluster"),
-    (Group::Discovery, "Finding the other tasks"),
-    (Group::Store, "Store"),
-    (Group::Backups, "Backups"),
-    (Group::Process, "Programs and ports"),
-    (Group::Identity, "Identity"),
-    (Group::Timing, "Timing"),
-    (Group::Healing, "Repair"),
-    (Group::Stopping, "Stopping and restarting"),
-    (Group::Logs, "Logs"),
-    (Group::Ecs, "Given by ECS"),
-];
-
-const KINDS_HEAD: &str = "
-## Kinds of values
-
-Words may be in capital or small letters. Quotation marks and spaces around a value, as some env files leave them,
-are not part of it, unless it is a secret or one word.
-
-| Kind | What to write |
-|---|---|
+const API_KEY: &str = "\
+| `QDRANT__SERVICE__API_KEY` | none | secret | The key for Qdrant, between tasks, and for `/v1/*`. |
 ";
 
-const IDENTITY: &str = "\
-On ECS all of this comes from task metadata; the variables are for running elsewhere, and win where
-they are set. The address in task metadata must belong to a network interface of this machine;
-`ENTRYPOINT_ADDRESS` is taken as it is.
+const ELSEWHERE: &str = "
+## Outside ECS
+
+On ECS task metadata tells who a task is, and its address must be one of this machine. These variables win over it.
+
+";
+
+const SELDOM: &str = "
+## Seldom needed
+
+Tests and unusual networks change these. [`vars.rs`](../entrypoint/src/config/vars.rs) explains each.
+
+";
+
+const AWS: &str = "
+
+ECS sets these, except the endpoints, and keys where there is no task role:
+
 ";
 
 const QDRANT: &str = "
+
 ## Qdrant's own variables
 
-Every `QDRANT__` variable goes to Qdrant. The entrypoint reads what Qdrant reads, in the same order: the files
-`config/config.yaml`, `config/$RUN_MODE.yaml` (`production` in the image) and `config/local.yaml` in the working
-directory, then the variables, whose names may be in capital or small letters. An empty API key is no API key, as
-in Qdrant 1.19.
+Every `QDRANT__` variable goes to Qdrant. The entrypoint reads them as Qdrant does, after the files
+`config/config.yaml`, `config/$RUN_MODE.yaml` (`production` in the image) and `config/local.yaml`. A name that is
+nearly one of Qdrant's is refused; an unknown one is a warning.
 
-A name that Qdrant would overlook and that is nearly one of its own, such as `QDRANT_SERVICE_API_KEY`, is refused.
-A name that Qdrant 1.19 does not know at all is a warning.
+| Variable | What to know |
+|---|---|
+| `QDRANT__SERVICE__ALT_API_KEY` | A second key, for [changing the key](runbook.md#change-the-api-key). An empty key is no key. |
+| `QDRANT__SERVICE__READ_ONLY_API_KEY` | It opens the status page and `/metrics` as well. It needs a key that may write beside it. |
+| `QDRANT__SERVICE__HOST` | `::` on a network of IPv6 alone. |
+| `QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY` | A restore needs it. Tasks that begin with one switch it on until they are replaced. |
+| `QDRANT__STORAGE__*_PATH` | Storage and temporary files are each task's own, and none of the three lies in the store. Qdrant empties `tmp` in each at its start. |
+| `QDRANT_FRESH_READS` | With [our patches](../patches/README.md) and `true`, a read waits until Raft confirms that the node is up to date; so does a write that no other node has confirmed. That takes a round trip to a majority. Without one both get 503 after 10 s. |
+| `QDRANT_URI`, `QDRANT_BOOTSTRAP` | With them the entrypoint [only supervises Qdrant](architecture.md#pass-through). |
+| `HTTP_PROXY` and the like | Private addresses and the task's own network are reached without the proxy. |
 
-A proxy (`HTTP_PROXY` and the like) is not for the tasks of a cluster: Qdrant reaches private addresses, and the
-network of its own task, without it.
+The entrypoint sets the following unless you do; [`qdrant.rs`](../entrypoint/src/config/qdrant.rs) says why. A changed
+value in Qdrant's files wins too, but not for `QDRANT__CLUSTER__ENABLED`, which must be true, and the temporary path.
 
-`QDRANT_URI` and `QDRANT_BOOTSTRAP` are not settings but arguments of Qdrant; what they mean for the
-entrypoint is not part of this page.
-
-### Read by a Qdrant with our patches
-
-| Variable | Default | Value | Meaning |
-|---|---|---|---|
-| `QDRANT_FRESH_READS` | `false` | switch | Whether a read of points waits until Raft has confirmed that the node is up to date, so that one that was frozen or cut off never answers with old points. A write that no other node has confirmed waits as well. Each read then takes a round trip to a majority longer, through the leader. A node that reaches no majority refuses both with 503 after 10 seconds. |
-
-### Read by the entrypoint
-
-";
-
-const SET: &str = "
-### Set by the entrypoint
-
-Only where you have not set the variable yourself; your value wins. So does what you have changed in Qdrant's
-configuration files, but for `QDRANT__CLUSTER__ENABLED` and `QDRANT__STORAGE__TEMP_PATH`.
-
-| Variable | Value | When | Why |
-|---|---|---|---|
+| Variable | Value |
+|---|---|
 ";
 
 const TLS: &str = "
@@ -125,78 +95,67 @@ A new task whose peers would not understand it does not join. Nodes that are all
 IPv6 addresses Qdrant 1.19 has no TLS. While the store does not answer, no new task can make its certificate and start.
 ";
 
-const RULES_HEAD: &str = "
-## Rules between variables
-
-";
-
 /// The text of `docs/configuration.md`.
 pub fn render_markdown() -> String {
-    let mut text = HEAD.to_owned();
-    // Writing to a String cannot fail; the results are of no use.
-    for (group, title) in GROUPS {
-        let _ = write!(text, "\n## {title}\n\n");
-        if *group == Group::Identity {
-            let _ = writeln!(text, "{IDENTITY}");
-        }
-        table(&mut text, *group);
-    }
-    text.push_str(QDRANT);
-    table(&mut text, Group::Qdrant);
-    text.push_str(SET);
-    for setting in SETTINGS {
+    [
+        HEAD,
+        &table(Group::First),
+        API_KEY,
+        "\n## More\n\n",
+        &table(Group::Usual),
+        ELSEWHERE,
+        &table(Group::Elsewhere),
+        SELDOM,
+        &list(Group::Seldom),
+        AWS,
+        &list(Group::Ecs),
+        QDRANT,
+        &settings(),
+        TLS,
+    ]
+    .concat()
+}
+
+fn of(group: Group) -> impl Iterator<Item = &'static dyn Declared> {
+    ALL.iter().copied().filter(move |var| var.group() == group)
+}
+
+fn table(group: Group) -> String {
+    let mut text = "| Variable | Default | Value | Meaning |\n|---|---|---|---|\n".to_owned();
+    text.extend(of(group).map(|var| {
+        let default = default(var).unwrap_or_else(|| "none".to_owned());
+        let (name, kind, doc) = (var.name(), var.kind(), var.doc());
+        format!("| `{name}` | {default} | {kind} | {doc} |\n")
+    }));
+    text
+}
+
+fn list(group: Group) -> String {
+    let named = of(group).map(|var| match default(var) {
+        Some(default) => format!("`{}` ({default})", var.name()),
+        None => format!("`{}`", var.name()),
+    });
+    named.collect::<Vec<_>>().join(", ") + "."
+}
+
+fn settings() -> String {
+    let rows = SETTINGS.iter().map(|setting| {
         let when = match setting.when {
-            When::Always => "always".to_owned(),
-            When::WithApiKey => "`QDRANT__SERVICE__API_KEY` is set".to_owned(),
-            When::Without(other) => format!("`{other}` is not set"),
+            When::Always => String::new(),
+            When::WithApiKey => ", with an API key".to_owned(),
+            When::Without(other) => format!(". Not beside `{other}`"),
         };
         let value = match setting.value {
             Value::Text(text) => format!("`{text}`"),
             Value::Number(how, _) => how.to_owned(),
-            Value::InStorage(below) => format!("`{below}` in `QDRANT__STORAGE__STORAGE_PATH`"),
+            Value::InStorage(below) => format!("`{below}` in the storage directory"),
         };
-        let _ = writeln!(
-            text,
-            "| `{}` | {value} | {when} | {} |",
-            setting.name, setting.why
-        );
-    }
-    text.push_str(TLS);
-    text.push_str(RULES_HEAD);
-    for rule in rules::all() {
-        let _ = writeln!(text, "- {}", rule.text);
-    }
-    text.push_str(KINDS_HEAD);
-    let kinds: BTreeMap<_, _> = ALL.iter().map(|var| (var.kind(), var.form())).collect();
-    // A kind in backquotes lists its words itself.
-    for (kind, form) in kinds.iter().filter(|(kind, _)| !is_list_of_words(kind)) {
-        let _ = writeln!(text, "| {kind} | {form} |");
-    }
-    text
+        format!("| `{}` | {value}{when} |\n", setting.name)
+    });
+    rows.collect()
 }
 
-fn is_list_of_words(kind: &str) -> bool {
-    kind.starts_with('`') && kind.ends_with('`')
-}
-
-fn table(text: &mut String, group: Group) {
-    text.push_str("| Variable | Default | Value | Meaning |\n|---|---|---|---|\n");
-    for var in ALL.iter().filter(|var| var.group() == group) {
-        let _ = writeln!(
-            text,
-            "| `{}` | {} | {} | {} |",
-            var.name(),
-            default(*var),
-            var.kind(),
-            var.doc()
-        );
-    }
-}
-
-fn default(var: &dyn Declared) -> String {
-    match (var.derived(), var.default_text()) {
-        (Some(how), _) => how.to_owned(),
-        (None, Some(value)) => format!("`{value}`"),
-        (None, None) => "none".to_owned(),
-    }
+fn default(var: &dyn Declared) -> Option<String> {
+    let value = var.default_text().map(|value| format!("`{value}`"));
+    var.derived().map(str::to_owned).or(value)
 }

@@ -39,7 +39,7 @@ pub use self::types::{
     Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret, StoreUrl, Word,
 };
 
-/// The whole configuration of one task. What each field means stands in `docs/configuration.md` under
+/// The whole configuration of one task. What each field means stands in `vars.rs` under
 /// the variable of the same name with `ENTRYPOINT_` before it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {

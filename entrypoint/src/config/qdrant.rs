@@ -142,7 +142,6 @@ pub(super) struct Setting {
     /// What Qdrant's own files say of it, or would. Another value in them is a user's and wins over ours; with
     /// `None` ours wins over the files.
     pub(super) usual: Option<&'static str>,
-    pub(super) why: &'static str,
 }
 
 impl Setting {
@@ -157,45 +156,47 @@ impl Setting {
 /// `lib/segment/src/data_types/collection_defaults.rs` (defaults of collections),
 /// `lib/storage/src/content_manager/toc/temp_directories.rs` (temporary files).
 pub(super) static SETTINGS: &[Setting] = &[
+    // Without it Qdrant ignores its cluster arguments; one node is a cluster of one.
     Setting {
         name: "QDRANT__CLUSTER__ENABLED",
         value: Value::Text("true"),
         when: When::Always,
         usual: None,
-        why: "Without it Qdrant ignores its cluster arguments; one node is a cluster of one.",
     },
+    // A stopped task answers nothing at all, and while Qdrant tries to reach one, its calls to every other peer wait,
+    // an election's too; its own default is 2 seconds a try.
     Setting {
         name: "QDRANT__CLUSTER__CONNECTION_TIMEOUT_MS",
         value: Value::Text("200"),
         when: When::Always,
         usual: Some("2000"),
-        why: "A stopped task answers nothing at all, and while Qdrant tries to reach one, its calls \
-              to every other peer wait, an election's too; its own default is 2 seconds a try.",
     },
+    // Raft's followers elect another leader when they have not heard theirs for 20 to 40 of these. A write that has
+    // lost a copy waits until the cluster has decided so, which takes a leader; Qdrant's own default is 100.
     Setting {
         name: "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS",
         value: Value::Text("50"),
         when: When::Always,
         usual: Some("100"),
-        why: "Raft's followers elect another leader when they have not heard theirs for 20 to 40 of \
-              these. A write that has lost a copy waits until the cluster has decided so, which takes a \
-              leader; Qdrant's own default is 100.",
     },
+    // A message of Raft may take a second, as with Qdrant's own defaults.
     Setting {
         name: "QDRANT__CLUSTER__CONSENSUS__MESSAGE_TIMEOUT_TICKS",
         value: Value::Text("20"),
         when: When::Always,
         usual: Some("10"),
-        why: "A message of Raft may take a second, as with Qdrant's own defaults.",
     },
+    // Without it the port between peers takes anybody's requests, also those of a Qdrant of another cluster at a
+    // reused address.
     Setting {
         name: "QDRANT__SERVICE__ENFORCE_INTERNAL_AUTH",
         value: Value::Text("true"),
         when: When::WithApiKey,
         usual: Some(""),
-        why: "Without it the port between peers takes anybody's requests, also those of a Qdrant of \
-              another cluster at a reused address.",
     },
+    // Without it Qdrant puts shard snapshots, their streams (backups and transfers) and uploads into `tmp` of the
+    // snapshots directory while they are made, and each start of any Qdrant deletes what is in there: with a directory
+    // that all tasks share, also the others'.
     Setting {
         name: "QDRANT__STORAGE__TEMP_PATH",
         // Where Qdrant has temporary files of its own anyway, and on the same file system: what is
@@ -203,10 +204,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         value: Value::InStorage("tmp"),
         when: When::Always,
         usual: None,
-        why: "Without it Qdrant puts shard snapshots, their streams (backups and transfers) and uploads \
-              into `tmp` of the snapshots directory while they are made, and each start of any Qdrant \
-              deletes what is in there: with a directory that all tasks share, also the others'.",
     },
+    // A new collection that does not say otherwise gets copies enough to outlive a task; Qdrant's own default is one
+    // copy.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR",
         value: Value::Number(
@@ -215,9 +215,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         ),
         when: When::Always,
         usual: Some("1"),
-        why: "A new collection that does not say otherwise gets copies enough to outlive a task; \
-              Qdrant's own default is one copy.",
     },
+    // A write is acknowledged when so many copies have it. With as many as there are copies, one dead task would stop
+    // all writes until its copies are dropped.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR",
         value: Value::Number(
@@ -226,23 +226,21 @@ pub(super) static SETTINGS: &[Setting] = &[
         ),
         when: When::Always,
         usual: Some("1"),
-        why: "A write is acknowledged when so many copies have it. With as many as there are copies, \
-              one dead task would stop all writes until its copies are dropped.",
     },
+    // Qdrant's own default is the number of peers at that moment, which differs while tasks come and go; two shards in
+    // three copies give each of six tasks one.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER",
         value: Value::Number("2; 1 when `ENTRYPOINT_CLUSTER_SIZE` is 1", Basis::shards),
         when: When::Without("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE"),
         usual: Some(""),
-        why: "Qdrant's own default is the number of peers at that moment, which differs while tasks \
-              come and go; two shards in three copies give each of six tasks one.",
     },
+    // Qdrant logs each request otherwise, and most are the tasks' own. `INFO` brings them back.
     Setting {
         name: "QDRANT__LOG_LEVEL",
         value: Value::Text("INFO,actix_web::middleware::logger=WARN"),
         when: When::Always,
         usual: Some("INFO"),
-        why: "Qdrant logs each request otherwise, and most are the tasks' own. `INFO` brings them back.",
     },
 ];
 

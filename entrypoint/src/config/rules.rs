@@ -1,5 +1,4 @@
-//! The rules that span several variables. Owns each rule with its sentence for the documentation; a
-//! rule looks at a configuration whose single values are all well formed.
+//! The rules that span several variables. A rule looks at a configuration whose single values are all well formed.
 
 mod places;
 mod times;
@@ -21,8 +20,6 @@ pub(super) struct Findings {
 
 /// One rule.
 pub(super) struct Rule {
-    /// The rule as one sentence.
-    pub(super) text: &'static str,
     /// The variables it looks at. It is left out when one of them could not be read.
     uses: &'static [&'static str],
     check: fn(&Config, &mut Findings),
@@ -37,14 +34,13 @@ pub(super) fn check(config: &Config, broken: &BTreeSet<&'static str>) -> Finding
     findings
 }
 
-/// Every rule, in the order of the documentation.
-pub(super) fn all() -> impl Iterator<Item = &'static Rule> {
+fn all() -> impl Iterator<Item = &'static Rule> {
     RULES.iter().chain(times::RULES).chain(places::RULES)
 }
 
 static RULES: &[Rule] = &[
+    // More than one task needs `ENTRYPOINT_DNS_NAME`.
     Rule {
-        text: "More than one task needs `ENTRYPOINT_DNS_NAME`.",
         uses: &[vars::CLUSTER_SIZE.name, vars::DNS_NAME.name],
         check: |config, findings| {
             if config.cluster_size > 1 && config.dns_name.is_none() {
@@ -59,8 +55,8 @@ static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_READY_PEERS` is at most `ENTRYPOINT_CLUSTER_SIZE`.
     Rule {
-        text: "`ENTRYPOINT_READY_PEERS` is at most `ENTRYPOINT_CLUSTER_SIZE`.",
         uses: &[vars::CLUSTER_SIZE.name, vars::READY_PEERS.name],
         check: |config, findings| {
             if config.ready_peers > config.cluster_size {
@@ -73,8 +69,8 @@ static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_CONTROL_PORT` and Qdrant's HTTP, gRPC and p2p ports all differ.
     Rule {
-        text: "`ENTRYPOINT_CONTROL_PORT` and Qdrant's HTTP, gRPC and p2p ports all differ.",
         uses: &[
             vars::CONTROL_PORT.name,
             vars::QDRANT_HTTP_PORT.name,
@@ -97,9 +93,8 @@ static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_ADDRESS` is the address of one machine: neither unspecified (`0.0.0.0`, `::`) nor multicast.
     Rule {
-        text: "`ENTRYPOINT_ADDRESS` is the address of one machine: neither unspecified (`0.0.0.0`, \
-               `::`) nor multicast.",
         uses: &[vars::ADDRESS.name],
         check: |config, findings| {
             if config
@@ -115,9 +110,9 @@ static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_COPIES` above `QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR` is a warning: every new collection
+    // is created with fewer copies and raised afterwards.
     Rule {
-        text: "`ENTRYPOINT_COPIES` above `QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR` is a \
-               warning: every new collection is created with fewer copies and raised afterwards.",
         uses: &[vars::COPIES.name, vars::QDRANT_REPLICATION_FACTOR.name],
         check: |config, findings| {
             if let (Some(wanted), Some(factor)) = (config.copies.wanted(), config.new_copies)
@@ -132,8 +127,8 @@ static RULES: &[Rule] = &[
             }
         },
     },
+    // `QDRANT__CLUSTER__ENABLED` is not false.
     Rule {
-        text: "`QDRANT__CLUSTER__ENABLED` is not false.",
         uses: &[vars::QDRANT_CLUSTER_ENABLED.name],
         check: |config, findings| {
             if !config.cluster_enabled {
@@ -146,8 +141,8 @@ static RULES: &[Rule] = &[
             }
         },
     },
+    // `QDRANT__SERVICE__READ_ONLY_API_KEY` needs `QDRANT__SERVICE__API_KEY` beside it.
     Rule {
-        text: "`QDRANT__SERVICE__READ_ONLY_API_KEY` needs `QDRANT__SERVICE__API_KEY` beside it.",
         uses: &[
             vars::QDRANT_API_KEY.name,
             vars::QDRANT_ALT_API_KEY.name,
@@ -166,9 +161,8 @@ static RULES: &[Rule] = &[
             }
         },
     },
+    // With TLS, `QDRANT__TLS__CERT`, `QDRANT__TLS__KEY` and `QDRANT__TLS__CA_CERT` are given together or not at all.
     Rule {
-        text: "With TLS, `QDRANT__TLS__CERT`, `QDRANT__TLS__KEY` and `QDRANT__TLS__CA_CERT` are given \
-               together or not at all.",
         uses: &[
             vars::QDRANT_ENABLE_TLS.name,
             vars::QDRANT_P2P_TLS.name,

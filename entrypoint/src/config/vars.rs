@@ -22,16 +22,15 @@ pub(super) const QDRANT_PREFIX: &str = "QDRANT__";
 /// Where a variable stands in the documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Group {
-    Cluster,
-    Discovery,
-    Store,
-    Backups,
-    Process,
-    Identity,
-    Timing,
-    Healing,
-    Stopping,
-    Logs,
+    /// What most people need.
+    First,
+    /// What somebody may have a reason to set.
+    Usual,
+    /// What ECS tells or fixes, for running elsewhere.
+    Elsewhere,
+    /// What only tests and unusual networks need: named, and explained here alone.
+    Seldom,
+    /// What ECS sets, or an operator for AWS.
     Ecs,
     Qdrant,
 }
@@ -58,8 +57,6 @@ pub(super) trait Declared: Sync {
     fn doc(&self) -> &'static str;
     /// The kind of value in a word or two.
     fn kind(&self) -> &'static str;
-    /// What to write, in words that follow "give".
-    fn form(&self) -> &'static str;
     /// The default as one would write it; `None` when there is none.
     fn default_text(&self) -> Option<String>;
     fn derived(&self) -> Option<&'static str>;
@@ -77,9 +74,6 @@ impl<T: Value + 'static> Declared for Var<T> {
     }
     fn kind(&self) -> &'static str {
         T::KIND
-    }
-    fn form(&self) -> &'static str {
-        T::FORM
     }
     fn default_text(&self) -> Option<String> {
         (self.default)().show()
@@ -157,174 +151,161 @@ macro_rules! variables {
 }
 
 variables! {
-    CLUSTER_SIZE: u32 = var("ENTRYPOINT_CLUSTER_SIZE", Group::Cluster, || 1,
+    CLUSTER_SIZE: u32 = var("ENTRYPOINT_CLUSTER_SIZE", Group::First, || 1,
         "How many tasks the service is meant to have.");
-    READY_PEERS: Option<u32> = derived("ENTRYPOINT_READY_PEERS", Group::Cluster,
+    READY_PEERS: Option<u32> = derived("ENTRYPOINT_READY_PEERS", Group::Seldom,
         "ENTRYPOINT_CLUSTER_SIZE",
         "How many peers the first formation needs before any task is ready.");
-    SERVICE: Option<Name> = derived("ENTRYPOINT_SERVICE", Group::Cluster,
+    SERVICE: Option<Name> = derived("ENTRYPOINT_SERVICE", Group::Usual,
         "the service name in ECS task metadata, else qdrant",
         "The name of this service, which must be the same for all of its tasks; a store or task of \
          another service is refused.");
-    STACK: Option<Word> = var("ENTRYPOINT_STACK", Group::Cluster, || None,
+    STACK: Option<Word> = var("ENTRYPOINT_STACK", Group::Usual, || None,
         "Identifier of the deployment stack (for CloudFormation, its id), to tell a new stack of \
          the same name from the old one.");
-    ADOPT_STORE: Option<AdoptStore> = var("ENTRYPOINT_ADOPT_STORE", Group::Cluster, || None,
+    ADOPT_STORE: Option<AdoptStore> = var("ENTRYPOINT_ADOPT_STORE", Group::Usual, || None,
         "Permission to take over a store that another stack has written, and to begin anew.");
 
-    DNS_NAME: Option<DnsName> = var("ENTRYPOINT_DNS_NAME", Group::Discovery, || None,
+    DNS_NAME: Option<DnsName> = var("ENTRYPOINT_DNS_NAME", Group::First, || None,
         "The DNS name that lists the tasks; required when the cluster size is above 1.");
-    DNS_TYPE: DnsType = var("ENTRYPOINT_DNS_TYPE", Group::Discovery, || DnsType::A,
+    DNS_TYPE: DnsType = var("ENTRYPOINT_DNS_TYPE", Group::Elsewhere, || DnsType::A,
         "Whether the name has address records or SRV records.");
-    DNS_SERVER: Option<SocketAddr> = derived("ENTRYPOINT_DNS_SERVER", Group::Discovery,
+    DNS_SERVER: Option<SocketAddr> = derived("ENTRYPOINT_DNS_SERVER", Group::Elsewhere,
         "the system's resolv.conf",
         "The DNS server to ask.");
-    DNS_TIMEOUT: Duration = var("ENTRYPOINT_DNS_TIMEOUT", Group::Discovery, || ms(1_000),
+    DNS_TIMEOUT: Duration = var("ENTRYPOINT_DNS_TIMEOUT", Group::Seldom, || ms(1_000),
         "How long one DNS question may take.");
-    DNS_SETTLE: Duration = var("ENTRYPOINT_DNS_SETTLE", Group::Discovery, || ms(20_000),
+    DNS_SETTLE: Duration = var("ENTRYPOINT_DNS_SETTLE", Group::Seldom, || ms(20_000),
         "How long an empty store and DNS answers without our own address must last before a \
          cluster is founded.");
 
-    STORE: StoreUrl = var("ENTRYPOINT_STORE", Group::Store,
+    STORE: StoreUrl = var("ENTRYPOINT_STORE", Group::First,
         || StoreUrl::Directory(PathBuf::from("/qdrant/snapshots/.cluster")),
-        "The durable place that all tasks share, for records and snapshots: a directory, usually on \
-         EFS, or a prefix of an S3 bucket.");
-    STORE_TIMEOUT: Duration = var("ENTRYPOINT_STORE_TIMEOUT", Group::Store, || ms(5_000),
+        "What all tasks share, backups included: a directory, usually on EFS, or `s3://bucket/prefix`.");
+    STORE_TIMEOUT: Duration = var("ENTRYPOINT_STORE_TIMEOUT", Group::Seldom, || ms(5_000),
         "How long one call to the store may take before its result counts as unknown.");
 
-    BACKUP_INTERVAL: Option<BackupInterval> = derived("ENTRYPOINT_BACKUP_INTERVAL", Group::Backups,
+    BACKUP_INTERVAL: Option<BackupInterval> = derived("ENTRYPOINT_BACKUP_INTERVAL", Group::Usual,
         "15m with several tasks, a bucket or a network file system; else off",
         "How often all collections are backed up into the store, counted from midnight UTC.");
-    KEEP_ALL: Duration = var("ENTRYPOINT_BACKUP_KEEP_ALL", Group::Backups, || ms(4 * 3_600_000),
-        "Of how long every backup is kept, counted in backups: four hours are 16 of a quarter of an hour.");
-    KEEP_HOURLY: u32 = var("ENTRYPOINT_BACKUP_KEEP_HOURLY", Group::Backups, || 24,
-        "Of how many hours that have one the newest backup is kept.");
-    KEEP_DAILY: u32 = var("ENTRYPOINT_BACKUP_KEEP_DAILY", Group::Backups, || 30,
-        "Of how many days.");
-    KEEP_MONTHLY: u32 = var("ENTRYPOINT_BACKUP_KEEP_MONTHLY", Group::Backups, || 12,
-        "Of how many months.");
-    BACKUP_FORMAT: BackupFormat = var("ENTRYPOINT_BACKUP_FORMAT", Group::Backups, || BackupFormat::Restic,
+    KEEP_ALL: Duration = var("ENTRYPOINT_BACKUP_KEEP_ALL", Group::Usual, || ms(4 * 3_600_000),
+        "For how long every backup is [kept](backups.md#what-is-kept).");
+    KEEP_HOURLY: u32 = var("ENTRYPOINT_BACKUP_KEEP_HOURLY", Group::Usual, || 24,
+        "How many hourly backups are kept.");
+    KEEP_DAILY: u32 = var("ENTRYPOINT_BACKUP_KEEP_DAILY", Group::Usual, || 30,
+        "How many daily ones.");
+    KEEP_MONTHLY: u32 = var("ENTRYPOINT_BACKUP_KEEP_MONTHLY", Group::Usual, || 12,
+        "How many monthly ones.");
+    BACKUP_FORMAT: BackupFormat = var("ENTRYPOINT_BACKUP_FORMAT", Group::Usual, || BackupFormat::Restic,
         "restic reads and writes what has changed; archives copies every shard each time, as the first release does.");
-    BACKUP_PASSWORD: Option<Secret> = Var { group: Group::Backups, ..key("ENTRYPOINT_BACKUP_PASSWORD",
-        "Encrypts the restic repository. Without it everybody who can read the store can read the backups, as \
-         with archives. It cannot be changed here, and without it no backup can be restored.") };
-    BACKUP_PASSWORD_FILE: Option<PathBuf> = var("ENTRYPOINT_BACKUP_PASSWORD_FILE", Group::Backups, || None,
+    BACKUP_PASSWORD: Option<Secret> = Var { group: Group::Usual, ..key("ENTRYPOINT_BACKUP_PASSWORD",
+        "Encrypts the restic repository. It cannot be added or changed later, and no backup is restored without it.") };
+    BACKUP_PASSWORD_FILE: Option<PathBuf> = var("ENTRYPOINT_BACKUP_PASSWORD_FILE", Group::Usual, || None,
         "A file that holds that password instead.");
-    BACKUP_VERIFY: Period = var("ENTRYPOINT_BACKUP_VERIFY", Group::Backups, || Period::Every(Duration::from_secs(60)),
-        "The pause between two verifications of backups; see backups.md for what follows from it.");
+    BACKUP_VERIFY: Period = var("ENTRYPOINT_BACKUP_VERIFY", Group::Usual, || Period::Every(Duration::from_secs(60)),
+        "The pause between two [verifications](backups.md#verification).");
 
-    QDRANT_BIN: PathBuf = var("ENTRYPOINT_QDRANT_BIN", Group::Process,
+    QDRANT_BIN: PathBuf = var("ENTRYPOINT_QDRANT_BIN", Group::Elsewhere,
         || PathBuf::from("/qdrant/qdrant"),
         "The Qdrant program to run.");
-    CONTROL_PORT: u16 = var("ENTRYPOINT_CONTROL_PORT", Group::Process, || 6336,
+    CONTROL_PORT: u16 = var("ENTRYPOINT_CONTROL_PORT", Group::Elsewhere, || 6336,
         "The port of /livez, /readyz, /metrics and /v1/*.");
-    BIND: IpAddr = var("ENTRYPOINT_BIND", Group::Process, || IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+    BIND: IpAddr = var("ENTRYPOINT_BIND", Group::Elsewhere, || IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         "The address that the control port listens on; on a network of IPv6 alone `::`.");
-    MIXED_TLS: bool = var("ENTRYPOINT_MIXED_TLS", Group::Process, || false,
+    MIXED_TLS: bool = var("ENTRYPOINT_MIXED_TLS", Group::Usual, || false,
         "Whether this task calls tasks with TLS and tasks without, while [TLS is switched](#tls).");
 
-    ADDRESS: Option<IpAddr> = derived("ENTRYPOINT_ADDRESS", Group::Identity,
+    ADDRESS: Option<IpAddr> = derived("ENTRYPOINT_ADDRESS", Group::Elsewhere,
         "task metadata, else the only network interface, else the one that DNS lists",
         "The address at which other tasks reach this one.");
-    ZONE: Option<Word> = derived("ENTRYPOINT_ZONE", Group::Identity, "task metadata, else none",
+    ZONE: Option<Word> = derived("ENTRYPOINT_ZONE", Group::Elsewhere, "task metadata, else none",
         "The Availability Zone of this task.");
-    TASK_ID: Option<Name> = derived("ENTRYPOINT_TASK_ID", Group::Identity,
+    TASK_ID: Option<Name> = derived("ENTRYPOINT_TASK_ID", Group::Elsewhere,
         "task metadata, else the host name",
         "The id of this task, which no other task may ever have.");
-    REVISION: Option<Word> = derived("ENTRYPOINT_REVISION", Group::Identity,
+    REVISION: Option<Word> = derived("ENTRYPOINT_REVISION", Group::Elsewhere,
         "task metadata, else none",
         "The task definition as family:revision.");
 
-    ROUND: Duration = var("ENTRYPOINT_ROUND", Group::Timing, || ms(100),
+    ROUND: Duration = var("ENTRYPOINT_ROUND", Group::Seldom, || ms(100),
         "The pause between two rounds of observing and deciding while the cluster forms.");
-    HEARTBEAT: Duration = var("ENTRYPOINT_HEARTBEAT", Group::Timing, || ms(2_000),
+    HEARTBEAT: Duration = var("ENTRYPOINT_HEARTBEAT", Group::Usual, || ms(2_000),
         "The pause between two rounds, and two signs of life in the store, of a settled member.");
-    CLAIM_TIMEOUT: Duration = var("ENTRYPOINT_CLAIM_TIMEOUT", Group::Timing, || ms(60_000),
+    CLAIM_TIMEOUT: Duration = var("ENTRYPOINT_CLAIM_TIMEOUT", Group::Seldom, || ms(60_000),
         "How long the founder's sign of life may stand still before another task abandons its \
          claim.");
-    LOSS_TIMEOUT: Duration = var("ENTRYPOINT_LOSS_TIMEOUT", Group::Timing, || ms(240_000),
+    LOSS_TIMEOUT: Duration = var("ENTRYPOINT_LOSS_TIMEOUT", Group::Usual, || ms(240_000),
         "How long every member must have been silent before the whole cluster counts as lost.");
-    PROBE_TIMEOUT: Duration = var("ENTRYPOINT_PROBE_TIMEOUT", Group::Timing, || ms(1_000),
+    PROBE_TIMEOUT: Duration = var("ENTRYPOINT_PROBE_TIMEOUT", Group::Seldom, || ms(1_000),
         "How long one question to a Qdrant or to another task may take.");
 
-    REPAIR: RepairMode = var("ENTRYPOINT_REPAIR", Group::Healing, || RepairMode::Act,
-        "What the task beside Raft's leader does for the cluster: bring copies back, take dead peers \
-         out, keep zones apart. With dry-run it says what it would do and changes nothing, and no task \
-         asks ECS for protection, which would hold up every deployment.");
-    QUORUM_RECOVERY: QuorumRecoveryMode = var("ENTRYPOINT_QUORUM_RECOVERY", Group::Healing, || QuorumRecoveryMode::Auto,
-        "What the survivors of a lost majority do when all others have been silent for the loss \
-         time-out: auto goes on without them, with the data that is left; wait calls a person. Either \
-         way an alarm says so.");
-    RESTORE: RestoreMode = var("ENTRYPOINT_RESTORE", Group::Healing, || RestoreMode::Auto,
-        "What is done when the whole cluster was lost, all its members silent for the loss time-out, and \
-         backups exist: auto begins a new cluster for what the newest hold, and none of its tasks is \
-         ready before they are restored; wait founds nothing and calls a person.");
-    COPIES: Option<Copies> = derived("ENTRYPOINT_COPIES", Group::Healing,
+    REPAIR: RepairMode = var("ENTRYPOINT_REPAIR", Group::Usual, || RepairMode::Act,
+        "With dry-run the controller only says what it would repair, and no task asks ECS for protection.");
+    QUORUM_RECOVERY: QuorumRecoveryMode = var("ENTRYPOINT_QUORUM_RECOVERY", Group::Usual, || QuorumRecoveryMode::Auto,
+        "Whether the survivors of a lost majority go on after the loss time-out, or wait for a person.");
+    RESTORE: RestoreMode = var("ENTRYPOINT_RESTORE", Group::Usual, || RestoreMode::Auto,
+        "Whether the newest backup is restored after a total loss, or a person is waited for.");
+    COPIES: Option<Copies> = derived("ENTRYPOINT_COPIES", Group::Usual,
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR, else 3",
-        "How many copies of every shard there should be. The replication factor of a collection that \
-         asks for fewer is raised to it (at most to the number of tasks) and the copies are made; \
-         off leaves collections as they are.");
-    DEAD_TIMEOUT: Duration = var("ENTRYPOINT_DEAD_TIMEOUT", Group::Healing, || ms(20_000),
-        "How long a peer must have been silent before it counts as dead. A second witness must say \
-         so too: its heartbeat in the store, DNS, or another task at its address.");
-    LOST_COPY_TIMEOUT: Duration = var("ENTRYPOINT_LOST_COPY_TIMEOUT", Group::Healing, || ms(900_000),
+        "Copies of every shard, at most one for each task. A collection with fewer is raised to it, unless this is off.");
+    DEAD_TIMEOUT: Duration = var("ENTRYPOINT_DEAD_TIMEOUT", Group::Usual, || ms(20_000),
+        "How long a peer must be silent to [count as dead](architecture.md#dead-and-hung-peers).");
+    LOST_COPY_TIMEOUT: Duration = var("ENTRYPOINT_LOST_COPY_TIMEOUT", Group::Usual, || ms(900_000),
         "How long a dead peer with the last copy of a shard is kept for. Then the loss is recorded \
          and the peer removed.");
-    REPLACEMENT_WAIT: Duration = var("ENTRYPOINT_REPLACEMENT_WAIT", Group::Healing, || ms(180_000),
+    REPLACEMENT_WAIT: Duration = var("ENTRYPOINT_REPLACEMENT_WAIT", Group::Seldom, || ms(180_000),
         "How long a missing copy waits for the replacement task before another gets it. The second to \
          last copy waits for nobody.");
-    RELEASE_TIMEOUT: Duration = var("ENTRYPOINT_RELEASE_TIMEOUT", Group::Healing, || ms(600_000),
+    RELEASE_TIMEOUT: Duration = var("ENTRYPOINT_RELEASE_TIMEOUT", Group::Usual, || ms(600_000),
         "How long a task that was emptied for ECS waits for its end; longer than the deregistration \
          delay of the load balancer and the stop time-out together. Then it takes copies again.");
-    DIVERGENCE_INTERVAL: Duration = var("ENTRYPOINT_DIVERGENCE_INTERVAL", Group::Healing,
+    DIVERGENCE_INTERVAL: Duration = var("ENTRYPOINT_DIVERGENCE_INTERVAL", Group::Seldom,
         || ms(300_000),
         "How often the copies of every shard are compared; after healing, and while a difference is not \
          decided, every 30s. A copy that lacks what the others have is made anew; where it is not known \
          which one is right, an alarm.");
 
-    CANARY: Period = var("ENTRYPOINT_CANARY", Group::Healing,
+    CANARY: Period = var("ENTRYPOINT_CANARY", Group::Usual,
         || Period::Every(Duration::from_secs(300)),
-        "The pause between two canaries: a small collection that is created, written, read and searched on \
-         every node, and deleted. off runs one only when `entrypoint canary` asks for it.");
+        "The pause between two [canaries](architecture.md#monitoring). `entrypoint canary` runs one at any time.");
 
-    STOP_TIMEOUT: Duration = var("ENTRYPOINT_STOP_TIMEOUT", Group::Stopping, || ms(30_000),
+    STOP_TIMEOUT: Duration = var("ENTRYPOINT_STOP_TIMEOUT", Group::First, || ms(30_000),
         "The time from SIGTERM until ECS kills the task: the same value as stopTimeout in the task \
          definition.");
-    STOP_MARGIN: Duration = var("ENTRYPOINT_STOP_MARGIN", Group::Stopping, || ms(3_000),
+    STOP_MARGIN: Duration = var("ENTRYPOINT_STOP_MARGIN", Group::Seldom, || ms(3_000),
         "How long before that Qdrant is killed if it has not ended by itself.");
-    STOP_LINGER: Option<Duration> = derived("ENTRYPOINT_STOP_LINGER", Group::Stopping,
+    STOP_LINGER: Option<Duration> = derived("ENTRYPOINT_STOP_LINGER", Group::Usual,
         "5s; 0s when ENTRYPOINT_CLUSTER_SIZE is 1",
         "How long after SIGTERM the task goes on serving, for clients that still have its address.");
-    RESTART_MIN: Duration = var("ENTRYPOINT_RESTART_MIN", Group::Stopping, || ms(500),
+    RESTART_MIN: Duration = var("ENTRYPOINT_RESTART_MIN", Group::Seldom, || ms(500),
         "The first pause before Qdrant is started again after it ended unasked.");
-    RESTART_MAX: Duration = var("ENTRYPOINT_RESTART_MAX", Group::Stopping, || ms(30_000),
+    RESTART_MAX: Duration = var("ENTRYPOINT_RESTART_MAX", Group::Seldom, || ms(30_000),
         "The longest such pause.");
 
-    LOG: LogFormat = var("ENTRYPOINT_LOG", Group::Logs, || LogFormat::Json,
+    LOG: LogFormat = var("ENTRYPOINT_LOG", Group::Usual, || LogFormat::Json,
         "The form of the entrypoint's own log lines.");
-    LOG_LEVEL: LogLevel = var("ENTRYPOINT_LOG_LEVEL", Group::Logs, || LogLevel::Info,
+    LOG_LEVEL: LogLevel = var("ENTRYPOINT_LOG_LEVEL", Group::Usual, || LogLevel::Info,
         "The least important lines of its own that the entrypoint logs.");
 
-    CLOUDWATCH: Period = var("ENTRYPOINT_CLOUDWATCH", Group::Logs, || Period::Off,
-        "The pause between two lines on standard output that CloudWatch Logs turns into metrics; see \
-         metrics.md for what they cost.");
-    CLOUDWATCH_NAMESPACE: Option<Name> = derived("ENTRYPOINT_CLOUDWATCH_NAMESPACE", Group::Logs,
+    CLOUDWATCH: Period = var("ENTRYPOINT_CLOUDWATCH", Group::Usual, || Period::Off,
+        "The pause between two log lines that CloudWatch turns into [metrics](metrics.md).");
+    CLOUDWATCH_NAMESPACE: Option<Name> = derived("ENTRYPOINT_CLOUDWATCH_NAMESPACE", Group::Seldom,
         "ENTRYPOINT_SERVICE",
         "Where these metrics are in CloudWatch: a name that no other service of the account and region has.");
 
-    PROTECTION: Auto = var("ENTRYPOINT_PROTECTION", Group::Ecs, || Auto::Auto,
+    PROTECTION: Auto = var("ENTRYPOINT_PROTECTION", Group::Usual, || Auto::Auto,
         "Whether a task that holds data asks ECS not to stop it for a deployment or a smaller count; \
          auto does so where ECS_AGENT_URI is set.");
-    PROTECTION_MINUTES: u32 = var("ENTRYPOINT_PROTECTION_MINUTES", Group::Ecs, || 10,
+    PROTECTION_MINUTES: u32 = var("ENTRYPOINT_PROTECTION_MINUTES", Group::Seldom, || 10,
         "For how many minutes protection is asked for at a time; it is renewed after a third of them.");
     AGENT_URI: Option<url::Url> = var("ECS_AGENT_URI", Group::Ecs, || None,
         "Where the ECS agent serves task protection; ECS sets it in every container, nobody else \
          should.");
-    ECS_API: Auto = var("ENTRYPOINT_ECS_API", Group::Ecs, || Auto::Auto,
+    ECS_API: Auto = var("ENTRYPOINT_ECS_API", Group::Seldom, || Auto::Auto,
         "Whether the API of ECS is asked which revision and how many tasks are wanted; auto does so \
          where a region and credentials are in the environment. It needs ecs:DescribeServices; \
          without it the tasks go by what they say of themselves.");
-    ECS_POLL: Duration = var("ENTRYPOINT_ECS_POLL", Group::Ecs, || ms(15_000),
+    ECS_POLL: Duration = var("ENTRYPOINT_ECS_POLL", Group::Seldom, || ms(15_000),
         "The pause between two such questions beside Raft's leader; the others ask four times less \
          often. An answer is forgotten after three pauses.");
     AWS_REGION: Option<Word> = aws("AWS_REGION",
@@ -438,12 +419,7 @@ mod tests {
     fn sentences_fit_a_table() {
         for var in ALL {
             assert!(var.doc().ends_with('.'), "{}", var.name());
-            for text in [
-                var.doc(),
-                var.kind(),
-                var.form(),
-                var.derived().unwrap_or_default(),
-            ] {
+            for text in [var.doc(), var.kind(), var.derived().unwrap_or_default()] {
                 assert!(
                     !text.contains(['|', '\n']) && !text.contains("  "),
                     "{}",

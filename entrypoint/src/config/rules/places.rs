@@ -8,10 +8,9 @@ use super::{ConfigError, Declared, Rule, vars};
 const CLEARED: &str = "tmp";
 
 pub(super) static RULES: &[Rule] = &[
+    // Qdrant's storage, snapshots and temporary directories are not inside the store, nor the store or the snapshots
+    // inside its storage (paths as written; links are not followed).
     Rule {
-        text: "Qdrant's storage, snapshots and temporary directories are not inside the store, nor \
-               the store or the snapshots inside its storage (paths as written; links are not \
-               followed).",
         uses: &[
             vars::STORE.name,
             vars::QDRANT_STORAGE_PATH.name,
@@ -62,10 +61,9 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `QDRANT__STORAGE__TEMP_PATH` is not inside `QDRANT__STORAGE__SNAPSHOTS_PATH`, which tasks may share, and outside
+    // of `QDRANT__STORAGE__STORAGE_PATH` it is a warning: each start of a Qdrant deletes what is in there.
     Rule {
-        text: "`QDRANT__STORAGE__TEMP_PATH` is not inside `QDRANT__STORAGE__SNAPSHOTS_PATH`, which \
-               tasks may share, and outside of `QDRANT__STORAGE__STORAGE_PATH` it is a warning: each \
-               start of a Qdrant deletes what is in there.",
         uses: &[
             vars::STORE.name,
             vars::QDRANT_STORAGE_PATH.name,
@@ -102,9 +100,9 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // Neither the store nor Qdrant's storage or snapshots are in a `tmp` that Qdrant deletes at each start: that of
+    // its storage, snapshots or temporary directory.
     Rule {
-        text: "Neither the store nor Qdrant's storage or snapshots are in a `tmp` that Qdrant deletes \
-               at each start: that of its storage, snapshots or temporary directory.",
         uses: &[
             vars::STORE.name,
             vars::QDRANT_STORAGE_PATH.name,
@@ -137,10 +135,9 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // A store on S3 needs `AWS_REGION`, and the credentials of a task role (`AWS_CONTAINER_CREDENTIALS_RELATIVE_URI`)
+    // or, where there is none, `AWS_ACCESS_KEY_ID` with `AWS_SECRET_ACCESS_KEY`.
     Rule {
-        text: "A store on S3 needs `AWS_REGION`, and the credentials of a task role \
-               (`AWS_CONTAINER_CREDENTIALS_RELATIVE_URI`) or, where there is none, \
-               `AWS_ACCESS_KEY_ID` with `AWS_SECRET_ACCESS_KEY`.",
         uses: &[
             vars::STORE.name,
             vars::AWS_REGION.name,
@@ -188,9 +185,8 @@ pub(super) static RULES: &[Rule] = &[
             });
         },
     },
+    // `AWS_ENDPOINT_URL_S3` is an `http://` or `https://` URL without a path; `http://` is a warning.
     Rule {
-        text: "`AWS_ENDPOINT_URL_S3` is an `http://` or `https://` URL without a path; `http://` is a \
-               warning.",
         uses: &[vars::STORE.name, vars::AWS_ENDPOINT_URL_S3.name],
         check: |config, findings| {
             let (None, Some(endpoint)) = (config.store.directory(), &config.aws.s3_endpoint) else {

@@ -14,9 +14,9 @@ const EFS_SILENCE: Duration = Duration::from_secs(180);
 const LONGEST_PROTECTION: u32 = 2_880;
 
 pub(super) static RULES: &[Rule] = &[
+    // Every duration is above zero, except `ENTRYPOINT_STOP_MARGIN`, `ENTRYPOINT_STOP_LINGER` and
+    // `ENTRYPOINT_DNS_SETTLE`.
     Rule {
-        text: "Every duration is above zero, except `ENTRYPOINT_STOP_MARGIN`, \
-               `ENTRYPOINT_STOP_LINGER` and `ENTRYPOINT_DNS_SETTLE`.",
         uses: &[],
         check: |config, findings| {
             for (var, duration) in [
@@ -42,8 +42,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_ROUND` is at most `ENTRYPOINT_HEARTBEAT`.
     Rule {
-        text: "`ENTRYPOINT_ROUND` is at most `ENTRYPOINT_HEARTBEAT`.",
         uses: &[vars::ROUND.name, vars::HEARTBEAT.name],
         check: |config, findings| {
             if config.round > config.heartbeat {
@@ -60,9 +60,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_CLAIM_TIMEOUT` and `ENTRYPOINT_LOSS_TIMEOUT` are longer than three times `ENTRYPOINT_HEARTBEAT`.
     Rule {
-        text: "`ENTRYPOINT_CLAIM_TIMEOUT` and `ENTRYPOINT_LOSS_TIMEOUT` are longer than three times \
-               `ENTRYPOINT_HEARTBEAT`.",
         uses: &[
             vars::HEARTBEAT.name,
             vars::CLAIM_TIMEOUT.name,
@@ -85,9 +84,9 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_DEAD_TIMEOUT` is longer than three times `ENTRYPOINT_HEARTBEAT`, and `ENTRYPOINT_LOST_COPY_TIMEOUT`
+    // at least as long.
     Rule {
-        text: "`ENTRYPOINT_DEAD_TIMEOUT` is longer than three times `ENTRYPOINT_HEARTBEAT`, and \
-               `ENTRYPOINT_LOST_COPY_TIMEOUT` at least as long.",
         uses: &[
             vars::HEARTBEAT.name,
             vars::DEAD_TIMEOUT.name,
@@ -113,8 +112,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_RELEASE_TIMEOUT` is longer than `ENTRYPOINT_STOP_TIMEOUT`.
     Rule {
-        text: "`ENTRYPOINT_RELEASE_TIMEOUT` is longer than `ENTRYPOINT_STOP_TIMEOUT`.",
         uses: &[vars::STOP_TIMEOUT.name, vars::RELEASE_TIMEOUT.name],
         check: |config, findings| {
             if config.release_timeout <= config.stop_timeout {
@@ -131,8 +130,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_LOSS_TIMEOUT` is longer than `ENTRYPOINT_CLAIM_TIMEOUT`.
     Rule {
-        text: "`ENTRYPOINT_LOSS_TIMEOUT` is longer than `ENTRYPOINT_CLAIM_TIMEOUT`.",
         uses: &[vars::CLAIM_TIMEOUT.name, vars::LOSS_TIMEOUT.name],
         check: |config, findings| {
             if config.loss_timeout <= config.claim_timeout {
@@ -149,9 +148,9 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_LOSS_TIMEOUT` of 3m or less is a warning: a store on EFS can be silent for three time-outs of 60
+    // seconds.
     Rule {
-        text: "`ENTRYPOINT_LOSS_TIMEOUT` of 3m or less is a warning: a store on EFS can be silent \
-               for three time-outs of 60 seconds.",
         uses: &[vars::LOSS_TIMEOUT.name],
         check: |config, findings| {
             if config.loss_timeout <= EFS_SILENCE {
@@ -165,9 +164,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_STOP_LINGER` and `ENTRYPOINT_STOP_MARGIN` together are shorter than `ENTRYPOINT_STOP_TIMEOUT`.
     Rule {
-        text: "`ENTRYPOINT_STOP_LINGER` and `ENTRYPOINT_STOP_MARGIN` together are shorter than \
-               `ENTRYPOINT_STOP_TIMEOUT`.",
         uses: &[
             vars::CLUSTER_SIZE.name,
             vars::STOP_TIMEOUT.name,
@@ -192,8 +190,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_STOP_TIMEOUT` above 2m is a warning: Fargate allows no more.
     Rule {
-        text: "`ENTRYPOINT_STOP_TIMEOUT` above 2m is a warning: Fargate allows no more.",
         uses: &[vars::STOP_TIMEOUT.name],
         check: |config, findings| {
             if config.stop_timeout > FARGATE_STOP {
@@ -206,8 +204,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_PROTECTION_MINUTES` is at most 2880, the most that ECS gives.
     Rule {
-        text: "`ENTRYPOINT_PROTECTION_MINUTES` is at most 2880, the most that ECS gives.",
         uses: &[vars::PROTECTION_MINUTES.name],
         check: |config, findings| {
             if config.protection_minutes > LONGEST_PROTECTION {
@@ -220,8 +218,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
+    // `ENTRYPOINT_RESTART_MIN` is at most `ENTRYPOINT_RESTART_MAX`.
     Rule {
-        text: "`ENTRYPOINT_RESTART_MIN` is at most `ENTRYPOINT_RESTART_MAX`.",
         uses: &[vars::RESTART_MIN.name, vars::RESTART_MAX.name],
         check: |config, findings| {
             if config.restart_min > config.restart_max {
