@@ -3,6 +3,7 @@
 //! Upstream: lib/collection/src/collection/telemetry.rs, lib/collection/src/shards/replica_set/telemetry.rs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
@@ -10,6 +11,9 @@ use serde::de::IgnoredAny;
 
 use crate::request::Request;
 use crate::{Client, CollectionParams, Error, ReplicaState};
+
+/// One copy that is being loaded holds up the whole answer.
+const WAIT_SECS: u64 = 2;
 
 /// A collection without a transfer or a resharding, of which each shard has copies and all are Active.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,10 +61,13 @@ impl Client {
     /// out: [`Client::collection_cluster`] tells of them.
     ///
     /// # Errors
-    /// [`Error`]. It waits for a copy that is being loaded here, and for a question for metrics.
+    /// [`Error`]. Also while a copy is being loaded here, or a slow question for metrics is answered.
     pub async fn settled_collections(&self) -> Result<BTreeMap<String, SettledCollection>, Error> {
         let request = Request::new(Method::GET, &["telemetry"]).query("details_level", 3);
-        let telemetry: Telemetry = self.ask(request).await?;
+        // Qdrant would go on for a minute after we have given up, and hold up all other telemetry meanwhile.
+        let request = request.query("timeout", WAIT_SECS);
+        let patient = self.with_timeout(Duration::from_secs(WAIT_SECS + 1));
+        let telemetry: Telemetry = patient.ask(request).await?;
         let all = telemetry.collections.collections.into_iter();
         Ok(all.filter_map(Collection::settled).collect())
     }

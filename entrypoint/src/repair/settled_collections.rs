@@ -13,9 +13,6 @@ use super::focus::FEW;
 use super::observe_cluster::Collections;
 use crate::log::chain;
 
-/// One copy that is being loaded holds up the whole answer; then each collection is asked for.
-const PATIENCE: Duration = Duration::from_secs(2);
-
 /// Reads the settled ones among these collections, and leaves the names of the others.
 pub(super) async fn take(
     client: &Client,
@@ -25,7 +22,7 @@ pub(super) async fn take(
     if names.len() <= FEW {
         return Collections::new();
     }
-    let settled = client.with_timeout(PATIENCE).settled_collections().await;
+    let settled = client.settled_collections().await;
     let mut settled = settled.unwrap_or_else(|error| {
         tracing::debug!("each collection is asked for: {}", chain(&error));
         Default::default()

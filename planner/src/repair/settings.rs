@@ -25,7 +25,7 @@ pub struct ControllerSettings {
     /// A copy on a living peer that has not become Active in so long is synchronised again. Qdrant
     /// does that by itself within seconds, so this is for what it has given up.
     pub resync_timeout: Duration,
-    /// What was asked of Qdrant must show within so long, else the request was lost.
+    /// What was asked of Qdrant must show within so long, else the request was lost. A transfer has less.
     pub appear_timeout: Duration,
     /// A permission that is not used in so long is taken back.
     pub grant_timeout: Duration,
