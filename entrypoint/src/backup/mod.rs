@@ -63,6 +63,7 @@ mod cluster_view;
 mod describe_collection;
 mod idle;
 mod increment;
+mod left_out;
 mod order;
 mod prune_repository;
 mod record_blobs;

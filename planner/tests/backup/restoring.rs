@@ -57,11 +57,8 @@ fn a_restore_goes_from_its_choice_through_every_collection_to_its_end() {
 #[test]
 fn a_refused_collection_is_left_out_only_beside_one_that_is_restored() {
     let (articles, notes) = (name("articles"), name("notes"));
-    assert_eq!(without_refused(&record(), &articles), None);
-    let half = done(&record(), &notes, "any");
-    assert_eq!(without_refused(&half, &notes), None, "it is restored");
-    assert_eq!(without_refused(&half, &name("other")), None);
-    let without = without_refused(&half, &articles).unwrap();
+    assert_eq!(without_refused(&record()), None);
+    let without = without_refused(&done(&record(), &notes, "any")).unwrap();
     let gone = vec![articles];
     let rest = cleared(&without, &gone);
     assert_eq!(next_restore_step(&without), RestoreStep::Clear(gone));

@@ -228,7 +228,7 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
     restored(world, points, since, newest.id).await
 }
 
-/// The new Qdrants take one collection only: it is served, and the backup that has the other is pinned.
+/// The new Qdrants take one collection only: it is served, and an alarm names the other.
 async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     world
@@ -243,11 +243,16 @@ async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let since = lose(world, &mut points, then).await?;
     let from = newest(world)?;
     restored(world, points, since, from.id).await?;
-    let pin = std::fs::read_to_string(from.folder().join("pin.json")).context("read the pin")?;
-    match pin.contains(TENANTS) {
-        true => Ok(()),
-        false => Err(Failure::new("the pin names what is left out", pin)),
-    }
+    let told = || {
+        let sample = world.observer.latest();
+        let statuses = sample.running().filter_map(|view| view.status.as_ref());
+        let mut alarms = statuses.flat_map(|status| &status.alarms);
+        let names = |text: &String| text.contains("left out") && text.contains(TENANTS);
+        alarms.any(names).then_some(())
+    };
+    world
+        .aim("an alarm that names what is left out", PATIENCE, told)
+        .await
 }
 
 /// Nobody takes it by itself that the newest backup lacks what an earlier one has; a person does.

@@ -53,7 +53,7 @@ impl Making<'_> {
             ))
         })?;
         let with = Recreation::of(&description.config);
-        let mut with = with.map_err(|why| Failed::Refused(format!("{name}: {}", chain(&why))))?;
+        let mut with = with.map_err(|why| Failed::Wait(format!("{name}: {}", chain(&why))))?;
         // One that the backup has is an earlier job's.
         with.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
         site.show(&format!("{name} of backup {backup} is made"));
@@ -146,7 +146,7 @@ impl Making<'_> {
         }
         for (field, index) in &description.indexes {
             let index: PayloadIndex = serde_json::from_value(index.clone())
-                .map_err(|why| Failed::Refused(format!("index {field} of {name}: {why}")))?;
+                .map_err(|why| Failed::Wait(format!("index {field} of {name}: {why}")))?;
             self.still_ours(uuid).await?;
             let made = client
                 .create_index(&name.0, field, &index.schema(), true, APPLY_SECS)

@@ -4,7 +4,7 @@
 //! remembered is one record in Qdrant's key map, so the restorer of the next leader goes on where this
 //! one ends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use planner::backup::catalog::BackupState;
@@ -24,7 +24,7 @@ use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Alias, AliasChange};
 
 use super::super::catalog::{Known, look};
-use super::super::restore_request;
+use super::super::{left_out, restore_request};
 use super::collection::Making;
 use super::context::{Basis, Counts, Place, RestoreContext};
 use super::outcome::{Done, Failed, wait};
@@ -71,25 +71,14 @@ pub(super) async fn step(site: &RestoreContext, stalled: Duration) -> Result<Ste
         Ok(false) => step.next(stalled).await,
         Err(why) => Err(why),
     };
-    match done {
-        Ok(()) => Ok(Step::On),
-        Err(Failed::Wait(why) | Failed::Overtaken(why) | Failed::Refused(why)) => Err(why),
+    let done = match done {
         Err(Failed::Set(backup, why)) => {
-            let (after, given_up) = match everything::next_restore_step(&step.record) {
-                RestoreStep::Collection(_, name) => {
-                    everything::collection_failed(&step.record, backup, &name)
-                }
-                _ => everything::failed(&step.record, backup),
-            };
-            step.write(&after).await.map_err(Failed::words)?;
-            tracing::warn!(
-                event = events::RESTORE_FAILED,
-                given_up,
-                "backup {backup}: {why}"
-            );
-            Err(why)
+            let after = everything::failed(&step.record, backup);
+            step.count_failure(after, backup, why).await
         }
-    }
+        done => done,
+    };
+    done.map(|()| Step::On).map_err(Failed::words)
 }
 
 /// In a cluster that serves the restore is finished. A controller that slept through its end can still write an older
@@ -119,10 +108,7 @@ impl RestoreOfEverything<'_> {
             RestoreStep::Finished => Ok(()),
             RestoreStep::Choose => self.choose(stalled).await,
             RestoreStep::Clear(names) => self.clear(&names).await,
-            RestoreStep::Collection(backup, name) => match self.collection(backup, &name).await {
-                Err(Failed::Refused(why)) => self.refused(backup, &name, why).await,
-                done => done,
-            },
+            RestoreStep::Collection(..) => self.next_collection().await,
             RestoreStep::Finish(backup) => self.finish(backup).await,
         }
     }
@@ -243,31 +229,57 @@ impl RestoreOfEverything<'_> {
         self.begin(&begun, &manifest, None).await
     }
 
-    /// One collection that Qdrant refuses does not keep the others from being served.
-    async fn refused(&self, backup: BackupId, name: &CollectionName, mut why: String) -> Done<()> {
-        let Some(without) = everything::without_refused(&self.record, name) else {
-            for (backup, other) in everything::pending(&self.record).iter().skip(1) {
-                match self.collection(*backup, other).await {
-                    Err(Failed::Refused(_)) => {}
-                    // The record counts tries for the collection whose turn it is.
-                    Err(failed) => return Err(Failed::Wait(failed.words())),
-                    Ok(()) => return Ok(()),
+    /// Has on record that bytes of a backup are wrong; the step has failed all the same.
+    async fn count_failure(
+        &self,
+        (after, given_up): (RestoreProgress, bool),
+        backup: BackupId,
+        why: String,
+    ) -> Done<()> {
+        self.write(&after).await?;
+        tracing::warn!(
+            event = events::RESTORE_FAILED,
+            given_up,
+            "backup {backup}: {why}"
+        );
+        Err(Failed::Wait(why))
+    }
+
+    /// Restores the first collection that Qdrant takes. Those that it refuses do not keep the others from
+    /// being served.
+    async fn next_collection(&self) -> Done<()> {
+        let mut first_refusals = None;
+        loop {
+            let mut refused: BTreeMap<BackupId, (Vec<String>, String)> = BTreeMap::new();
+            for (backup, name) in everything::pending(&self.record) {
+                match self.collection(backup, &name).await {
+                    Err(Failed::Refused(why)) => {
+                        let (names, _) = refused.entry(backup).or_insert((Vec::new(), why));
+                        names.push(name.0);
+                    }
+                    Err(Failed::Set(backup, why)) => {
+                        let after = everything::collection_failed(&self.record, backup, &name);
+                        return self.count_failure(after, backup, why).await;
+                    }
+                    done => return done,
                 }
             }
-            return Err(Failed::Refused(why));
-        };
-        let began = Instant::now();
-        while began.elapsed() < INSIST {
+            let whys: Vec<_> = refused.values().map(|(_, why)| why.as_str()).collect();
+            let why = whys.join("; ");
+            let Some(without) = everything::without_refused(&self.record) else {
+                return Err(Failed::Refused(why));
+            };
+            if first_refusals.get_or_insert_with(Instant::now).elapsed() >= INSIST {
+                for (backup, (names, why)) in refused {
+                    let why = format!("Qdrant refuses {} ({why})", names.join(", "));
+                    self.leave_out(backup, &why).await?;
+                }
+                return self.write(&without).await;
+            }
             self.site.show(&why);
             tokio::time::sleep(PAUSE).await;
             self.site.still(&self.basis).await?;
-            match self.collection(backup, name).await {
-                Err(Failed::Refused(again)) => why = again,
-                done => return done,
-            }
         }
-        self.leave_out(backup, &why).await?;
-        self.write(&without).await
     }
 
     /// Says that a collection does not come back, and keeps what there is of it for a person.
@@ -280,7 +292,7 @@ impl RestoreOfEverything<'_> {
             format: FORMAT,
             backup,
             at,
-            by: "the restore".to_owned(),
+            by: left_out::PINNED_BY.to_owned(),
             why,
         };
         self.site

@@ -32,6 +32,7 @@ use super::announced_wait::AnnouncedWait;
 use super::cached_look::CachedLook;
 use super::catalog::{Known, look};
 use super::idle::Idle;
+use super::left_out;
 use super::prune::Pruner;
 use super::prune_repository::RepositoryPruning;
 use super::request::{self, OnRecord};
@@ -108,6 +109,7 @@ struct Place {
 
 /// What one turn as the leader's backup scheduler goes by.
 struct Watch {
+    left_out: Option<String>,
     clock: BackupSchedule,
     idle: Idle,
     /// What the store holds; looked at anew after every change of ours.
@@ -198,6 +200,7 @@ impl BackupScheduler {
                         qdrant: None,
                         looked_for: None,
                         tried: None,
+                        left_out: None,
                     });
                     self.turn(posts, now, watch).await
                 }
@@ -281,6 +284,7 @@ impl BackupScheduler {
                     tracing::warn!(event = events::BACKUP_KEPT, "{why}");
                 }
             }
+            watch.left_out = left_out::alarm(&self.backup_store, there.seen()).await;
             watch.lookout.saw(there, Instant::now());
         }
         let Some(there) = watch.lookout.last() else {
@@ -340,6 +344,7 @@ impl BackupScheduler {
             .alarm
             .map(|wrong| wrong.to_string())
             .or_else(|| long_unread.map(|why| format!("no backups are made meanwhile: {why}")))
+            .or_else(|| watch.left_out.clone())
             .or_else(|| unaccounted(there.seen()))
             .or_else(|| self.tidying.stuck());
         let wanted = match tick.verdict {

@@ -72,18 +72,19 @@ pub fn pending(record: &RestoreProgress) -> Vec<(BackupId, CollectionName)> {
     pending
 }
 
-/// The record once a collection that Qdrant refuses is left out, so that the others can be served. `None` while
-/// no other is restored: what refuses everything is no fault of this one, and an empty cluster serves nobody.
-pub fn without_refused(record: &RestoreProgress, name: &CollectionName) -> Option<RestoreProgress> {
-    let mut all = record.collections.values();
-    let others = all.any(|at| matches!(at, CollectionProgress::Done { .. }));
+/// The record once Qdrant has refused all that are pending: they are left out, so that the others can be served.
+/// `None` while none is restored: what refuses everything is no fault of a collection, and an empty cluster serves
+/// nobody.
+pub fn without_refused(record: &RestoreProgress) -> Option<RestoreProgress> {
     let mut record = record.clone();
-    let at = record.collections.get_mut(name)?;
-    if !others || *at != CollectionProgress::Pending {
-        return None;
+    let mut restored = false;
+    for at in record.collections.values_mut() {
+        match at {
+            CollectionProgress::Done { .. } => restored = true,
+            _ => *at = CollectionProgress::Failed("Qdrant refuses it".to_owned()),
+        }
     }
-    *at = CollectionProgress::Failed("Qdrant refuses it".to_owned());
-    Some(record)
+    restored.then_some(record)
 }
 
 /// The record of a restore for which no backup was chosen yet.
