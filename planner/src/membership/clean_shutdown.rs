@@ -9,41 +9,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
-use crate::ids::GenerationId;
-use crate::membership::fencing::{fence, our_store};
+use crate::membership::evidence::our_store;
+use crate::membership::fence::fence;
 use crate::membership::memory::TaskMemory;
-use crate::membership::quorum_recovery::claim::abandon_expired;
-use crate::membership::{duties, evidence, may_found};
-use crate::observation::{Child, Observation, Store};
+use crate::membership::quorum_recovery::may_claim::abandon_expired;
+use crate::membership::{duties, may_found};
+use crate::observation::{Child, Observation};
 use crate::observed::Observed;
-use crate::records::{CleanShutdown, DataLabel, NodeState};
+use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
-
-/// The clean-shutdown record of `lost`, when nothing in this round speaks against going by it.
-pub(crate) fn valid_clean_shutdown<'a>(
-    settings: &Settings,
-    seen: &Observation,
-    store: &'a Store,
-    lost: &GenerationId,
-) -> Option<&'a CleanShutdown> {
-    let ended = store.ended.as_ref()?;
-    // Who has ended for good has taken its record away. One that is there may be of somebody whom the
-    // only peer had taken out of Raft; that is what silence is for.
-    let heartbeats = store.members.values().any(|member| {
-        let earlier = member
-            .generation
-            .as_ref()
-            .is_some_and(|its| its.number < lost.number);
-        !earlier && !evidence::member_yields(member, Some(lost))
-    });
-    let holds = ended.end.generation == *lost
-        && ended.is_newest
-        && store.backups == Some(true)
-        && store.own_heartbeat_seen
-        && !heartbeats
-        && evidence::somebody_holds(settings, seen, Some(lost)).is_none();
-    holds.then_some(&ended.end)
-}
 
 /// This disk has said the clean-shutdown record of its generation, and its task runs again: at any
 /// moment another one may begin the next generation with the final backup, so what is here never

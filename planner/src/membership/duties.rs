@@ -3,7 +3,7 @@
 
 use crate::decision::{Action, Alarm, Decision, Reason};
 use crate::ids::GenerationId;
-use crate::membership::fencing::our_store;
+use crate::membership::evidence::our_store;
 use crate::membership::{may_found, readiness};
 use crate::observation::{Observation, Probe, Qdrant};
 use crate::observed::Observed;

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{GenerationId, TaskId};
 use crate::observation::{Dns, Observation, Probe, Store};
-use crate::records::{ClusterIdentity, DataLabel, GrantKind, MemberRecord, NodeReport, NodeState};
+use crate::records::{
+    CleanShutdown, ClusterIdentity, DataLabel, GrantKind, MemberRecord, NodeReport, NodeState,
+};
 use crate::settings::Settings;
 
 /// A task in this state does not stand in the way of a claim that follows `formed`.
@@ -260,4 +262,58 @@ pub(crate) fn highest_generation<'a>(
         }
     }
     Ok(best)
+}
+
+/// The store, when it can be read and is not somebody else's.
+pub(crate) fn our_store<'a>(
+    settings: &Settings,
+    seen: &'a Observation,
+    label: &DataLabel,
+) -> Option<&'a Store> {
+    let store = seen.store.known()?;
+    let ours = store.identity.as_ref().is_none_or(|identity| {
+        identity.store_id == label.store_id && identity.service == settings.service
+    });
+    ours.then_some(store)
+}
+
+/// The newer generation counts on the data of this disk. Whoever is named was seen as a member with
+/// data by the claimant, and peer ids are never used again (docs/qdrant.md).
+pub(crate) fn is_survivor(formed: &ClusterIdentity, seen: &Observation) -> bool {
+    let named = |peer| formed.survivors.contains(&peer);
+    seen.disk.collections && seen.disk.peer_id.is_some_and(named)
+}
+
+/// What the tasks that answer say of themselves.
+pub(crate) fn node_reports(seen: &Observation) -> impl Iterator<Item = &NodeReport> {
+    seen.peers.values().filter_map(|probe| match probe {
+        Probe::Task { report, .. } => Some(report.as_ref()),
+        _ => None,
+    })
+}
+
+/// The clean-shutdown record of `lost`, when nothing in this round speaks against going by it.
+pub(crate) fn valid_clean_shutdown<'a>(
+    settings: &Settings,
+    seen: &Observation,
+    store: &'a Store,
+    lost: &GenerationId,
+) -> Option<&'a CleanShutdown> {
+    let ended = store.ended.as_ref()?;
+    // Who has ended for good has taken its record away. One that is there may be of somebody whom the
+    // only peer had taken out of Raft; that is what silence is for.
+    let heartbeats = store.members.values().any(|member| {
+        let earlier = member
+            .generation
+            .as_ref()
+            .is_some_and(|its| its.number < lost.number);
+        !earlier && !member_yields(member, Some(lost))
+    });
+    let holds = ended.end.generation == *lost
+        && ended.is_newest
+        && store.backups == Some(true)
+        && store.own_heartbeat_seen
+        && !heartbeats
+        && somebody_holds(settings, seen, Some(lost)).is_none();
+    holds.then_some(&ended.end)
 }

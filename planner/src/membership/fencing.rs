@@ -2,7 +2,8 @@
 
 use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, QuarantineReason, Reason};
 use crate::ids::GenerationId;
-use crate::membership::evidence;
+use crate::membership::evidence::{self, our_store};
+use crate::membership::fence::fence;
 use crate::membership::memory::TaskMemory;
 use crate::membership::quorum_recovery::rejoin;
 use crate::observation::{Child, Observation, Store};
@@ -72,19 +73,6 @@ pub(crate) fn superseded(
     None
 }
 
-/// The store, when it can be read and is not somebody else's.
-pub(crate) fn our_store<'a>(
-    settings: &Settings,
-    seen: &'a Observation,
-    label: &DataLabel,
-) -> Option<&'a Store> {
-    let store = seen.store.known()?;
-    let ours = store.identity.as_ref().is_none_or(|identity| {
-        identity.store_id == label.store_id && identity.service == settings.service
-    });
-    ours.then_some(store)
-}
-
 /// Does the formed generation follow from ours, claim by claim?
 fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result<(), String> {
     let mut at = formed.previous.as_ref();
@@ -110,15 +98,6 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
     Err(format!("{} follows nothing, not {ours}", formed.generation))
 }
 
-/// Stop, keep everything, call a person.
-pub(crate) fn fence(seen: &Observation, alarm: Alarm) -> Decision {
-    let decision = match seen.child {
-        Child::Running(_) => Decision::act(Phase::Fenced, Action::Kill, Reason::SeeAlarm),
-        _ => Decision::wait(Phase::Fenced, Reason::SeeAlarm),
-    };
-    decision.state(NodeState::HoldsData).alarm(alarm)
-}
-
 /// Stop, then yield for the newer generation: rejoin into it with the data when it counts on that;
 /// else the disk is wiped when it holds no collection, and quarantined when it does.
 fn yield_to(
@@ -127,7 +106,7 @@ fn yield_to(
     seen: &Observation,
     formed: &ClusterIdentity,
 ) -> Decision {
-    if rejoin::is_survivor(formed, seen) {
+    if evidence::is_survivor(formed, seen) {
         return rejoin::rejoin(settings, memory, seen, formed);
     }
     let newer = &formed.generation;
@@ -140,22 +119,4 @@ fn yield_to(
         _ => Action::Discard(DiscardReason::Dataless),
     };
     Decision::act(Phase::Fenced, action, reason).state(NodeState::HoldsData)
-}
-
-/// Stop; free the disk when nothing is on it. Data is kept until the controller's grant.
-pub(crate) fn leave(seen: &Observation, reason: Reason) -> Decision {
-    match seen.child {
-        Child::Running(_) => {
-            Decision::act(Phase::Fenced, Action::Kill, reason).state(NodeState::HoldsData)
-        }
-        _ if seen.disk.collections => Decision::wait(Phase::Fenced, reason)
-            .state(NodeState::HoldsData)
-            .alarm(Alarm::RemovedWithData),
-        _ => Decision::act(
-            Phase::Fenced,
-            Action::Discard(DiscardReason::Dataless),
-            reason,
-        )
-        .state(NodeState::HoldsData),
-    }
 }

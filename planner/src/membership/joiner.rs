@@ -5,14 +5,14 @@ use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
 use crate::ids::GenerationId;
-use crate::membership::fencing::{self, leave};
+use crate::membership::fence::leave;
 use crate::membership::may_found;
 use crate::membership::memory::TaskMemory;
 use crate::membership::newcomer::{self, JoinTarget};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::commits;
 use crate::membership::quorum_recovery::{claim, may_claim, rejoin};
-use crate::membership::{clean_shutdown, evidence};
+use crate::membership::{evidence, fencing};
 use crate::observation::{Child, Observation};
 use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
@@ -150,13 +150,13 @@ fn lost_with_nothing(
     if seen.disk.collections {
         return None;
     }
-    let store = fencing::our_store(settings, seen, label)?;
+    let store = evidence::our_store(settings, seen, label)?;
     // An emptied store has no record of it, and only a living member could write that again.
     let previous = store.formed().map(|formed| &formed.generation);
     let ours = previous.is_none_or(|formed| *formed == label.generation);
     // Whoever was about to join the only node when that ended.
     let ended =
-        || clean_shutdown::valid_clean_shutdown(settings, seen, store, &label.generation).is_some();
+        || evidence::valid_clean_shutdown(settings, seen, store, &label.generation).is_some();
     if !ours || !(memory.silence.complete(settings) || ended()) {
         return None;
     }

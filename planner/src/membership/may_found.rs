@@ -3,7 +3,6 @@
 
 use crate::decision::{Alarm, Reason};
 use crate::ids::GenerationId;
-use crate::membership::clean_shutdown;
 use crate::membership::evidence;
 use crate::membership::memory::TaskMemory;
 use crate::observation::{Observation, Store};
@@ -151,7 +150,7 @@ pub(crate) fn may_found(
             }
         }
         Some(lost) => {
-            let last = clean_shutdown::valid_clean_shutdown(settings, seen, store, lost);
+            let last = evidence::valid_clean_shutdown(settings, seen, store, lost);
             if !memory.silence.complete(settings) && last.is_none() {
                 return Err(ClaimRefusal::not_yet(Reason::NobodyAnswers {
                     generation: lost.clone(),

@@ -2,13 +2,14 @@
 
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::membership::duties;
-use crate::membership::fencing::{self, fence, our_store};
+use crate::membership::evidence::our_store;
+use crate::membership::fence::fence;
 use crate::membership::joiner::stuck_and_lost;
 use crate::membership::memory::{MustNotRun, TaskMemory};
 use crate::membership::own_removal;
 use crate::membership::quorum_recovery::commits;
 use crate::membership::quorum_recovery::{claim, may_claim, survivors};
-use crate::membership::{clean_shutdown, evidence, quarantine, suspension};
+use crate::membership::{clean_shutdown, evidence, fencing, quarantine, suspension};
 use crate::observation::{Child, Observation, Probe, Qdrant};
 use crate::observed::Observed;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
@@ -23,29 +24,16 @@ pub(crate) fn decide(
 ) -> Decision {
     commits::count_time_without_commit(settings, memory, seen, label);
     let suspend = suspension::must_suspend(settings, memory, seen, label);
+    // The first rule that applies decides.
     let mut decision = fencing::superseded(settings, memory, seen, label)
-        // Whoever cannot run may be a survivor all the same: its report that it is stopped is
-        // waited for.
-        .or_else(|| {
-            let broke = matches!(memory.verdict, Some(MustNotRun::Stopped(_)));
-            let rests =
-                broke && label.recovery_claim.is_none() && !matches!(seen.child, Child::Running(_));
-            rests
-                .then(|| claim::stop_for_claim(settings, memory, seen, label))
-                .flatten()
-        })
+        .or_else(|| broken_peer_stops_for_claim(settings, memory, seen, label))
         .or_else(|| own_removal::stop_removed_peer(settings, memory, seen, label))
         .or_else(|| stuck_and_lost(settings, memory, seen, label))
-        .or_else(|| match label.recovery_claim {
-            None => clean_shutdown::restart_after_clean_shutdown(settings, memory, seen, label),
-            Some(_) => None,
-        })
-        .unwrap_or_else(|| match &label.recovery_claim {
-            Some(mark) => claim::decide(settings, memory, seen, label, mark),
-            None => claim::stop_for_claim(settings, memory, seen, label)
-                .or_else(|| claim::stay_stopped_for_claim(seen, label))
-                .unwrap_or_else(|| belongs(settings, memory, seen, label)),
-        });
+        .or_else(|| follow_own_claim(settings, memory, seen, label))
+        .or_else(|| clean_shutdown::restart_after_clean_shutdown(settings, memory, seen, label))
+        .or_else(|| claim::stop_for_claim(settings, memory, seen, label))
+        .or_else(|| claim::stay_stopped_for_claim(seen, label))
+        .unwrap_or_else(|| belongs(settings, memory, seen, label));
     if label.recovery_claim.is_none() && label.ended.is_none() {
         go_on(settings, memory, seen, label, &mut decision);
     }
@@ -65,6 +53,30 @@ pub(crate) fn decide(
     decision
 }
 
+/// Whoever cannot run may be a survivor all the same: its report that it is stopped is waited for.
+fn broken_peer_stops_for_claim(
+    settings: &Settings,
+    memory: &TaskMemory,
+    seen: &Observation,
+    label: &DataLabel,
+) -> Option<Decision> {
+    let broke = matches!(memory.verdict, Some(MustNotRun::Stopped(_)));
+    if !broke || label.recovery_claim.is_some() || matches!(seen.child, Child::Running(_)) {
+        return None;
+    }
+    claim::stop_for_claim(settings, memory, seen, label)
+}
+
+fn follow_own_claim(
+    settings: &Settings,
+    memory: &mut TaskMemory,
+    seen: &Observation,
+    label: &DataLabel,
+) -> Option<Decision> {
+    let mark = label.recovery_claim.as_ref()?;
+    Some(claim::decide(settings, memory, seen, label, mark))
+}
+
 /// R8: where nothing else is to be done and our quorum is lost, the survivors go on.
 fn go_on(
     settings: &Settings,
@@ -81,7 +93,7 @@ fn go_on(
     if !idle || !may_claim::is_quorum_lost(settings, memory, seen) {
         return;
     }
-    if let Some(abandon) = claim::abandon_expired(settings, memory, seen, label) {
+    if let Some(abandon) = may_claim::abandon_expired(settings, memory, seen, label) {
         decision.action = abandon.action;
         decision.reason = abandon.reason;
         return;

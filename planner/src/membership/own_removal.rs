@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use crate::ids::PeerId;
-use crate::membership::fencing::{fence, leave};
+use crate::membership::fence::{fence, leave};
 use crate::membership::memory::{MustNotRun, TaskMemory, count};
 use crate::membership::{evidence, quarantine};
 use crate::observation::{Child, Observation, Probe};

@@ -20,15 +20,6 @@ use crate::observation::Observation;
 use crate::records::DataLabel;
 use crate::settings::Settings;
 
-/// How far the doubt is cleared.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct MembershipDoubt {
-    /// For how long it has lasted.
-    pub lasted: Duration,
-    /// For how long a majority has listed us.
-    pub listed: Duration,
-}
-
 /// Whether the Qdrant of this member may not go on in this round.
 pub(crate) fn must_suspend(
     settings: &Settings,

@@ -10,16 +10,14 @@ use core::time::Duration;
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::destruction;
 use crate::ids::{PeerId, TaskId};
-use crate::membership::fencing::fence;
+use crate::membership::fence::fence;
 use crate::membership::memory::{FailedClaim, TaskMemory, count};
-use crate::membership::quorum_recovery::may_claim::{self, ClaimHindered};
+use crate::membership::quorum_recovery::may_claim::{self, ClaimHindered, abandon_expired};
 use crate::membership::quorum_recovery::rejoin;
 use crate::membership::{clean_shutdown, duties, evidence, quarantine};
-use crate::observation::{Child, Observation, Probe};
+use crate::observation::{Child, Observation};
 use crate::observed::Observed;
-use crate::records::{
-    ClaimMark, ClaimOutcome, DataLabel, HoldMark, NodeReport, NodeState, RecoveryClaim,
-};
+use crate::records::{ClaimMark, ClaimOutcome, DataLabel, HoldMark, NodeState, RecoveryClaim};
 use crate::settings::Settings;
 
 /// Decides for a member whose disk says that ours is the claim.
@@ -205,7 +203,7 @@ fn after_failed_claim(
             .unwrap_or_else(|| Decision::wait(Phase::Fenced, reason));
     }
     if let Some(formed) = evidence::generation_is_alive(settings, seen, &mark.previous) {
-        if formed.generation != label.generation && rejoin::is_survivor(formed, seen) {
+        if formed.generation != label.generation && evidence::is_survivor(formed, seen) {
             return rejoin::rejoin(settings, memory, seen, formed);
         }
         let why = format!("it has left generation {}, which lives on", mark.previous);
@@ -233,27 +231,6 @@ fn after_failed_claim(
     }
 }
 
-/// R5, for those who cannot found: a claim whose lease does not move is given up.
-pub(crate) fn abandon_expired(
-    settings: &Settings,
-    memory: &TaskMemory,
-    seen: &Observation,
-    label: &DataLabel,
-) -> Option<Decision> {
-    let store = crate::membership::fencing::our_store(settings, seen, label)?;
-    let (number, open) = store.undecided()?;
-    if !memory.claim.expired(settings) {
-        return None;
-    }
-    let why = format!(
-        "its lease has not moved for {} s",
-        settings.claim_timeout.as_secs_f64()
-    );
-    let reason = Reason::FounderSilent(open.claim.task.clone(), number);
-    let action = Action::Abandon { number, why };
-    Some(Decision::act(Phase::Member, action, reason))
-}
-
 /// Another survivor's claim names us. Qdrant is stopped in turn, the highest peer first, and begins again only when the claim has come to nothing. `None` while it is not our
 /// turn.
 pub(crate) fn stop_for_claim(
@@ -273,7 +250,7 @@ pub(crate) fn stop_for_claim(
     let commits = matches!(&seen.child, Child::Running(Observed::Known(qdrant)) if qdrant.commits == Some(true));
     let us = seen.disk.peer_id?;
     let later = |peer: &PeerId| succession.survivors.get(peer).is_some_and(|t| *t != task);
-    let still_runs = node_reports(seen).any(|report| {
+    let still_runs = evidence::node_reports(seen).any(|report| {
         report.generation.as_ref() == Some(&label.generation)
             && !may_claim::is_stopped(report)
             && report.peer_id.is_some_and(|peer| peer > us && later(&peer))
@@ -326,12 +303,4 @@ pub(crate) fn stay_stopped_for_claim(seen: &Observation, label: &DataLabel) -> O
         number: held.claim.number,
         why,
     }))
-}
-
-/// What the tasks that answer say of themselves.
-pub(crate) fn node_reports(seen: &Observation) -> impl Iterator<Item = &NodeReport> {
-    seen.peers.values().filter_map(|probe| match probe {
-        Probe::Task { report, .. } => Some(report.as_ref()),
-        _ => None,
-    })
 }

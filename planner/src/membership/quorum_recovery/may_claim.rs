@@ -5,140 +5,20 @@
 //! Roles and leaders prove nothing here: an isolated leader keeps both for ever (docs/qdrant.md). What
 //! counts is a write that does not commit, on every peer that answers, and the silence of all others.
 
-use core::net::IpAddr;
-use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::decision::{Action, Alarm};
+use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::ids::{GenerationId, PeerId, TaskId, Token};
-use crate::membership::evidence;
-use crate::membership::fencing::our_store;
+use crate::membership::evidence::our_store;
 use crate::membership::may_found;
-use crate::membership::memory::{SilenceEvidence, SilenceSubject, TaskMemory};
+use crate::membership::memory::TaskMemory;
 use crate::membership::quorum_recovery::survivors::{
     SurvivorView, generation_to_rejoin, reports_by_address,
 };
-use crate::observation::{Child, Dns, Observation, Probe, Store};
+use crate::observation::{Child, Dns, Observation, Store};
 use crate::observed::Observed;
 use crate::records::{ClaimMode, DataLabel, NodeReport, NodeState, RecoveryClaim, Stage};
 use crate::settings::Settings;
-
-/// There is reason to count the silence of the others: our consensus is in doubt, we have claimed,
-/// or we wait to rejoin.
-pub(crate) fn is_quorum_in_doubt(
-    settings: &Settings,
-    no_commit: Duration,
-    seen: &Observation,
-) -> bool {
-    no_commit > Duration::ZERO
-        || seen.disk.label.as_ref().is_some_and(|label| {
-            label.recovery_claim.is_some() || generation_to_rejoin(settings, seen, label).is_some()
-        })
-}
-
-/// Some survivors are before us, and each of them says that it cannot claim.
-pub(crate) fn all_before_us_cannot(settings: &Settings, seen: &Observation) -> bool {
-    let Ok(standing) = SurvivorView::of(settings, seen) else {
-        return false;
-    };
-    let survivors = standing.survivors(settings, seen);
-    let before = standing.before_us(&survivors);
-    let cannot = |report: &&NodeReport| report.details.recovery.cannot_claim.is_some();
-    !before.is_empty() && before.iter().all(cannot)
-}
-
-/// What this round says about the silence of the missing.
-pub(crate) fn silence_of_missing(
-    settings: &Settings,
-    seen: &Observation,
-) -> Result<SilenceEvidence, String> {
-    let standing = SurvivorView::of(settings, seen)?;
-    let Observed::Known(store) = &seen.store else {
-        return Err("the store cannot be read".to_owned());
-    };
-    let survivors = standing.survivors(settings, seen);
-    let alive: BTreeSet<&TaskId> = survivors
-        .values()
-        .map(|report| &report.task)
-        .chain(standing.named.into_iter().flat_map(BTreeMap::values))
-        .collect();
-    let heartbeats = store
-        .members
-        .iter()
-        .filter(|(task, _)| !alive.contains(task))
-        .filter(|(_, member)| {
-            !yields_to_survivors(member.state, member.generation.as_ref(), &standing)
-        })
-        .map(|(task, member)| (task.clone(), member.heartbeat))
-        .collect();
-    Ok(SilenceEvidence {
-        subject: SilenceSubject {
-            generation: Some(standing.generation.clone()),
-            missing: standing.missing(&survivors),
-        },
-        heartbeats,
-        own_heartbeat_seen: store.own_heartbeat_seen,
-        somebody: who_shows_life(settings, seen, store, &standing),
-    })
-}
-
-/// Nothing that it has could be needed: data quarantined earlier neither.
-fn yields_to_survivors(
-    state: NodeState,
-    its: Option<&GenerationId>,
-    standing: &SurvivorView<'_>,
-) -> bool {
-    evidence::yields(state, false, its, Some(standing.generation))
-}
-
-/// Who shows life in this round and neither survives with us nor yields.
-fn who_shows_life(
-    settings: &Settings,
-    seen: &Observation,
-    store: &Store,
-    standing: &SurvivorView<'_>,
-) -> Option<String> {
-    let listed = match &seen.dns {
-        Dns::NotConfigured => None,
-        Dns::Failed(why) => return Some(format!("DNS: {why}")),
-        Dns::Arrived(addresses) => Some(addresses),
-    };
-    let named: BTreeSet<IpAddr> = standing
-        .named
-        .into_iter()
-        .flat_map(BTreeMap::values)
-        .filter_map(|task| Some(store.members.get(task)?.address))
-        .collect();
-    let hinders = |address: &IpAddr| {
-        let in_dns = listed.is_some_and(|listed| listed.contains(address));
-        match seen.peers.get(address) {
-            // DNS may list a dead survivor for a while; nobody waits for it any more.
-            None | Some(Probe::Silent) => (in_dns && !named.contains(address))
-                .then(|| format!("{address} is listed in DNS and does not answer")),
-            Some(Probe::Opaque(what) | Probe::Unasked(what)) => Some(format!("{address}: {what}")),
-            Some(Probe::Task { report, .. }) if report.service != settings.service => {
-                in_dns.then(|| format!("{address} belongs to service {:?}", report.service))
-            }
-            Some(Probe::Task { report, .. }) if standing.is_survivor(settings, report) => {
-                let named = |named: &BTreeMap<PeerId, TaskId>| {
-                    report.peer_id.is_some_and(|peer| named.contains_key(&peer))
-                };
-                let back = standing.named.is_some_and(|n| !named(n));
-                back.then(|| format!("{address}: task {} has come back", report.task))
-            }
-            Some(Probe::Task { report, .. }) => {
-                (!yields_to_survivors(report.state, report.generation.as_ref(), standing))
-                    .then(|| format!("{address}: task {} is {:?}", report.task, report.state))
-            }
-        }
-    };
-    listed
-        .into_iter()
-        .flatten()
-        .chain(seen.peers.keys())
-        .filter(|address| **address != settings.address)
-        .find_map(hinders)
-}
 
 /// Our generation has lost its quorum, as far as it can be told from here.
 pub(crate) fn is_quorum_lost(settings: &Settings, memory: &TaskMemory, seen: &Observation) -> bool {
@@ -455,4 +335,25 @@ fn missing_are_silent(settings: &Settings, memory: &TaskMemory) -> Result<(), St
         Some(what) => format!("the missing are not silent: {what}"),
         None => format!("the missing have been silent for {lasted:.0} s"),
     })
+}
+
+/// R5, for those who cannot found: a claim whose lease does not move is given up.
+pub(crate) fn abandon_expired(
+    settings: &Settings,
+    memory: &TaskMemory,
+    seen: &Observation,
+    label: &DataLabel,
+) -> Option<Decision> {
+    let store = our_store(settings, seen, label)?;
+    let (number, open) = store.undecided()?;
+    if !memory.claim.expired(settings) {
+        return None;
+    }
+    let why = format!(
+        "its lease has not moved for {} s",
+        settings.claim_timeout.as_secs_f64()
+    );
+    let reason = Reason::FounderSilent(open.claim.task.clone(), number);
+    let action = Action::Abandon { number, why };
+    Some(Decision::act(Phase::Member, action, reason))
 }

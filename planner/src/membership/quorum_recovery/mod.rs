@@ -3,5 +3,6 @@
 pub(crate) mod claim;
 pub(crate) mod commits;
 pub(crate) mod may_claim;
+pub(crate) mod missing_peers;
 pub(crate) mod rejoin;
 pub(crate) mod survivors;

@@ -10,23 +10,16 @@ use std::collections::BTreeSet;
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::destruction::has_rejoined;
 use crate::ids::{PeerId, TaskId};
-use crate::membership::fencing::fence;
+use crate::membership::evidence::{is_survivor, node_reports};
+use crate::membership::fence::fence;
 use crate::membership::memory::{TaskMemory, count};
 use crate::membership::newcomer::{self, JoinTarget};
 use crate::membership::own_removal;
-use crate::membership::quorum_recovery::claim::node_reports;
 use crate::membership::quorum_recovery::may_claim;
 use crate::observation::{Child, Observation};
 use crate::observed::Observed;
 use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, RejoinMark};
 use crate::settings::Settings;
-
-/// The newer generation counts on the data of this disk. Whoever is named was seen as a member with
-/// data by the claimant, and peer ids are never used again (docs/qdrant.md).
-pub(crate) fn is_survivor(formed: &ClusterIdentity, seen: &Observation) -> bool {
-    let named = |peer| formed.survivors.contains(&peer);
-    seen.disk.collections && seen.disk.peer_id.is_some_and(named)
-}
 
 /// Decides for a member of the generation before: stop, then rejoin when it is our turn.
 pub(crate) fn rejoin(

@@ -5,8 +5,7 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{GenerationId, PeerId, TaskId};
-use crate::membership::fencing::our_store;
-use crate::membership::quorum_recovery::rejoin;
+use crate::membership::evidence::{self, our_store};
 use crate::observation::{Child, Observation, Probe};
 use crate::observed::Observed;
 use crate::records::{ClaimMark, ClusterIdentity, DataLabel, NodeReport, NodeState, Stage};
@@ -235,7 +234,7 @@ pub(crate) fn generation_to_rejoin<'a>(
         .as_ref()
         .is_some_and(|mark| mark.claim == formed.generation || mark.previous == formed.generation);
     let later = formed.generation.number > label.generation.number;
-    (later && !claimed && label.rejoin.is_none() && rejoin::is_survivor(formed, seen))
+    (later && !claimed && label.rejoin.is_none() && evidence::is_survivor(formed, seen))
         .then_some(formed)
 }
 

@@ -1,0 +1,32 @@
+//! The two ways in which a task stops its Qdrant for good (R9).
+
+use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
+use crate::observation::{Child, Observation};
+use crate::records::NodeState;
+
+/// Stop, keep everything, call a person.
+pub(crate) fn fence(seen: &Observation, alarm: Alarm) -> Decision {
+    let decision = match seen.child {
+        Child::Running(_) => Decision::act(Phase::Fenced, Action::Kill, Reason::SeeAlarm),
+        _ => Decision::wait(Phase::Fenced, Reason::SeeAlarm),
+    };
+    decision.state(NodeState::HoldsData).alarm(alarm)
+}
+
+/// Stop; free the disk when nothing is on it. Data is kept until the controller's grant.
+pub(crate) fn leave(seen: &Observation, reason: Reason) -> Decision {
+    match seen.child {
+        Child::Running(_) => {
+            Decision::act(Phase::Fenced, Action::Kill, reason).state(NodeState::HoldsData)
+        }
+        _ if seen.disk.collections => Decision::wait(Phase::Fenced, reason)
+            .state(NodeState::HoldsData)
+            .alarm(Alarm::RemovedWithData),
+        _ => Decision::act(
+            Phase::Fenced,
+            Action::Discard(DiscardReason::Dataless),
+            reason,
+        )
+        .state(NodeState::HoldsData),
+    }
+}
