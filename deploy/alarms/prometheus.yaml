@@ -162,7 +162,7 @@ groups:
         annotations:
           summary: "The cluster goes on without this node, whose disk still holds collections."
           description: "The data is kept and Qdrant stays stopped."
-          action: "Nothing while copies are missing elsewhere: the task quarantines its data by itself once the cluster is whole."
+          action: "Nothing while copies are missing elsewhere: the task quarantines its data by itself once the cluster is complete."
       - alert: QdrantDataCannotRun
         expr: "max by (name) (entrypoint_alarm{name=\"data_cannot_run\"}) == 1"
         for: 0m

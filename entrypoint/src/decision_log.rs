@@ -76,7 +76,7 @@ fn action(action: &Action) -> String {
             format!("quarantine the data, the controller permits it at {leader}")
         }
         Action::Quarantine(QuarantineReason::Removed { leader }) => {
-            format!("quarantine the data, {leader} says that the cluster is whole without it")
+            format!("quarantine the data, {leader} says that the cluster is complete without it")
         }
     }
 }

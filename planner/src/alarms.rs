@@ -129,7 +129,7 @@ alarms! {
     DataFenced = "data_fenced", Critical,
         "The cluster goes on without this node, whose disk still holds collections.",
         "The data is kept and Qdrant stays stopped.",
-        "Nothing while copies are missing elsewhere: the task quarantines its data by itself once the cluster is whole.";
+        "Nothing while copies are missing elsewhere: the task quarantines its data by itself once the cluster is complete.";
     DataCannotRun = "data_cannot_run", Critical,
         "Qdrant ends again and again with the data on this disk.",
         "The data is kept. The task starts empty once every copy has another Active one elsewhere.",

@@ -121,7 +121,7 @@ pub fn may_quarantine(
         QuarantineReason::Removed { .. } => {
             return match word {
                 Some(_) => Ok(()),
-                None => refuse("nobody says that the cluster is whole without this peer"),
+                None => refuse("nobody says that the cluster is complete without this peer"),
             };
         }
         QuarantineReason::Permitted { .. } => {
@@ -243,7 +243,7 @@ pub fn may_end(
         return refuse("the backup is of another cluster");
     }
     if manifest.collections.iter().any(|there| !there.complete) {
-        return refuse("not every collection is whole in the backup");
+        return refuse("not every collection is complete in the backup");
     }
     let store = match store {
         Observed::Known(store) => store,
@@ -385,7 +385,7 @@ pub fn may_restart_after_claim(label: &DataLabel, store: &Observed<Store>) -> Re
         Some(there) if there.outcome.is_some() && there.formed(held.claim.number).is_none() => {
             Ok(())
         }
-        _ => refuse("the claim that it rests for may still be formed"),
+        _ => refuse("the claim that it is stopped for may still be formed"),
     }
 }
 

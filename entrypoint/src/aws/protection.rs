@@ -90,7 +90,7 @@ struct CallError {
     message: Option<String>,
 }
 
-/// Whom the backup scheduler asks: the endpoint, or a script in tests.
+/// Whom the protection keeper asks: the endpoint, or a script in tests.
 pub trait Asks: Send + Sync + 'static {
     /// Asks for protection for so many minutes from now on.
     fn protect(&self, minutes: u32) -> impl Future<Output = Result<(), ProtectionError>> + Send;

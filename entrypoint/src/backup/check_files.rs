@@ -33,7 +33,7 @@ pub(super) enum Bad {
     #[error(transparent)]
     File(#[from] FileError),
     /// Its bytes are those of the manifest.
-    #[error("it is no whole shard snapshot")]
+    #[error("it is no complete shard snapshot")]
     Refused(#[from] Refusal),
 }
 

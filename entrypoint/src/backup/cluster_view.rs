@@ -43,6 +43,6 @@ pub async fn survey(
     let generation = board.borrow().status.generation.clone();
     match generation.as_ref() == Some(liveness) {
         true => Ok(view),
-        false => Err("the cluster has another life now".to_owned()),
+        false => Err("the cluster is another generation now".to_owned()),
     }
 }

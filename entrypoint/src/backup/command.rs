@@ -134,7 +134,7 @@ fn state(backup: &KnownBackup) -> String {
                 .values()
                 .filter(|there| there.complete)
                 .count();
-            format!("{complete}/{} whole", contents.collections.len())
+            format!("{complete}/{} complete", contents.collections.len())
         }
         BackupState::Unfinished { .. } => "unfinished".to_owned(),
         BackupState::Bare => "empty".to_owned(),
@@ -271,7 +271,7 @@ fn tell(one: &Verified) {
         return println!("{backup}  {why}: it counts for nothing");
     }
     for name in &one.incomplete {
-        println!("{backup}  {name} is not whole");
+        println!("{backup}  {name} is not complete");
     }
     for why in &found.wrong {
         println!("{backup}  WRONG: {why}");

@@ -188,7 +188,7 @@ fn verdict(manifest: &BackupManifest) -> Result<String, String> {
     let lacks = lacks(manifest);
     match lacks.is_empty() {
         true => Ok(line),
-        false => Err(format!("{line}; not whole: {}", lacks.join("; "))),
+        false => Err(format!("{line}; not complete: {}", lacks.join("; "))),
     }
 }
 

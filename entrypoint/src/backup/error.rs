@@ -60,8 +60,8 @@ pub enum FileError {
         /// The file.
         path: String,
     },
-    /// What came is no whole shard snapshot. Nothing of it is visible.
-    #[error("keep: what came for {path} is no whole shard snapshot, and nothing of it was kept")]
+    /// What came is no complete shard snapshot. Nothing of it is visible.
+    #[error("what came for {path} is no complete shard snapshot, and nothing of it was kept")]
     Refused {
         /// The file.
         path: String,

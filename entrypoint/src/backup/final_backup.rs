@@ -139,7 +139,7 @@ impl FinalBackup<'_> {
                 .missing
                 .iter()
                 .find(|missing| final_backup::may_be_had(&view, &there.name, missing))?;
-            Some(format!("{} cannot be whole: {missing}", there.name))
+            Some(format!("{} cannot be complete: {missing}", there.name))
         });
         if let Some(lacks) = lacks.filter(|_| !self.alone) {
             return Err(lacks);
@@ -211,7 +211,7 @@ impl FinalBackup<'_> {
         if let Some(lacks) = lacks.filter(|_| !self.alone) {
             let missing = lacks.missing.first();
             let why = missing.map_or_else(String::new, |missing| format!(": {missing}"));
-            return Err(format!("{} is not whole{why}", lacks.name));
+            return Err(format!("{} is not complete{why}", lacks.name));
         }
         let settings = ClusterSettings::of(&self.storage, &view);
         let kept = self.backup_store.keep(&manifest, &settings).await;

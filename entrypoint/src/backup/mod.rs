@@ -35,7 +35,7 @@
 //! | [`restore_command`] | `entrypoint restore` |
 
 pub mod archive;
-mod cached_look;
+mod cached_catalog;
 pub mod catalog;
 pub mod check_files;
 pub mod command;

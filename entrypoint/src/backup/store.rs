@@ -19,7 +19,7 @@ use planner::records::backup::read::{Record, read};
 use planner::records::backup::refusal::{RecordFault, RecordRefusal};
 use serde::Serialize;
 
-use super::file::{Desk, FileReader, FileWriter, Opener, Target};
+use super::file::{FileReader, FileWriter, Opener, Target, Turns};
 use super::repository::BackupRepository;
 use super::{BackupStoreError, FileError, key, record_blobs};
 use crate::config::Config;
@@ -63,8 +63,8 @@ struct Shared {
     files: Duration,
     store: Arc<dyn BlobStore>,
     lane: Lane<dyn BlobStore>,
-    written: Desk,
-    read: Desk,
+    written: Turns,
+    read: Turns,
     restic: Arc<BackupRepository>,
     /// For what is done to the repository as a whole.
     snapshots: Lane<BackupRepository>,
@@ -115,8 +115,8 @@ impl BackupStore {
             files: patience.max(store.patience()),
             lane: Lane::start("keep", Arc::clone(&store))?,
             store,
-            written: Desk::new(1),
-            read: Desk::new(READ),
+            written: Turns::new(1),
+            read: Turns::new(READ),
             snapshots: Lane::start("snapshots", Arc::clone(&restic))?,
             mending: Lane::start("mending", Arc::clone(&restic))?,
             restic,

@@ -132,7 +132,7 @@ impl BackupWorker {
             None => return Ok(()),
         };
         if plan.source.generation != call.generation {
-            refuse(call.backup, "it was planned in another life of the cluster");
+            refuse(call.backup, "it was planned in another generation");
             return Ok(());
         }
         let own = Holder {

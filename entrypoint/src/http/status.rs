@@ -121,7 +121,7 @@ pub struct Status {
     pub kept: Option<BackupSummary>,
     /// What a person must know of the clock that backups go by, for the alarms.
     #[serde(skip)]
-    pub sets_wrong: Option<String>,
+    pub backups_wrong: Option<String>,
     /// What the restore does or waits for, while this task's Qdrant leads in a generation that began with
     /// one.
     #[serde(default)]
@@ -207,7 +207,7 @@ impl Status {
             backup: None,
             backups: String::new(),
             kept: None,
-            sets_wrong: None,
+            backups_wrong: None,
             restore: String::new(),
             verifications: None,
             verification: String::new(),
@@ -335,7 +335,7 @@ impl Repair {
 /// How the backups in the store stand, as the controller that makes them saw them last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSummary {
-    /// The newest in which every collection is whole.
+    /// The newest in which every collection is complete.
     pub newest: Option<BackupId>,
     /// The scheduled times that passed without a backup since this task started.
     pub missed: u64,

@@ -2,12 +2,12 @@
 //!
 //! Restarts are paced by `planner::restart`; whether it may run at all is the planner's.
 
-mod apart;
 mod build;
 mod env;
 mod keys;
 mod observe;
 mod ports;
+mod private_ports;
 pub mod process;
 mod start;
 #[cfg(test)]

@@ -28,7 +28,7 @@ impl Qdrant {
         tokio::select! {
             biased;
             () = still.begins() => {
-                ChildView::Running(Observed::Unknown("it was made to stand still".to_owned()))
+                ChildView::Running(Observed::Unknown("it is suspended".to_owned()))
             }
             view = self.ask(probe_commit, restoring) => view,
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use planner::membership::mixed_tls::alike;
 use qdrant_api::{ApiKey, Client};
 
-use super::apart::{ClosedClientPorts, IsolatedPorts};
+use super::private_ports::{ClosedClientPorts, IsolatedPorts};
 use super::process::{self, Environment, Output, Spec, recovery};
 use super::{Here, Qdrant, QdrantError, env};
 use crate::events;

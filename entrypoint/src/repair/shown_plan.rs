@@ -66,7 +66,7 @@ pub fn gist(plan: &RepairPlan) -> String {
         (None, None) => "nothing to do".to_owned(),
     };
     format!(
-        "{next}; {} peers alive, {} gone; {} of {} shards whole",
+        "{next}; {} peers alive, {} dead; {} of {} shards complete",
         report.alive, report.dead, report.complete, report.shards
     )
 }

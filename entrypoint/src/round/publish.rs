@@ -40,9 +40,9 @@ impl Task {
                 "ECS wants no task of this service: nothing holds the tasks any more, and their data ends with them",
             ));
         }
-        if let Some(scheduler) = &self.protection {
-            scheduler.wish(wish);
-            let alarm = scheduler.alarm();
+        if let Some(keeper) = &self.protection {
+            keeper.wish(wish);
+            let alarm = keeper.alarm();
             alarms.extend(alarm.map(|text| Raised::new(AlarmName::NotProtected, text)));
         }
         let alarm = self.qdrant.alarm();
@@ -50,7 +50,7 @@ impl Task {
         let status = &self.board.borrow().status;
         alarms.extend(status.concerns.iter().cloned());
         for (name, wrong) in [
-            (AlarmName::BackupsNeedAttention, &status.sets_wrong),
+            (AlarmName::BackupsNeedAttention, &status.backups_wrong),
             (AlarmName::RestoreFails, &status.restore_wrong),
             (AlarmName::VerificationFails, &status.verifications_wrong),
         ] {

@@ -108,7 +108,7 @@ impl Task {
             Ok(End::Left) => {
                 tracing::info!(
                     event = events::FINAL_BACKUP_WAITS,
-                    "the only other one is gone, and all copies are here: the final backup is made alone"
+                    "the only other one is dead, and all copies are here: the final backup is made alone"
                 );
                 let alone = self.make_final_backup_alone(began, label, interval).await;
                 return alone.map(|alone| FinalBackupResult {

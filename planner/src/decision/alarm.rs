@@ -182,7 +182,7 @@ impl fmt::Display for Alarm {
             } => {
                 write!(
                     f,
-                    "generation {lost} has lost its majority ({missing} peers are gone), and its survivors go on with their data:"
+                    "generation {lost} has lost its majority ({missing} peers are dead), and its survivors go on with their data:"
                 )?;
                 survivors
                     .iter()
@@ -195,7 +195,7 @@ impl fmt::Display for Alarm {
             ),
             Self::StoppedForClaim { task, number, why } => write!(
                 f,
-                "Qdrant rests for the claim of task {task} to generation {number}, and it is not known what became of that ({why}): bring the store and that task back; if the claim is in no store any more, it can never be formed"
+                "Qdrant is stopped for the claim of task {task} to generation {number}, and it is not known what became of that ({why}): bring the store and that task back; if the claim is in no store any more, it can never be formed"
             ),
             Self::SurvivorsWait { generation, why } => write!(
                 f,

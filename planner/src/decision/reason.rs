@@ -122,12 +122,12 @@ impl fmt::Display for Reason {
             Self::MayFoundAgain(lost) => {
                 write!(
                     f,
-                    "every member of generation {lost} is gone and no backup exists"
+                    "every member of generation {lost} is dead and no backup exists"
                 )
             }
             Self::MayRestore(Some(lost)) => write!(
                 f,
-                "every member of generation {lost} is gone: backups are restored into the next one"
+                "every member of generation {lost} is dead: backups are restored into the next one"
             ),
             Self::MayRestore(None) => f.write_str(
                 "backups exist, and neither a record nor a sign of the cluster that made them: they are restored into a new one",
@@ -223,11 +223,11 @@ impl fmt::Display for Reason {
                 f.write_str("consensus does not commit and no collection is stored here")
             }
             Self::MayClaimRecovery => f.write_str(
-                "the majority of this generation is gone and nobody of the survivors knows more than we do",
+                "the majority of this generation is dead and this task has the highest commit index",
             ),
             Self::StoppedForClaim(task, number) => write!(
                 f,
-                "task {task} has claimed generation {number} for the survivors, of whom we are one: Qdrant rests until that is decided"
+                "task {task} has claimed generation {number} for the survivors, of whom we are one: Qdrant is stopped until that is decided"
             ),
             Self::SurvivorsRun(tasks) => {
                 f.write_str("Qdrant must rest on the other survivors first:")?;

@@ -324,13 +324,13 @@ impl fmt::Display for RepairAction {
 impl fmt::Display for Purpose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SourceDead => f.write_str("its source is gone"),
-            Self::TargetDead => f.write_str("its target is gone"),
+            Self::SourceDead => f.write_str("its source is dead"),
+            Self::TargetDead => f.write_str("its target is dead"),
             Self::TargetEnds => f.write_str("its target is being stopped"),
             Self::TargetOlder => f.write_str("its target runs an older Qdrant than its source"),
             Self::Stalled(lasted) => write!(f, "nothing has moved for {} s", lasted.as_secs()),
-            Self::HolderDead => f.write_str("the peer is gone and the shard lives elsewhere"),
-            Self::PeerDead => f.write_str("it is gone and holds nothing"),
+            Self::HolderDead => f.write_str("the peer is dead and the shard lives elsewhere"),
+            Self::PeerDead => f.write_str("it is dead and holds nothing"),
             Self::NotListed => f.write_str("the cluster goes on without it"),
             Self::LossIsFinal => f.write_str("it does not come back"),
             Self::OneLivingCopy => f.write_str("only one copy lives"),
@@ -376,7 +376,7 @@ impl fmt::Display for Purpose {
             ),
             Self::ToGo(why) => write!(f, "{why}"),
             Self::ReasonGone => f.write_str("there is no reason for it any more"),
-            Self::PeerSilent => f.write_str("it does not answer and cannot be emptied now"),
+            Self::PeerSilent => f.write_str("it does not answer and cannot be drained now"),
             Self::HoldsAgain => f.write_str("it holds copies again"),
             Self::Emptied => f.write_str("it holds no copy any more"),
             Self::NotEnded(lasted) => {

@@ -287,7 +287,7 @@ impl fmt::Display for Concern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Blind => f.write_str(
-                "the controller cannot look at the cluster, so nothing is healed and nobody joins: `entrypoint plan` says why"
+                "the controller cannot look at the cluster, so nothing is repaired and nobody joins: `entrypoint plan` says why"
             ),
             Self::Lost(shard) => write!(
                 f,
@@ -299,7 +299,7 @@ impl fmt::Display for Concern {
             ),
             Self::Occupied(peer) => write!(
                 f,
-                "peer {peer} is gone with the only copy of a shard, and the task that has its address now cannot join while that copy is waited for (ENTRYPOINT_LOST_COPY_TIMEOUT): end that task for one with another address"
+                "peer {peer} is dead with the only copy of a shard, and the task that has its address now cannot join while that copy is waited for (ENTRYPOINT_LOST_COPY_TIMEOUT): end that task for one with another address"
             ),
             Self::Fails(subject) => write!(
                 f,
@@ -307,7 +307,7 @@ impl fmt::Display for Concern {
             ),
             Self::Stuck(subject) => write!(
                 f,
-                "the controller does not come on with {subject}: `entrypoint plan` says why"
+                "repair of {subject} is stuck: `entrypoint plan` says why"
             ),
         }
     }

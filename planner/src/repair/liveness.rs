@@ -1,4 +1,6 @@
 //! Whether a peer is alive, hung, unsure or dead. Nothing is taken from a peer that is unsure.
+//!
+//! A peer is dead after `ENTRYPOINT_DEAD_TIMEOUT` of silence and a second witness; `liveness_tracker.rs` counts that.
 
 use core::fmt;
 use core::time::Duration;
@@ -92,7 +94,7 @@ impl fmt::Display for UnsureReason {
             }
             Self::HeartbeatMoves => f.write_str("it heartbeats in the store"),
             Self::HeardBy(peer) => write!(f, "peer {peer} hears it"),
-            Self::NoWitness => f.write_str("no second witness says that it is gone"),
+            Self::NoWitness => f.write_str("no second witness says that it is dead"),
         }
     }
 }
@@ -112,7 +114,7 @@ impl fmt::Display for Liveness {
                 write!(f, "silent for {} s: {why}", lasted.as_secs())
             }
             Self::Dead { witnesses, lasted } => {
-                write!(f, "gone for {} s", lasted.as_secs())?;
+                write!(f, "dead for {} s", lasted.as_secs())?;
                 for (nth, witness) in witnesses.iter().enumerate() {
                     let sign = if nth == 0 { ":" } else { "," };
                     write!(f, "{sign} {witness}")?;

@@ -197,7 +197,7 @@ impl fmt::Display for Waiting {
                 "{copies} copies are listed on peer {peer}, which is not in the address book"
             ),
             Self::LastCopies { peer, shards, left } => {
-                write!(f, "peer {peer} is gone with the last copies of")?;
+                write!(f, "peer {peer} is dead with the last copies of")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))?;
                 write!(f, "; given up in {} s", left.as_secs())
             }

@@ -45,7 +45,7 @@ impl fmt::Display for WantedProtection {
                 "its disk holds data that was quarantined"
             }
             Self::Free(NoProtectionReason::Empty) => "its disk holds nothing",
-            Self::Free(NoProtectionReason::Drained) => "the controller has emptied it",
+            Self::Free(NoProtectionReason::Drained) => "the controller has drained it",
             Self::Free(NoProtectionReason::NoneWanted) => "ECS wants no task of this service",
         })
     }

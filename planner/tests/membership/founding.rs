@@ -32,7 +32,7 @@ fn an_answer_that_may_be_cut_off_needs_time() {
         scene.neighbour(n);
     }
     scene.listed(2..=8);
-    waits(&scene.rounds(6), "no whole answer lists our own address");
+    waits(&scene.rounds(6), "no complete answer lists our own address");
     acts(&scene.wait(SETTLE), &FIRST);
     let mut seven = Scene::empty();
     for n in 2..=7 {

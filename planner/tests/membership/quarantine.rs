@@ -144,7 +144,7 @@ fn a_consensus_that_stops_again_asks_as_well() {
         &scene.round(),
         &Action::Quarantine(QuarantineReason::Permitted { leader }),
     );
-    // Removed, in truth, and the cluster is whole without it: nobody need permit that.
+    // Removed, in truth, and the cluster is complete without it: nobody need permit that.
     let mut complete = believed(2, formed(1, "one"));
     if let Probe::Task { report, .. } = &mut complete {
         report.complete = true;

@@ -190,7 +190,7 @@ fn whatever_speaks_against_it_forbids_the_claim() {
         ("a survivor does not say what it knows", &|s| {
             survivor(s, 2, |h| h.details.commit = None)
         }),
-        ("a survivor rests and does not say why", &|s| {
+        ("a survivor is stopped and does not say why", &|s| {
             rests(s, 2);
             survivor(s, 2, |h| {
                 h.state = NodeState::HoldsData;
@@ -470,12 +470,12 @@ fn survivors_rest_in_turn_for_the_claim_of_another() {
     scene.seen.child = Child::Stopped;
     scene.seen.disk.label.as_mut().unwrap().held = Some(hold());
     let decision = scene.round();
-    waits(&decision, "Qdrant rests until that is decided");
+    waits(&decision, "Qdrant is stopped until that is decided");
     assert_eq!(decision.state, NodeState::HoldsData);
     assert_eq!(decision.recovery.rests_for, Some("two".into()));
     // While the store cannot be read the claim may be formed: nothing is started.
     let store = std::mem::replace(&mut scene.seen.store, unknown());
-    waits(&scene.rounds(3), "Qdrant rests until that is decided");
+    waits(&scene.rounds(3), "Qdrant is stopped until that is decided");
     scene.seen.store = store;
     // Given up: everything goes on as before.
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());

@@ -460,7 +460,7 @@ fn that_we_rest_for_a_claim_outlives_the_process() {
     scene.forget_store();
     // A new process: DNS would be witness enough for a member that was not asked to rest.
     let decision = scene.rounds(9);
-    waits(&decision, "Qdrant rests until that is decided");
+    waits(&decision, "Qdrant is stopped until that is decided");
     assert_eq!(decision.state, NodeState::HoldsData);
 }
 

@@ -50,7 +50,7 @@ pub struct Summary {
 /// Why a reader could not be verified.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// It is no whole shard snapshot.
+    /// It is no complete shard snapshot.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// It could not be read.

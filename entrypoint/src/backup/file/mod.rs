@@ -5,10 +5,10 @@
 //! not is left where it is, visible: it counts for nothing without a record of the part, and goes
 //! with its backup.
 
-mod desk;
 mod progress;
 mod reader;
 mod target;
+mod turns;
 mod work;
 
 use std::future::Future;
@@ -20,13 +20,13 @@ use qdrant_api::KnownFiles;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-pub(super) use self::desk::Desk;
-use self::desk::Turn;
 use self::progress::Progress;
 pub use self::reader::FileReader;
 pub(super) use self::reader::Opener;
 pub use self::target::Kept;
 pub(super) use self::target::Target;
+use self::turns::Turn;
+pub(super) use self::turns::Turns;
 use self::work::Message;
 use super::FileError;
 use crate::store::{Key, Op, StoreError};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use super::desk::Turn;
 use super::progress::Progress;
+use super::turns::Turn;
 use super::{crashed, moving};
 use crate::backup::FileError;
 use crate::store::lane::STACK;

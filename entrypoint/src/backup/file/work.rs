@@ -7,9 +7,9 @@ use bytes::Bytes;
 use qdrant_api::KnownFiles;
 use tokio::sync::{mpsc, oneshot};
 
-use super::desk::Turn;
 use super::progress::Progress;
 use super::target::{Kept, Target, Writing};
+use super::turns::Turn;
 use crate::backup::FileError;
 use crate::backup::archive::{Refusal, Verifier};
 use crate::priority;

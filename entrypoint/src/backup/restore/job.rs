@@ -127,7 +127,7 @@ impl Work<'_> {
         let Some(entry) = entry else {
             let from = &piece.from;
             return self
-                .give_up(format!("backup {backup} has no whole {from}"))
+                .give_up(format!("backup {backup} has no complete {from}"))
                 .await;
         };
         match self.delete(name).await? {
@@ -207,7 +207,7 @@ impl Work<'_> {
     /// nobody can throw away what was made, whatever a late hand writes into the record.
     async fn name(&self) -> Done<()> {
         if let Some(name) = self.lost().await?.first() {
-            let why = format!("{name} is not whole any more, so nobody is led to it");
+            let why = format!("{name} is not complete any more, so nobody is led to it");
             return Err(Failed::Wait(why));
         }
         for name in self.job.pieces.keys() {
@@ -245,7 +245,7 @@ impl Work<'_> {
             return Ok(());
         }
         if self.lost().await?.contains(name) {
-            let why = format!("{old} stays: {name} is not whole any more");
+            let why = format!("{old} stays: {name} is not complete any more");
             return Err(Failed::Wait(why));
         }
         // Its other names go with it, and are what the restored one gets.

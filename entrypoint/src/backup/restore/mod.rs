@@ -184,7 +184,7 @@ impl Restorer {
     fn say(&mut self, what: String) {
         self.site.show(&what);
         let stalled = self.stalled.elapsed();
-        self.alarm((stalled > STALLED).then(|| format!("the restore does not come on: {what}")));
+        self.alarm((stalled > STALLED).then(|| format!("the restore is stuck: {what}")));
         if self.said.is_news(what.clone()) {
             tracing::warn!(event = events::RESTORE_WAITS, "{what}");
         }

@@ -129,7 +129,7 @@ pub(super) fn pieces(
         let from = &entry.name;
         if !entry.complete || entry.description.is_none() {
             return in_the_way(format!(
-                "{from} is not whole in backup {backup}: ask for it by itself from another backup, with --collection and --backup"
+                "{from} is not complete in backup {backup}: ask for it by itself from another backup, with --collection and --backup"
             ));
         }
         let old = there.collection(from);

@@ -29,7 +29,7 @@ use self::create::{RunningBackup, Wanted};
 pub(super) use self::create::{failed, lacks, tell};
 use self::failures::Failures;
 use super::announced_wait::AnnouncedWait;
-use super::cached_look::CachedLook;
+use super::cached_catalog::CachedCatalog;
 use super::catalog::{Known, look};
 use super::idle::Idle;
 use super::left_out;
@@ -81,7 +81,7 @@ pub struct BackupScheduler {
     backup_store: BackupStore,
     board: channel::Sender<Board>,
     pruner: Pruner,
-    tidying: RepositoryPruning,
+    repository_pruning: RepositoryPruning,
     making: Option<RunningBackup>,
     known: Known,
     /// Copies that could not be taken for the last backup.
@@ -113,7 +113,7 @@ struct Watch {
     clock: BackupSchedule,
     idle: Idle,
     /// What the store holds; looked at anew after every change of ours.
-    lookout: CachedLook,
+    catalog: CachedCatalog,
     /// Asked once: a Qdrant of another version is another task's.
     qdrant: Option<String>,
     /// The request for which the store was looked at anew.
@@ -138,7 +138,7 @@ impl BackupScheduler {
         Self {
             settings,
             client,
-            tidying: RepositoryPruning::new(backup_store.clone()),
+            repository_pruning: RepositoryPruning::new(backup_store.clone()),
             backup_store,
             board,
             pruner,
@@ -170,7 +170,7 @@ impl BackupScheduler {
             if posts.wait_for(Option::is_some).await.is_err() {
                 return;
             }
-            self.tidying = RepositoryPruning::new(self.backup_store.clone());
+            self.repository_pruning = RepositoryPruning::new(self.backup_store.clone());
             let mut ends = posts.clone();
             tokio::select! {
                 // Nothing is half done that is not begun anew or ended by the next one.
@@ -195,7 +195,7 @@ impl BackupScheduler {
                 Some(now) => {
                     let watch = watch.get_or_insert_with(|| Watch {
                         clock: BackupSchedule::new(every, now),
-                        lookout: CachedLook::default(),
+                        catalog: CachedCatalog::default(),
                         idle: Idle::default(),
                         qdrant: None,
                         looked_for: None,
@@ -228,7 +228,7 @@ impl BackupScheduler {
             return Err("the cluster is being restored: no backups are made or deleted".to_owned());
         }
         // Before anything is deleted a pause is always asked for.
-        let prunes = self.pruner.is_behind() || !watch.lookout.counts(Instant::now());
+        let prunes = self.pruner.is_behind() || !watch.catalog.counts(Instant::now());
         let (mut paused, mut on_record) = (None, OnRecord::Nothing);
         if !watch.idle.lasts(&self.board) || prunes {
             paused = pause::read(&self.client)
@@ -258,7 +258,7 @@ impl BackupScheduler {
         if let Some(making) = self.making.take() {
             let (making, over) = self.progress(&place, posts, making, now).await;
             match over {
-                Ok(true) => watch.lookout.forget(),
+                Ok(true) => watch.catalog.forget(),
                 Ok(false) => self.making = Some(making),
                 Err(why) => {
                     self.making = Some(making);
@@ -279,15 +279,15 @@ impl BackupScheduler {
                 let prune = self.pruner.prune(&there, &self.known, ours, running, now);
                 // What cannot be deleted now holds up no backup.
                 let mut troubles = prune.await;
-                troubles.extend(self.tidying.look(there.seen()).await.err());
+                troubles.extend(self.repository_pruning.look(there.seen()).await.err());
                 for why in troubles {
                     tracing::warn!(event = events::BACKUP_KEPT, "{why}");
                 }
             }
             watch.left_out = left_out::alarm(&self.backup_store, there.seen()).await;
-            watch.lookout.saw(there, Instant::now());
+            watch.catalog.saw(there, Instant::now());
         }
-        let Some(there) = watch.lookout.last() else {
+        let Some(there) = watch.catalog.last() else {
             return Ok(());
         };
         // What a former controller began, the oldest first.
@@ -337,7 +337,7 @@ impl BackupScheduler {
         }
         let every = self.settings.kept.interval.length();
         let unread = there.unread();
-        let unread_since = watch.lookout.unread_since();
+        let unread_since = watch.catalog.unread_since();
         let long_unread = unread_since.is_some_and(|since| since.elapsed() > every);
         let long_unread = unread.as_ref().filter(|_| long_unread);
         self.wrong = tick
@@ -346,7 +346,7 @@ impl BackupScheduler {
             .or_else(|| long_unread.map(|why| format!("no backups are made meanwhile: {why}")))
             .or_else(|| watch.left_out.clone())
             .or_else(|| unaccounted(there.seen()))
-            .or_else(|| self.tidying.stuck());
+            .or_else(|| self.repository_pruning.stuck());
         let wanted = match tick.verdict {
             DueBackup::Due(backup) => Wanted {
                 backup,
@@ -370,7 +370,7 @@ impl BackupScheduler {
         };
         let Some(token) = wanted.request.as_ref().map(|r| r.asked.token.clone()) else {
             if self.begin(wanted, now, &place, posts, there).await? {
-                watch.lookout.forget();
+                watch.catalog.forget();
             }
             return Ok(());
         };
@@ -378,7 +378,7 @@ impl BackupScheduler {
         // does that for it.
         if watch.looked_for.as_ref() != Some(&token) {
             watch.looked_for = Some(token);
-            watch.lookout.forget();
+            watch.catalog.forget();
             return Ok(());
         }
         if let Some((at, why)) = &watch.tried
@@ -389,7 +389,7 @@ impl BackupScheduler {
         let begun = self.begin(wanted, now, &place, posts, there).await;
         (watch.looked_for, watch.tried) = (None, None);
         match begun {
-            Ok(true) => watch.lookout.forget(),
+            Ok(true) => watch.catalog.forget(),
             Ok(false) => {}
             Err(why) => {
                 watch.tried = Some((Instant::now(), why.clone()));
@@ -488,11 +488,11 @@ impl BackupScheduler {
             let changed = status.backup != making
                 || status.backups != said
                 || status.kept != self.stood
-                || status.sets_wrong != wrong;
+                || status.backups_wrong != wrong;
             status.backup = making;
             status.kept.clone_from(&self.stood);
             said.clone_into(&mut status.backups);
-            status.sets_wrong.clone_from(&wrong);
+            status.backups_wrong.clone_from(&wrong);
             changed
         });
     }

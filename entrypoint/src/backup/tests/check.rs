@@ -60,7 +60,7 @@ async fn what_is_wrong_with_a_file_is_found() {
     bench.lay(FILE, cut);
     wrong(
         &check(&bench.backup_store, &of(cut)).await,
-        "no whole shard snapshot",
+        "no complete shard snapshot",
     );
 }
 

@@ -7,7 +7,7 @@ use planner::records::backup::BackupPlan;
 
 use super::sample::{self, backup};
 use super::{LONG, bench};
-use crate::backup::cached_look::CachedLook;
+use crate::backup::cached_catalog::CachedCatalog;
 use crate::backup::catalog::{BackupCatalog, Known, look};
 use crate::store::testing::Fault;
 use crate::store::{Created, Op};
@@ -33,33 +33,33 @@ async fn a_look_with_a_gap_is_taken_anew_and_any_other_counts_until_something_ch
         there.unwrap()
     };
     let begun = Instant::now();
-    let mut lookout = CachedLook::default();
-    assert!(!lookout.counts(begun));
+    let mut catalog = CachedCatalog::default();
+    assert!(!catalog.counts(begun));
 
     // One read that fails, and no scheduled time would be taken for ever.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
-    lookout.saw(looked().await, begun);
+    catalog.saw(looked().await, begun);
     assert!(matches!(
-        lookout.last().unwrap().taken(),
+        catalog.last().unwrap().taken(),
         Observed::Unknown(_)
     ));
-    assert_eq!(lookout.unread_since(), Some(begun));
-    assert!(lookout.counts(begun));
-    assert!(!lookout.counts(begun + LATER));
+    assert_eq!(catalog.unread_since(), Some(begun));
+    assert!(catalog.counts(begun));
+    assert!(!catalog.counts(begun + LATER));
 
     // Again: it has been so since the first time.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
-    lookout.saw(looked().await, begun + LATER);
-    assert_eq!(lookout.unread_since(), Some(begun));
+    catalog.saw(looked().await, begun + LATER);
+    assert_eq!(catalog.unread_since(), Some(begun));
 
-    lookout.saw(looked().await, begun + LATER);
+    catalog.saw(looked().await, begun + LATER);
     assert!(matches!(
-        lookout.last().unwrap().taken(),
+        catalog.last().unwrap().taken(),
         Observed::Known(_)
     ));
-    assert_eq!(lookout.unread_since(), None);
-    assert!(lookout.counts(begun + 100 * LATER));
-    lookout.forget();
-    assert!(!lookout.counts(begun + LATER));
-    assert!(lookout.last().is_none());
+    assert_eq!(catalog.unread_since(), None);
+    assert!(catalog.counts(begun + 100 * LATER));
+    catalog.forget();
+    assert!(!catalog.counts(begun + LATER));
+    assert!(catalog.last().is_none());
 }

@@ -11,12 +11,12 @@ mod increments;
 mod lend;
 mod looking;
 mod pinning;
-mod proving;
 mod pruning;
 mod records;
 mod repository;
 mod s3;
 pub(crate) mod sample;
+mod verifying;
 
 use std::fs;
 use std::path::PathBuf;

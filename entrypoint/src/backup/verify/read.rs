@@ -156,7 +156,7 @@ async fn look(
 }
 
 fn no_archive(refusal: &Refusal) -> String {
-    format!("it is no whole shard snapshot: {}", chain(refusal))
+    format!("it is no complete shard snapshot: {}", chain(refusal))
 }
 
 /// The backup still counts: what is missing from it is missing from a backup.

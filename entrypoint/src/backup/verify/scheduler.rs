@@ -126,7 +126,7 @@ impl VerificationScheduler {
             return Ok(());
         };
         if self.mode == RepairMode::DryRun {
-            return Err("nothing is proven with dry-run".to_owned());
+            return Err("nothing is verified with dry-run".to_owned());
         }
         let awaited = match post.restoring {
             true => awaited(&self.client, &self.backup_store, &self.board).await?,
@@ -134,7 +134,7 @@ impl VerificationScheduler {
         };
         if post.restoring && awaited.is_none() {
             self.out = None;
-            return Err("the cluster is being restored: nothing is proven".to_owned());
+            return Err("the cluster is being restored: nothing is verified".to_owned());
         }
         if self.out.is_some() {
             return self.follow(&post).await;
@@ -147,7 +147,7 @@ impl VerificationScheduler {
         }
         if restore_request::reading(&self.client).await?.is_some() {
             // It needs the room, and the disk.
-            return Err("a restore by hand is under way: nothing is proven".to_owned());
+            return Err("a restore by hand is under way: nothing is verified".to_owned());
         }
         let there = self
             .backup_store
@@ -247,7 +247,7 @@ impl VerificationScheduler {
                 .map(|there| &there.details),
         };
         let Some(said) = said else {
-            return self.end("its task ends or is gone".to_owned()).await;
+            return self.end("its task ends or is dead".to_owned()).await;
         };
         let answer = said.verification.answer.as_ref();
         let stands = answer.filter(|answer| answer.order == out.order);

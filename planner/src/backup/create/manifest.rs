@@ -51,11 +51,11 @@ pub enum NoManifest {
 impl fmt::Display for NoManifest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OtherGeneration => f.write_str("it was planned in another life of the cluster"),
+            Self::OtherGeneration => f.write_str("it was planned in another generation"),
             Self::Unread(why) => write!(f, "the collections cannot be read: {why}"),
             Self::Empty => f.write_str("all its collections have been deleted"),
             Self::NothingWhole(all) => {
-                f.write_str("no collection is whole")?;
+                f.write_str("no collection is complete")?;
                 all.iter()
                     .try_for_each(|(name, missing)| write!(f, "; {name}: {missing}"))
             }
@@ -231,7 +231,7 @@ fn file(
         return Err(stray("it is of another backup"));
     }
     if part.generation != plan.source.generation {
-        return Err(stray("it was taken in another life of the cluster"));
+        return Err(stray("it was taken in another generation"));
     }
     if part.collection != planned.name {
         return Err(stray("it is of another collection"));

@@ -132,11 +132,11 @@ fn loss(backup: &UnfinishedBackup<'_>, planned: &PlannedCollection) -> Option<Co
 impl fmt::Display for GiveUpReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OtherGeneration => f.write_str("it was planned in another life of the cluster"),
+            Self::OtherGeneration => f.write_str("it was planned in another generation"),
             Self::TooOld { age } => write!(f, "it is not finished after {} s", age.as_secs()),
             Self::Overtaken { by } => write!(f, "backup {by} was planned meanwhile"),
             Self::NothingLeft(lost) => {
-                f.write_str("no collection can become whole any more")?;
+                f.write_str("no collection can become complete any more")?;
                 lost.iter()
                     .try_for_each(|(name, loss)| write!(f, "; {name}: {loss}"))
             }

@@ -118,11 +118,11 @@ impl fmt::Display for KeepReason {
                 write!(f, "{name}: bad, would be the newest of the {tier} {begin}")
             }
             Self::Failing(name) => write!(f, "{name}: backups are failing"),
-            Self::LastWhole(name) => write!(f, "{name}: the last whole copy"),
+            Self::LastWhole(name) => write!(f, "{name}: the last complete copy"),
             Self::ProvenCollection(name, level) => {
-                write!(f, "{name}: newest that is proven ({level})")
+                write!(f, "{name}: newest that is verified ({level})")
             }
-            Self::Proven(level) => write!(f, "newest that is proven as a whole ({level})"),
+            Self::Proven(level) => write!(f, "newest that is verified as a whole ({level})"),
             Self::Ends => f.write_str("newest of all: it says which collections have ended"),
         }
     }
@@ -133,7 +133,7 @@ impl fmt::Display for DeleteReason {
         match self {
             Self::Tombstoned => f.write_str("being deleted"),
             Self::Unfinished { age } => write!(f, "unfinished for {} s", age.as_secs()),
-            Self::Hollow => f.write_str("nothing in it is whole"),
+            Self::Hollow => f.write_str("nothing in it is complete"),
             Self::Outlived => f.write_str("newer backups have all that it has"),
         }
     }

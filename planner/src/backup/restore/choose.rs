@@ -309,7 +309,7 @@ impl fmt::Display for SkipReason {
             Self::Unfinished => f.write_str("it is not finished"),
             Self::OfOne => f.write_str("it is of one collection"),
             Self::Lacks(names) => write!(f, "it does not have {}", list(names)),
-            Self::NotWhole(names) => write!(f, "not whole in it: {}", list(names)),
+            Self::NotWhole(names) => write!(f, "not complete in it: {}", list(names)),
             Self::Failed(names) => write!(f, "found to be bad in it: {}", list(names)),
             Self::GivenUp => f.write_str("a restore from it failed twice"),
             Self::Fewer(names) => write!(

@@ -303,7 +303,10 @@ fn most_advanced(
 ) -> Result<(), String> {
     for (peer, report) in survivors {
         if standing.is_inside(*peer, report) && !report.details.quorum_lost {
-            return Err(format!("task {} rests and does not say why", report.task));
+            return Err(format!(
+                "task {} is stopped and does not say why",
+                report.task
+            ));
         }
     }
     let before = standing.before_us(survivors);

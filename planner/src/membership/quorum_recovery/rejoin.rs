@@ -98,7 +98,7 @@ pub(crate) fn decide(
         Child::Resting(why) => wait(Reason::Resting(why.clone())),
         Child::Stopped => rejoin_through_member(settings, memory, seen, &formed),
     };
-    let why = "Raft was begun anew on this disk to go over".to_owned();
+    let why = "Raft was begun anew on this disk to rejoin".to_owned();
     if memory.adrift >= settings.loss_timeout
         && matches!(
             decision.reason,

@@ -167,9 +167,9 @@ impl fmt::Display for CollectionFault {
         match self {
             Self::SecondFile(shard) => write!(f, "shard {shard} has two files"),
             Self::StrangeShard(shard) => write!(f, "it has no shard {shard}"),
-            Self::WholeWithout(shard) => write!(f, "it is called whole and lacks shard {shard}"),
+            Self::WholeWithout(shard) => write!(f, "it is called complete and lacks shard {shard}"),
             Self::Contradiction => {
-                f.write_str("whether it is whole and what is missing contradict each other")
+                f.write_str("whether it is complete and what is missing contradict each other")
             }
             Self::Unaccounted(shard) => {
                 write!(f, "shard {shard} is neither there nor named as missing")

@@ -175,7 +175,7 @@ pub(crate) fn baseless(
     let there = view.peers.get(&leaving.peer)?;
     match there.liveness {
         Liveness::Dead { .. } => return Some(Purpose::PeerDead),
-        // It cannot be emptied now, and whoever else is to go waits for it.
+        // It cannot be drained now, and whoever else is to go waits for it.
         Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }
             if lasted >= settings.patience =>
         {

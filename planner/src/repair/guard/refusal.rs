@@ -189,7 +189,7 @@ impl fmt::Display for Refusal {
             }
             Self::Target(peer) => write!(f, "peer {peer} cannot take a copy"),
             Self::NoRoom(peer) => write!(f, "the disk of peer {peer} has no room"),
-            Self::NotWhole(shard) => write!(f, "{shard} is not whole"),
+            Self::NotWhole(shard) => write!(f, "{shard} is not complete"),
             Self::Crowds(Some(zone)) => write!(f, "zone {zone} has enough copies"),
             Self::Crowds(None) => f.write_str("a zone is unknown"),
             Self::Healthy => f.write_str("both of its ends live and it moves"),
@@ -197,7 +197,7 @@ impl fmt::Display for Refusal {
             Self::GrantOut(grant) => {
                 write!(f, "task {} may {}, one at a time", grant.task.0, grant.kind)
             }
-            Self::OtherLeaves(task) => write!(f, "task {} is being emptied", task.0),
+            Self::OtherLeaves(task) => write!(f, "task {} is being drained", task.0),
             Self::NoReason => f.write_str("nothing says that it should go"),
             Self::Unprotected => f.write_str("nobody who could take a copy is protected from ECS"),
             Self::NotGranted => f.write_str("nobody has that permission"),

@@ -1,5 +1,8 @@
 //! Steps: drop the copies of dead peers and remove them from Raft; forget copies on peers that are
 //! not listed.
+//!
+//! A peer goes as soon as it is dead: silent for `ENTRYPOINT_DEAD_TIMEOUT`, with a second witness (`liveness_tracker.rs`).
+//! One with the last copy of a shard stays for `ENTRYPOINT_LOST_COPY_TIMEOUT`.
 
 use core::time::Duration;
 

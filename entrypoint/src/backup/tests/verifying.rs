@@ -85,7 +85,9 @@ async fn each_level_finds_what_it_can() {
     lay(&bench, &manifest);
     bench.lay(FILE, cut);
     let (level, wrong) = found(&bench, &manifest).await;
-    assert!(level == VerificationLevel::L1 && wrong.unwrap().contains("no whole shard snapshot"));
+    assert!(
+        level == VerificationLevel::L1 && wrong.unwrap().contains("no complete shard snapshot")
+    );
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use crate::store::{Key, Stuck};
 
 /// Where files wait for their turn.
 #[derive(Debug)]
-pub(in crate::backup) struct Desk {
+pub(in crate::backup) struct Turns {
     seats: usize,
     turn: Arc<Semaphore>,
     taken: Arc<Mutex<Vec<Taken>>>,
@@ -24,7 +24,7 @@ struct Taken {
     progress: Arc<Progress>,
 }
 
-impl Desk {
+impl Turns {
     /// One for so many files at a time.
     pub(in crate::backup) fn new(seats: usize) -> Self {
         Self {

@@ -10,12 +10,12 @@ const UNREAD: Duration = Duration::from_secs(15);
 
 /// What was seen, and since when a part of it has not been read.
 #[derive(Debug, Default)]
-pub struct CachedLook {
+pub struct CachedCatalog {
     last: Option<(BackupCatalog, Instant)>,
     unread: Option<Instant>,
 }
 
-impl CachedLook {
+impl CachedCatalog {
     /// Something has changed: what was seen counts no more.
     pub fn forget(&mut self) {
         self.last = None;
