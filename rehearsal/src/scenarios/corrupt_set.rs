@@ -170,11 +170,8 @@ async fn asked(world: &World) -> Result<Set, Failure> {
     let token = sets::ask(&leader, None).await?;
     let finished = || {
         let all = sets::all(world).ok()?;
-        all.into_iter().find(|set| {
-            let asked = set.plan.as_ref().and_then(|plan| plan.asked.as_ref());
-            (set.manifest.is_some() || set.tombstone)
-                && asked.is_some_and(|asked| asked.token.0 == token)
-        })
+        all.into_iter()
+            .find(|set| set.answers(&token) && (set.manifest.is_some() || set.tombstone))
     };
     world.aim("a backup by hand", PATIENCE, finished).await
 }

@@ -107,6 +107,11 @@ pub(super) fn followers(world: &World, but: &[&Arc<Task>]) -> Result<Vec<Arc<Tas
     Ok(tasks)
 }
 
+/// One task that does not lead.
+pub(super) fn follower(world: &World) -> Result<Arc<Task>, Failure> {
+    world.any(&followers(world, &[])?)
+}
+
 /// The end where no task dies unasked: nothing that was acknowledged is lost, and no read has failed.
 pub(super) async fn end_unnoticed(world: &World, points: Points) -> Result<(), Failure> {
     let tally = points.audit(world).await?;

@@ -265,10 +265,7 @@ async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure>
 
 /// Waits for the finished backup of this request.
 async fn made(world: &World, token: &str) -> Result<Set, Failure> {
-    let of = |set: &Set| {
-        let asked = set.plan.as_ref().and_then(|plan| plan.asked.as_ref());
-        asked.is_some_and(|asked| asked.token.0 == token)
-    };
+    let of = |set: &Set| set.answers(token);
     let finished = || {
         let all = sets::all(world).ok()?;
         all.into_iter()

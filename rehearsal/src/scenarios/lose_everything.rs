@@ -44,7 +44,20 @@ pub const SCENARIO: Scenario = Scenario {
                 bad.archives();
                 bad.allowed.events.push("restore.*");
             },
-            run: |world| Box::pin(newest_is_bad(world)),
+            run: |world| Box::pin(newest_is_bad(world, Set::spoil)),
+        },
+        Case {
+            name: "newest-packs-are-bad",
+            setup: |bad| {
+                setup(bad);
+                bad.allowed.events.extend([
+                    "restore.*",
+                    "set.not_lent",
+                    "set.mended",
+                    "proof.failed",
+                ]);
+            },
+            run: |world| Box::pin(newest_is_bad(world, Set::spoil_packs)),
         },
         Case {
             name: "newest-lacks-a-shard",
@@ -195,13 +208,16 @@ async fn described(world: &World) -> Result<(), Failure> {
     }
 }
 
-async fn newest_is_bad(world: &World) -> Result<(), Failure> {
+async fn newest_is_bad(
+    world: &World,
+    spoil: fn(&Set) -> anyhow::Result<()>,
+) -> Result<(), Failure> {
     let (points, then) = one_more(world, begin(world).await?).await?;
     // Of what the newest holds more than the one before it nothing is promised.
     let (mut points, _) = one_more(world, points).await?;
     let since = lose(world, &mut points, then).await?;
     let bad = newest(world)?;
-    bad.spoil().context("spoil a backup")?;
+    spoil(&bad).context("spoil a backup")?;
     world.fault(&[], format!("a byte of backup {} is another one", bad.id));
     let mut older = whole(world)?;
     older.retain(|set| set.id < bad.id);

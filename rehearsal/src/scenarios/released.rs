@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context;
+
 use super::corrupt_set::made;
 use super::prelude::*;
 use super::restore_beside::{asked, finished, restored, under};
@@ -48,6 +50,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     let backup = made_with(world, &points).await?;
 
     rolled(world, &points, THIS, "this version was rolled out").await?;
+    listed_and_verified(world, &backup.0).await?;
     restore(world, &points, backup, "from-the-released").await?;
     let backup = made_with(world, &points).await?;
 
@@ -60,6 +63,27 @@ async fn run(world: &World) -> Result<(), Failure> {
 async fn made_with(world: &World, points: &Points) -> Result<(Set, BTreeMap<u64, u64>), Failure> {
     let then = points.acknowledged();
     Ok((made(world).await?, then))
+}
+
+/// This version's commands read what the released one has written.
+async fn listed_and_verified(world: &World, set: &Set) -> Result<(), Failure> {
+    let (program, store) = (&world.leader()?.program, world.efs.records());
+    for verb in ["list", "verify"] {
+        let mut command = tokio::process::Command::new(program);
+        command.args(["backup", verb]).env_clear();
+        command.env("ENTRYPOINT_STORE", format!("file://{}", store.display()));
+        command.env("ENTRYPOINT_BACKUP_INTERVAL", "24h");
+        command.env("ENTRYPOINT_QDRANT_BIN", &world.qdrant.program);
+        let said = command.output().await.context("run the entrypoint")?;
+        let names = String::from_utf8_lossy(&said.stdout).contains(&set.id.to_string());
+        if !said.status.success() || !names {
+            return Err(Failure::new(
+                "an old backup is read",
+                format!("{verb}: {said:?}"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Brings it back beside what is served.

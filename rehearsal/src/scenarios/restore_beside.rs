@@ -8,7 +8,7 @@ use anyhow::Context;
 use entrypoint::backup::restore_request::Ask;
 use planner::records::{MARK, RestoreJob, RestoreJobState};
 
-use super::healing::{COLLECTION, Points, begin, followers, setup_of_several};
+use super::healing::{COLLECTION, Points, begin, follower, setup_of_several};
 use super::prelude::*;
 use crate::observe::ask;
 use crate::world::restores;
@@ -126,10 +126,6 @@ pub(super) fn under(name: &str) -> Ask {
         new_name: Some(name.into()),
         ..Ask::default()
     }
-}
-
-fn follower(world: &World) -> Result<Arc<Task>, Failure> {
-    world.any(&followers(world, &[])?)
 }
 
 /// The job as the leader's Qdrant has it.

@@ -4,7 +4,7 @@
 
 use anyhow::Context;
 
-use super::healing::{USUAL, begin, end, followers, setup_of_several};
+use super::healing::{USUAL, begin, end, follower, setup_of_several};
 use super::prelude::*;
 use crate::world::sets::{self, Set};
 
@@ -220,17 +220,9 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// A task that does not lead.
-fn follower(world: &World) -> Result<Arc<Task>, Failure> {
-    world.any(&followers(world, &[])?)
-}
-
 /// Waits for the finished backup of this request, which is the only one.
 async fn asked(world: &World, token: &str) -> Result<Set, Failure> {
-    let of = |set: &Set| {
-        let asked = set.plan.as_ref().and_then(|plan| plan.asked.as_ref());
-        asked.is_some_and(|asked| asked.token.0 == token)
-    };
+    let of = |set: &Set| set.answers(token);
     let finished = || {
         let all = sets::all(world).ok()?;
         let there: Vec<_> = all.into_iter().filter(of).collect();

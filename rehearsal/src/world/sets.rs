@@ -189,6 +189,12 @@ impl Set {
         Ok((100.0 * read / of, 100.0 * added / of))
     }
 
+    /// It was planned for the request with this token.
+    pub fn answers(&self, token: &str) -> bool {
+        let asked = self.plan.as_ref().and_then(|plan| plan.asked.as_ref());
+        asked.is_some_and(|asked| asked.token.0 == token)
+    }
+
     /// It has none of its records.
     pub fn is_bare(&self) -> bool {
         self.plan.is_none() && self.manifest.is_none() && !self.tombstone
@@ -258,6 +264,30 @@ impl Set {
         // In the name of the first entry: what cannot be unpacked Qdrant answers with 500.
         *bytes.first_mut().context("it is empty")? ^= 0xff;
         fs::write(&path, bytes).context("write a file")
+    }
+
+    /// Changes the first byte of each pack that it has added to the repository.
+    ///
+    /// # Errors
+    /// When it has added none, or they cannot be written.
+    pub fn spoil_packs(&self) -> Result<()> {
+        let written = |path: &Path| fs::metadata(path).and_then(|it| it.modified());
+        let from = written(&self.folder.join(layout::PLAN))?;
+        let made = from..=written(&self.folder.join(layout::MANIFEST))?;
+        let mut spoilt = 0;
+        for folder in fs::read_dir(self.folder.join("../../restic/data"))? {
+            for pack in fs::read_dir(folder?.path())? {
+                let pack = pack?.path();
+                if made.contains(&written(&pack)?) {
+                    let mut bytes = fs::read(&pack)?;
+                    *bytes.first_mut().context("a pack is empty")? ^= 0xff;
+                    fs::write(&pack, bytes)?;
+                    spoilt += 1;
+                }
+            }
+        }
+        anyhow::ensure!(spoilt > 0, "backup {} has added no pack", self.id);
+        Ok(())
     }
 
     /// Gives its manifest a format that nobody reads yet.

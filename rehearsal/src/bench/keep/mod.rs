@@ -244,10 +244,7 @@ impl Keep {
         let limit = Instant::now() + LIMIT;
         while Instant::now() < limit {
             let all = sets::all(&self.world)?;
-            let of = |set: &Set| {
-                let asked = set.plan.as_ref().and_then(|plan| plan.asked.as_ref());
-                asked.is_some_and(|asked| asked.token.0 == token)
-            };
+            let of = |set: &Set| set.answers(&token);
             match all.into_iter().find(of) {
                 Some(set) if set.tombstone => bail!("backup {} was given up", set.id),
                 Some(set) if set.manifest.is_some() => {
