@@ -22,7 +22,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-heal`, `bench-keep`, `bench-large`, `bench-many`, `bench-writes` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-writes` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -83,13 +83,13 @@ pub struct Args {
     /// Keep disks and logs
     #[arg(long)]
     pub keep: bool,
-    /// Points of `bench-keep` and `bench-large`
+    /// Points of `bench-backup` and `bench-large`
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: u64,
     /// Dimensions of each of them
     #[arg(long, default_value_t = 768, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub dim: u16,
-    /// Runs of `bench-form`, `bench-heal` and `bench-keep`, each with raw Qdrants and with ours
+    /// Runs of `bench-form`, `bench-repair` and `bench-backup`, each with raw Qdrants and with ours
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub runs: u16,
 }
@@ -99,6 +99,7 @@ pub struct Args {
 /// # Errors
 /// When the command itself is wrong or cannot begin.
 pub async fn main(mut args: Args) -> Result<ExitCode> {
+    args.scenario = todays_name(&args.scenario);
     if args.list {
         for scenario in ALL {
             println!("{:<26} {}", scenario.name, scenario.about);
@@ -142,18 +143,18 @@ pub async fn main(mut args: Args) -> Result<ExitCode> {
     let (tasks, runs, json) = (args.tasks.into(), args.runs.into(), args.json.as_deref());
     match args.scenario.as_str() {
         "bench-form" => return bench::form::main(&plan, tasks, runs, json).await,
-        "bench-heal" => return bench::heal::main(&plan, tasks, runs, json).await,
+        "bench-repair" => return bench::repair::main(&plan, tasks, runs, json).await,
         "bench-writes" => return bench::writes::main(&plan, runs).await,
-        "bench-large" => return bench::keep::large::main(&plan, tasks, args.points).await,
+        "bench-large" => return bench::backup::large::main(&plan, tasks, args.points).await,
         "bench-many" => {
             return bench::many::main(&plan, tasks, runs, plan.times.unwrap_or(300)).await;
         }
-        "bench-keep" => {
-            let amount = bench::keep::Amount {
+        "bench-backup" => {
+            let amount = bench::backup::Amount {
                 points: args.points,
                 dimensions: args.dim.into(),
             };
-            return bench::keep::main(&plan, tasks, runs, amount, json).await;
+            return bench::backup::main(&plan, tasks, runs, amount, json).await;
         }
         _ => {}
     }
@@ -182,6 +183,20 @@ pub async fn main(mut args: Args) -> Result<ExitCode> {
     } else {
         ExitCode::SUCCESS
     })
+}
+
+/// The names of the first release go on working.
+fn todays_name(name: &str) -> String {
+    let parts = name.split('/').map(|part| match part {
+        "corrupt-set" => "corrupt-backup".to_owned(),
+        "snapshots" => "backups".to_owned(),
+        "snapshots-store" => "backups-store".to_owned(),
+        "set" => "backup".to_owned(),
+        "bench-heal" => "bench-repair".to_owned(),
+        "bench-keep" => "bench-backup".to_owned(),
+        other => other.replace("steward", "controller"),
+    });
+    parts.collect::<Vec<_>>().join("/")
 }
 
 /// `NAME=VALUE`.
@@ -223,6 +238,21 @@ mod tests {
         let unknown = chosen("founder-dies/at-noon").unwrap_err().to_string();
         assert!(unknown.contains("no case `at-noon`"), "{unknown}");
         assert!(chosen("nonsense").is_err());
+    }
+
+    #[test]
+    fn old_names_still_choose() {
+        for old in [
+            "corrupt-set",
+            "snapshots/steward-dies",
+            "snapshots-store/full",
+            "insert-during-snapshot/set",
+        ] {
+            assert!(
+                chosen(old).is_err() && chosen(&todays_name(old)).is_ok(),
+                "{old}"
+            );
+        }
     }
 
     #[test]

@@ -71,9 +71,9 @@ pub struct Setup {
     pub older: bool,
     /// Whether it needs an entrypoint of a released version.
     pub released: bool,
-    /// Whether healing is what it is about: copies are watched, and the controller's times are
+    /// Whether repair is what it is about: copies are watched, and the controller's times are
     /// short.
-    pub heals: bool,
+    pub repairs: bool,
     /// How ECS runs the service.
     pub policy: Policy,
     /// No case takes longer, whatever it waits for.
@@ -120,7 +120,7 @@ impl Setup {
             programs: &[],
             older: false,
             released: false,
-            heals: false,
+            repairs: false,
             policy: POLICY,
             longest: Duration::from_secs(300),
             env: Vec::new(),

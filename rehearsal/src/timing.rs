@@ -29,10 +29,10 @@ pub const ENTRYPOINT: &[(&str, &str)] = &[
     ("ENTRYPOINT_CANARY", "off"),
 ];
 
-/// What the entrypoints of healing scenarios are told besides. As with the defaults, a peer is gone
+/// What the entrypoints of repair scenarios are told besides. As with the defaults, a peer is gone
 /// after many heartbeats, a last copy is waited for much longer, and a replacement task has time to
 /// start and to join.
-pub const HEAL: &[(&str, &str)] = &[
+pub const REPAIR: &[(&str, &str)] = &[
     ("ENTRYPOINT_DEAD_TIMEOUT", "3s"),
     ("ENTRYPOINT_LOST_COPY_TIMEOUT", "30s"),
     ("ENTRYPOINT_REPLACEMENT_WAIT", "10s"),
@@ -87,11 +87,11 @@ pub const ORPHAN: Duration = Duration::from_secs(2);
 /// How long a task that stood still must answer before it gets traffic again.
 pub const PROVEN: Duration = Duration::from_secs(3);
 /// `ENTRYPOINT_DEAD_TIMEOUT` above.
-pub const GONE: Duration = Duration::from_secs(3);
-/// How long a cluster may take to be healed after the last fault: proof of death, the replacement,
+pub const DEAD: Duration = Duration::from_secs(3);
+/// How long a cluster may take to be repaired after the last fault: proof of death, the replacement,
 /// an election, and a transfer that waits ten seconds for a dead address (docs/qdrant.md). Shorter
 /// than the minute for which the controller waits for what it has asked and does not see.
-pub const HEALED: Duration = Duration::from_secs(45);
+pub const REPAIRED: Duration = Duration::from_secs(45);
 /// How long one replacement of a rollout may take: a join, the evacuation of an old task, its end.
 pub const ROLL: Duration = Duration::from_secs(40);
 /// Between two looks at the copies of all shards.

@@ -1,11 +1,11 @@
 //! Figures of ours beside the same done by hand to the same Qdrant, in the same run.
 //! Owns: what the benchmarks share. Must not: judge what is fast enough.
 
+pub mod backup;
 pub mod form;
-pub mod heal;
-pub mod keep;
 pub mod many;
 mod raw;
+pub mod repair;
 pub mod writes;
 
 use anyhow::anyhow;

@@ -49,7 +49,7 @@ pub struct Task {
     /// When it was launched.
     pub launched: Instant,
     /// What it runs.
-    pub(super) program: PathBuf,
+    pub program: PathBuf,
     /// Its environment.
     pub(super) env: Vec<(String, String)>,
     pub(super) liveness: Mutex<Life>,

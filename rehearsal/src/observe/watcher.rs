@@ -1,4 +1,4 @@
-//! Watches the copies of every shard all the time, in scenarios that are about healing.
+//! Watches the copies of every shard all the time, in scenarios that are about repair.
 //! Owns: the loop of looks at copies. Must not: change anything, or decide what is broken.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use crate::verdict::copies::Watch;
 /// What a scenario has done to tasks, and what that did.
 #[derive(Debug, Default)]
 pub struct Harm {
-    /// Tasks that were killed, or paused and are not healed yet.
+    /// Tasks that were killed, or paused and are not repaired yet.
     pub tasks: BTreeSet<usize>,
     /// Copies on living tasks that Qdrant itself took out of service, over all views.
     pub deactivated: usize,
@@ -28,7 +28,7 @@ pub struct Harm {
     pub least: Option<usize>,
     /// Seconds during which a copy was on its way.
     pub transferring: f64,
-    /// Everything is lost: until that is healed collections are made, and made again.
+    /// Everything is lost: until that is repaired collections are made, and made again.
     pub lost: bool,
     /// Collections that are being restored: what there is of them may be thrown away and made again.
     pub unpromised: BTreeSet<String>,
@@ -133,7 +133,7 @@ impl Watcher {
         lock(&self.harm).transferring
     }
 
-    /// Everything is about to be lost: until that is healed no copy counts.
+    /// Everything is about to be lost: until that is repaired no copy counts.
     pub fn lost(&self) {
         lock(&self.harm).lost = true;
     }
@@ -143,8 +143,8 @@ impl Watcher {
         lock(&self.harm).unpromised.insert(collection.to_owned());
     }
 
-    /// What was harmed is healed: from now on the copies of these tasks count again.
-    pub fn healed(&self) {
+    /// What was harmed is repaired: from now on the copies of these tasks count again.
+    pub fn repaired(&self) {
         let mut harm = lock(&self.harm);
         harm.tasks.clear();
         harm.lost = false;

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::observe::story::Story;
 use crate::world::World;
-use crate::world::heal::HealFigures;
+use crate::world::repair::RepairFigures;
 
 /// Figures of one case; times in seconds.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -24,9 +24,10 @@ pub struct Figures {
     pub exits: BTreeMap<usize, String>,
     /// Generations with a formed record.
     pub formed: Vec<u64>,
-    /// What healing took, in cases about that.
+    /// What repair took, in cases about that.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub healing: Option<HealFigures>,
+    #[serde(rename = "healing")]
+    pub repairing: Option<RepairFigures>,
     /// How long the case took.
     pub took_s: f64,
     /// How many samples were judged.
@@ -77,7 +78,7 @@ pub fn figures(world: &World, story: &Story) -> Figures {
         replacements: launched.iter().filter_map(replacement).collect(),
         exits: exits.collect(),
         formed: world.efs.all_formed(),
-        healing: world.healing.figures(),
+        repairing: world.repairing.figures(),
         took_s: story.end,
         samples: story.looks,
         launched_s: launched,

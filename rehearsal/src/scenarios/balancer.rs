@@ -9,8 +9,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::healing::{COLLECTION, USUAL};
 use super::prelude::*;
+use super::repairing::{COLLECTION, USUAL};
 use super::rolling::{good, of_revision, setup};
 use crate::lock;
 use crate::world::API_KEY;
@@ -42,7 +42,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.create(&world.leader()?, COLLECTION, USUAL).await?;
     let fault = "the collection was created";
-    world.healed(fault, since, world.size()).await?;
+    world.repaired(fault, since, world.size()).await?;
 
     let balancer = Balancer::start(world).await?;
     let requests = Requests::start(balancer.address);

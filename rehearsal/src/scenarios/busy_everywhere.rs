@@ -4,8 +4,8 @@
 
 use nix::sys::signal::Signal;
 
-use super::healing::{begin, end};
 use super::prelude::*;
+use super::repairing::{begin, end};
 use crate::world::qdrants::who;
 
 /// See the head of this file.
@@ -27,10 +27,10 @@ pub const SCENARIO: Scenario = Scenario {
 };
 
 /// Longer than the time after which a generation may be taken for lost.
-const BUSY: Duration = timing::LOSS.saturating_add(timing::GONE);
+const BUSY: Duration = timing::LOSS.saturating_add(timing::DEAD);
 
 fn setup(setup: &mut Setup) {
-    super::healing::setup(setup);
+    super::repairing::setup(setup);
     // That nothing commits for so long is worth an alarm.
     setup.allowed.events = vec!["alarm", "qdrant.*", "action.failed"];
 }
@@ -43,7 +43,7 @@ async fn killed(world: &World) -> Result<(), Failure> {
         let since = world.timeline.now();
         world.signal_qdrants(&world.ecs.running(), Signal::SIGKILL, &why);
         world.nobody_is_replaced(timing::CLAIM).await?;
-        world.healed(&why, since, world.size()).await?;
+        world.repaired(&why, since, world.size()).await?;
     }
     world.same_as(&before)?;
     end(world, points).await
@@ -58,7 +58,7 @@ async fn busy(world: &World) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.signal_qdrants(&tasks, Signal::SIGCONT, "every Qdrant goes on");
     world
-        .healed("all Qdrants stood still", since, world.size())
+        .repaired("all Qdrants stood still", since, world.size())
         .await?;
     world.same_as(&before)?;
     end(world, points).await

@@ -1,13 +1,13 @@
 //! Proves nothing in particular, and by that what nobody thought of: faults chosen by the seed (`--seed`),
 //! one or two at a time, as many as `--faults` says or for as long as `--for` says. After each everything
-//! is healed and every copy compared with what was acknowledged, point by point.
+//! is repaired and every copy compared with what was acknowledged, point by point.
 //!
-//! What would lose data by its nature is not drawn: no more than two tasks are hit before that is healed.
+//! What would lose data by its nature is not drawn: no more than two tasks are hit before that is repaired.
 
 use std::time::Instant;
 
-use super::healing::{Points, begin_under, end};
 use super::prelude::*;
+use super::repairing::{Points, begin_under, end};
 use super::rolling::{good, setup};
 use super::victims::Who;
 use crate::dns::Mode;
@@ -162,14 +162,14 @@ async fn run(world: &World) -> Result<(), Failure> {
 
 /// Says what came of each kind of fault; gives how many points were wrong.
 fn tell(world: &World) -> usize {
-    let tried = world.healing.tried();
+    let tried = world.repairing.tried();
     for (name, tried) in &tried {
         world.step(format!("{name}: {tried}"));
     }
     tried.values().map(|tried| tried.wrong()).sum()
 }
 
-/// Makes faults at once, ends them, waits until all is healed and compares.
+/// Makes faults at once, ends them, waits until all is repaired and compares.
 async fn one(
     world: &World,
     points: &mut Points,
@@ -204,15 +204,15 @@ async fn one(
     }
     let direct = points.directly(&back, RETURNED).await?.len();
     world.rolled(begun, world.size()).await?;
-    let healed = world.timeline.now() - since;
+    let repaired = world.timeline.now() - since;
     let (gap, written) = (points.gap(), points.written() - before + direct as u64);
     let wrong = points.compare(world).await?;
     if !wrong.is_none() {
         world.step(format!("after {name}: {wrong}"));
     }
     world
-        .healing
-        .try_one(name, |tried| tried.add(written, healed, gap, &wrong));
+        .repairing
+        .try_one(name, |tried| tried.add(written, repaired, gap, &wrong));
     Ok(())
 }
 
@@ -231,7 +231,7 @@ async fn happen(world: &World, bad: Bad, hit: &[Arc<Task>]) -> Result<Vec<Arc<Ta
         Bad::Crash(who) => {
             tasks = who.choose(world, hit)?;
             for task in &tasks {
-                world.healing.harm(task);
+                world.repairing.harm(task);
                 world.fault(&[task], "kill -9 of its Qdrant alone");
                 task.crash();
             }

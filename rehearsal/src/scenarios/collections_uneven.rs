@@ -2,8 +2,8 @@
 //! dead peer is still listed (Qdrant places copies on it), while a task is missing. At rest every
 //! copy is there and in its zone.
 
-use super::healing::{Wanted, begin, end, setup};
 use super::prelude::*;
+use super::repairing::{Wanted, begin, end, setup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -55,7 +55,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         .create(&through, "with-the-dead", wanted(3, 2))
         .await?;
     let fault = "a collection was created beside a dead peer";
-    world.healed(fault, since, world.size()).await?;
+    world.repaired(fault, since, world.size()).await?;
 
     let since = world.timeline.now();
     world.create(&world.leader()?, "late", wanted(3, 3)).await?;
@@ -63,7 +63,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         .create(&world.leader()?, "one-copy", wanted(1, 1))
         .await?;
     world
-        .healed("two more collection", since, world.size())
+        .repaired("two more collection", since, world.size())
         .await?;
     end(world, points).await
 }

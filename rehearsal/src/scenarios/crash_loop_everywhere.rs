@@ -4,8 +4,8 @@
 
 use nix::sys::signal::Signal;
 
-use super::healing::{begin, end};
 use super::prelude::*;
+use super::repairing::{begin, end};
 use crate::world::qdrants::who;
 
 /// See the head of this file.
@@ -23,7 +23,7 @@ pub const SCENARIO: Scenario = Scenario {
 const BROKEN: Duration = timing::LOSS.saturating_mul(2);
 
 fn setup(setup: &mut Setup) {
-    super::healing::setup(setup);
+    super::repairing::setup(setup);
     setup.breakable_qdrant = true;
     // That nothing commits for so long is worth an alarm.
     setup.allowed.events = vec!["alarm", "qdrant.*", "action.failed"];
@@ -45,7 +45,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.fault(&[], "Qdrant starts again");
     world
-        .healed("no Qdrant started", since, world.size())
+        .repaired("no Qdrant started", since, world.size())
         .await?;
     world.same_as(&before)?;
     end(world, points).await

@@ -1,11 +1,11 @@
-//! Proves that one task whose Qdrant cannot run with what its disk holds is healed in place: by the
+//! Proves that one task whose Qdrant cannot run with what its disk holds is repaired in place: by the
 //! controller's permission its data is quarantined, it begins anew, and every copy is back, without
 //! a point lost and without a task replaced.
 
 use nix::sys::signal::Signal;
 
-use super::healing::{begin, end};
 use super::prelude::*;
+use super::repairing::{begin, end};
 use crate::world::qdrants::who;
 
 /// See the head of this file.
@@ -20,7 +20,7 @@ pub const SCENARIO: Scenario = Scenario {
 };
 
 fn setup(setup: &mut Setup) {
-    super::healing::setup(setup);
+    super::repairing::setup(setup);
     setup.breakable_qdrant = true;
     let more = [
         "alarm",
@@ -45,7 +45,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         "one Qdrant ends, and cannot run with its disk any more",
     );
     world
-        .until("the task is another peer", timing::HEALED, |sample| {
+        .until("the task is another peer", timing::REPAIRED, |sample| {
             let now = who(sample);
             let mut ours = now.iter().filter(|(number, ..)| *number == task.number);
             match ours.any(|it| it.1.is_some() && !before.contains(it)) {
@@ -55,7 +55,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         })
         .await?;
     world
-        .healed(
+        .repaired(
             "one Qdrant could not run with its disk",
             since,
             world.size(),

@@ -3,13 +3,13 @@
 
 use planner::records::backup::BackupOrigin;
 
-use super::healing::{Points, Wanted, begin_with};
 use super::lose_everything::nobody_served_less;
 use super::prelude::*;
+use super::repairing::{Points, Wanted, begin_with};
 use super::rolling;
 use crate::ecs::{agent, api};
 use crate::efs::Fault;
-use crate::world::sets::{self, Set};
+use crate::world::backups::{self, Backup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -87,7 +87,7 @@ const ONE: Wanted = Wanted {
 
 fn setup(setup: &mut Setup) {
     setup.size = 1;
-    setup.heals = true;
+    setup.repairs = true;
     setup.generations = 64;
     setup.env = vec![
         // No slot begins meanwhile: what is back is of the final backup.
@@ -126,11 +126,11 @@ async fn days(world: &World) -> Result<(), Failure> {
     let points = begin_with(world, ONE).await?;
     for day in 1..=world.times.unwrap_or(DAYS) {
         stop(world, &points).await?;
-        let set = last(world)?;
+        let backup = last(world)?;
         let took = start(world, BACK).await?;
         world.step(format!(
             "day {day}: set {} is back after {took:.1} s",
-            set.id
+            backup.id
         ));
         points.more(world, 30).await?;
     }
@@ -140,11 +140,11 @@ async fn days(world: &World) -> Result<(), Failure> {
 async fn killed(world: &World) -> Result<(), Failure> {
     let mut points = begin_with(world, ONE).await?;
     let then = points.acknowledged();
-    let begun = newest(world)?.map(|set| set.id);
-    let newer = || newest(world).ok()?.filter(|set| Some(set.id) > begun);
+    let begun = newest(world)?.map(|backup| backup.id);
+    let newer = || newest(world).ok()?.filter(|backup| Some(backup.id) > begun);
     // One that is finished now may have been planned before.
     let first = world.aim("a finished backup", timing::REST, newer).await?;
-    let next = || newest(world).ok()?.filter(|set| set.id > first.id);
+    let next = || newest(world).ok()?.filter(|backup| backup.id > first.id);
     world.aim("the next one", timing::REST, next).await?;
     points.more(world, 10).await?;
     points.halt().await?;
@@ -154,9 +154,9 @@ async fn killed(world: &World) -> Result<(), Failure> {
     world.kill_all(&tasks, "it is killed, not asked").await?;
     let since = world.timeline.now();
     world
-        .healed_within("it was killed", since, 1, RESTORED)
+        .repaired_within("it was killed", since, 1, RESTORED)
         .await?;
-    if newest(world)?.is_some_and(|set| is_final(&set)) {
+    if newest(world)?.is_some_and(|backup| is_final(&backup)) {
         return Err(Failure::new(
             "a killed task makes no final backup",
             "it did",
@@ -177,7 +177,7 @@ async fn start_first(world: &World) -> Result<(), Failure> {
 async fn same_disk(world: &World) -> Result<(), Failure> {
     let points = begin_with(world, ONE).await?;
     let task = world.leader()?;
-    world.healing.harm(&task);
+    world.repairing.harm(&task);
     world.watcher()?.lost();
     world.fault(&[&task], "SIGTERM; its disk stays");
     world.ecs.put_down(&task);
@@ -193,7 +193,7 @@ async fn same_disk(world: &World) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.ecs.bring_up(&task).await?;
     world
-        .healed_within("it was started again", since, 1, BACK)
+        .repaired_within("it was started again", since, 1, BACK)
         .await?;
     points.more(world, 30).await?;
     nobody_served_less(world, points).await
@@ -202,10 +202,10 @@ async fn same_disk(world: &World) -> Result<(), Failure> {
 async fn store_hangs(world: &World) -> Result<(), Failure> {
     let mut points = begin_with(world, ONE).await?;
     let then = points.acknowledged();
-    let begun = newest(world)?.map(|set| set.id);
-    let newer = || newest(world).ok()?.filter(|set| Some(set.id) > begun);
+    let begun = newest(world)?.map(|backup| backup.id);
+    let newer = || newest(world).ok()?.filter(|backup| Some(backup.id) > begun);
     let first = world.aim("a finished backup", timing::REST, newer).await?;
-    let next = || newest(world).ok()?.filter(|set| set.id > first.id);
+    let next = || newest(world).ok()?.filter(|backup| backup.id > first.id);
     world.aim("the next one", timing::REST, next).await?;
     points.halt().await?;
     points.fall_back(then);
@@ -240,7 +240,7 @@ async fn stop(world: &World, points: &Points) -> Result<(), Failure> {
 
 /// No task is wanted any more; it ends with 0 within its time.
 async fn down(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
-    world.healing.harm(task);
+    world.repairing.harm(task);
     world.watcher()?.lost();
     world.ecs.scale(0);
     // Drained first; protection is given back when ECS says that nobody is wanted.
@@ -261,27 +261,27 @@ async fn start(world: &World, bound: Duration) -> Result<f64, Failure> {
     let since = world.timeline.now();
     world.ecs.scale(1);
     world
-        .healed_within("one task was wanted again", since, 1, bound)
+        .repaired_within("one task was wanted again", since, 1, bound)
         .await?;
     Ok(world.timeline.now() - since)
 }
 
 /// The final backup, which is the newest and whole.
-fn last(world: &World) -> Result<Set, Failure> {
-    let set = newest(world)?.filter(is_final);
-    let set = set.ok_or_else(|| Failure::new("there is a final backup", "there is none"))?;
-    let points = set.prove()?;
-    world.step(format!("final backup {} of {points} points", set.id));
-    Ok(set)
+fn last(world: &World) -> Result<Backup, Failure> {
+    let backup = newest(world)?.filter(is_final);
+    let backup = backup.ok_or_else(|| Failure::new("there is a final backup", "there is none"))?;
+    let points = backup.verify()?;
+    world.step(format!("final backup {} of {points} points", backup.id));
+    Ok(backup)
 }
 
-fn newest(world: &World) -> Result<Option<Set>, Failure> {
-    let mut all = sets::all(world)?;
-    all.retain(|set| set.manifest.is_some() && !set.tombstone);
+fn newest(world: &World) -> Result<Option<Backup>, Failure> {
+    let mut all = backups::all(world)?;
+    all.retain(|backup| backup.manifest.is_some() && !backup.tombstone);
     Ok(all.pop())
 }
 
-fn is_final(set: &Set) -> bool {
-    let origin = set.manifest.as_ref().map(|manifest| manifest.origin);
+fn is_final(backup: &Backup) -> bool {
+    let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
     origin == Some(BackupOrigin::Stop)
 }

@@ -1,8 +1,8 @@
 //! Proves that a transfer whose target dies does not stand in the way: it is aborted, and the copy
 //! is made elsewhere.
 
-use super::healing::{begin, end, followers, setup_of_several};
 use super::prelude::*;
+use super::repairing::{begin, end, followers, setup_of_several};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -26,9 +26,9 @@ async fn run(world: &World) -> Result<(), Failure> {
         let (_, transfer) = look.transfers().into_iter().next()?;
         world.ecs.task(&format!("t{}", look.task_of(transfer.to)?))
     };
-    let target = world.aim("a transfer", timing::HEALED, target).await?;
+    let target = world.aim("a transfer", timing::REPAIRED, target).await?;
     world.kill(&target, "a copy is on its way to it").await?;
     let fault = "a member and then the target of its copy died";
-    world.healed(fault, since, world.size()).await?;
+    world.repaired(fault, since, world.size()).await?;
     end(world, points).await
 }

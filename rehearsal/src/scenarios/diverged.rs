@@ -9,10 +9,10 @@ use std::path::Path;
 
 use anyhow::Context;
 
-use super::healing;
 use super::prelude::*;
+use super::repairing;
 use crate::observe::sample::Sample;
-use crate::verdict::healed::Wanted;
+use crate::verdict::repaired::Wanted;
 use crate::world::points::ledger::Write;
 use crate::world::points::rest::Rest;
 
@@ -23,7 +23,7 @@ pub const SCENARIO: Scenario = Scenario {
     cases: &[Case {
         name: "",
         setup: |setup| {
-            healing::setup(setup);
+            repairing::setup(setup);
             setup.env = vec![("ENTRYPOINT_DIVERGENCE_INTERVAL", "500ms".to_owned())];
             let events = ["divergence.*", "peer.back", "steward.paused"];
             setup.allowed.events.extend(events);
@@ -38,16 +38,16 @@ const ONE_SHARD: Wanted = Wanted {
 };
 /// Found after four looks at rest, each half a second after the one before and as long itself; over after
 /// two transfers, of which the first may wait for a dead address (docs/qdrant.md).
-const FOUND: Duration = timing::HEALED;
+const FOUND: Duration = timing::REPAIRED;
 
 async fn run(world: &World) -> Result<(), Failure> {
     form(world).await?;
     let (leader, since) = (world.leader()?, world.timeline.now());
     world
-        .create(&leader, healing::COLLECTION, ONE_SHARD)
+        .create(&leader, repairing::COLLECTION, ONE_SHARD)
         .await?;
     world
-        .healed("the collection was created", since, world.size())
+        .repaired("the collection was created", since, world.size())
         .await?;
     let rest = Rest::new().context("build a client")?;
     write(&rest, &leader, 0..100, 1).await?;
@@ -86,7 +86,7 @@ async fn run(world: &World) -> Result<(), Failure> {
 
     let since = world.timeline.now();
     // So that the copy which is made anew is not held against the controller.
-    world.healing.harm(older);
+    world.repairing.harm(older);
     world.kill(other, "it holds all writes").await?;
     controller(&leader, false).await?;
     let watcher = world.watcher()?;
@@ -97,7 +97,7 @@ async fn run(world: &World) -> Result<(), Failure> {
             .next()
             .map(|(_, transfer)| transfer.clone())
     };
-    let first = world.aim("a transfer", timing::HEALED, transfer).await?;
+    let first = world.aim("a transfer", timing::REPAIRED, transfer).await?;
     if [first.from, first.to].contains(&peer) {
         let what = "the missing copy is made first, from one that has all writes";
         return Err(Failure::new(
@@ -106,9 +106,9 @@ async fn run(world: &World) -> Result<(), Failure> {
         ));
     }
     nothing_differs(world).await?;
-    world.healed("a holder died", since, world.size()).await?;
+    world.repaired("a holder died", since, world.size()).await?;
     for task in self::holders(world)? {
-        let points = rest.copy(&task, healing::COLLECTION, 0).await;
+        let points = rest.copy(&task, repairing::COLLECTION, 0).await;
         let points = points.context("read a copy")?;
         let whole = (0..100).map(|id| (id, if id < 10 { 2 } else { 1 }));
         if points != whole.collect::<BTreeMap<u64, u64>>() {
@@ -149,7 +149,7 @@ fn holders(world: &World) -> Result<Vec<Arc<Task>>, Failure> {
     let looks = world.watcher()?.looks();
     let look = looks.borrow().clone();
     let collections = look.newest().and_then(|holder| holder.collections.as_ref());
-    let collection = collections.and_then(|all| all.get(healing::COLLECTION));
+    let collection = collections.and_then(|all| all.get(repairing::COLLECTION));
     let copies = collection.and_then(|collection| collection.shards.get(&0));
     let peers: BTreeSet<u64> = copies
         .into_iter()
@@ -161,13 +161,13 @@ fn holders(world: &World) -> Result<Vec<Arc<Task>>, Failure> {
         let raft = raft.and_then(|holder| holder.raft.as_ref());
         raft.is_some_and(|raft| peers.contains(&raft.peer_id))
     };
-    let mut holders = healing::followers(world, &[])?;
+    let mut holders = repairing::followers(world, &[])?;
     holders.retain(holds);
     Ok(holders)
 }
 
 fn copy_of(task: &Task) -> std::path::PathBuf {
-    let collection = Path::new("storage/collections").join(healing::COLLECTION);
+    let collection = Path::new("storage/collections").join(repairing::COLLECTION);
     task.disk.join(collection).join("0")
 }
 
@@ -178,14 +178,14 @@ async fn write(
     version: u64,
 ) -> Result<(), Failure> {
     let points: Vec<Write> = ids.map(|id| Write { id, version }).collect();
-    rest.write(through, &healing::COLLECTION.into(), &points)
+    rest.write(through, &repairing::COLLECTION.into(), &points)
         .await
         .context("write points")?;
     Ok(())
 }
 
 async fn take_down(world: &World, task: &Arc<Task>, why: &str) {
-    world.healing.harm(task);
+    world.repairing.harm(task);
     world.fault(&[task], why);
     world.ecs.take_down(task);
     if let Some(process) = task.process() {
@@ -197,7 +197,7 @@ async fn back(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.ecs.bring_up(task).await?;
     world
-        .healed("the task came back", since, world.size())
+        .repaired("the task came back", since, world.size())
         .await
 }
 

@@ -64,7 +64,7 @@ async fn run(world: &World, back: Back) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.kill(&second, "nobody can witness it").await?;
     world
-        .never("no removal without a witness", timing::GONE * 3, |sample| {
+        .never("no removal without a witness", timing::DEAD * 3, |sample| {
             let listed = |view: &&crate::observe::sample::View| {
                 let raft = view.raft.as_ref().filter(|raft| raft.is_voter);
                 raft.is_some_and(|raft| !raft.peers.contains_key(&peer))

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::corrupt_set::made;
+use super::corrupt_backup::made;
 use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::{Direct, Weight};

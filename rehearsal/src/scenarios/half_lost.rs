@@ -1,9 +1,9 @@
 //! Proves that half of the voters can die at once: the other half goes on as the next generation with
 //! its data, whether replacements come at once or only later, and no empty one founds.
 
-use super::healing::begin;
 use super::prelude::*;
-use super::regrouping::{harm_all, no_replacements, of_zones, one_more, setup};
+use super::quorum_recovery::{harm_all, no_replacements, of_zones, one_more, setup};
+use super::repairing::begin;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -35,12 +35,12 @@ async fn run(world: &World, replaced: bool) -> Result<(), Failure> {
     if !replaced {
         let left = world.size() - lost.len();
         world
-            .healed("half died and nobody came", since, left)
+            .repaired("half died and nobody came", since, left)
             .await?;
         no_replacements(world, false);
     }
     world
-        .healed("half of the voters died", since, world.size())
+        .repaired("half of the voters died", since, world.size())
         .await?;
     points.more(world, 30).await?;
     one_more(world, points).await

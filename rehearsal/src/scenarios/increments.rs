@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::corrupt_set::made;
+use super::corrupt_backup::made;
 use super::prelude::*;
 use crate::direct::{Direct, Weight};
 use crate::world::API_KEY;

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::prelude::*;
 use crate::direct::{Direct, Weight};
-use crate::world::sets::{self, Set};
+use crate::world::backups::{self, Backup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -24,14 +24,14 @@ pub const SCENARIO: Scenario = Scenario {
     about: "a backup taken under inserts is an exact prefix of what was acknowledged; a collection snapshot only when patched",
     cases: &[
         Case {
-            name: "set",
+            name: "backup",
             setup,
-            run: |world| Box::pin(set_holds_a_prefix(world, false)),
+            run: |world| Box::pin(backup_holds_a_prefix(world, false)),
         },
         Case {
             name: "increment",
             setup,
-            run: |world| Box::pin(set_holds_a_prefix(world, true)),
+            run: |world| Box::pin(backup_holds_a_prefix(world, true)),
         },
         Case {
             name: "collection-snapshot",
@@ -176,20 +176,20 @@ impl Under {
     }
 }
 
-async fn set_holds_a_prefix(world: &World, increment: bool) -> Result<(), Failure> {
+async fn backup_holds_a_prefix(world: &World, increment: bool) -> Result<(), Failure> {
     let under = begin(world).await?;
     if increment {
-        made(world, &sets::ask(&under.task, Some(COUNTED)).await?).await?;
+        made(world, &backups::ask(&under.task, Some(COUNTED)).await?).await?;
         under.more(world).await?;
     }
     let before = under.acknowledged();
     let begun = Instant::now();
-    let token = sets::ask(&under.task, Some(COUNTED)).await?;
-    let set = made(world, &token).await?;
+    let token = backups::ask(&under.task, Some(COUNTED)).await?;
+    let backup = made(world, &token).await?;
     let after = under.acknowledged();
     let took = match increment {
         true => begun.elapsed().as_secs_f64(),
-        false => taking(world, &set)?,
+        false => taking(world, &backup)?,
     };
     under.more(world).await?;
     let under = under.halt().await?;
@@ -198,8 +198,8 @@ async fn set_holds_a_prefix(world: &World, increment: bool) -> Result<(), Failur
         .create(host, RESTORED, under.weight, 1, 1)
         .await
         .context("make the copy")?;
-    for (path, sha256) in set.files()? {
-        let location = format!("http://{host}:6336/v1/backups/{}/{path}", set.id);
+    for (path, sha256) in backup.files()? {
+        let location = format!("http://{host}:6336/v1/backups/{}/{path}", backup.id);
         let recovered = direct.recover(host, RESTORED, 0, &location, sha256.as_deref());
         recovered.await.context("restore the copy")?;
     }
@@ -215,8 +215,8 @@ async fn set_holds_a_prefix(world: &World, increment: bool) -> Result<(), Failur
 }
 
 /// How long the backup was taken; with the real Qdrant it must have been longer than two flushes.
-fn taking(world: &World, set: &Set) -> Result<f64, Failure> {
-    let took = set.lasted()?;
+fn taking(world: &World, backup: &Backup) -> Result<f64, Failure> {
+    let took = backup.lasted()?;
     if !world.standin && took < 2 * FLUSH {
         let detail = format!("{:.1} s, {} s between two flushes", took.as_secs_f64(), 1);
         return Err(Failure::new("it lasts for two flushes", detail));
@@ -264,12 +264,12 @@ async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure>
 }
 
 /// Waits for the finished backup of this request.
-async fn made(world: &World, token: &str) -> Result<Set, Failure> {
-    let of = |set: &Set| set.answers(token);
+async fn made(world: &World, token: &str) -> Result<Backup, Failure> {
+    let of = |backup: &Backup| backup.answers(token);
     let finished = || {
-        let all = sets::all(world).ok()?;
+        let all = backups::all(world).ok()?;
         all.into_iter()
-            .find(|set| of(set) && (set.manifest.is_some() || set.tombstone))
+            .find(|backup| of(backup) && (backup.manifest.is_some() || backup.tombstone))
     };
     world.aim("a backup by hand", PATIENCE, finished).await
 }

@@ -1,8 +1,8 @@
-//! Proves that healing can be repeated: tasks chosen by the seed die one after the other
+//! Proves that repair can be repeated: tasks chosen by the seed die one after the other
 //! (`--times`), and each time everything comes back.
 
-use super::healing::{begin, end, kill_and_heal, setup};
 use super::prelude::*;
+use super::repairing::{begin, end, kill_and_repair, setup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -21,7 +21,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     for time in 1..=times {
         let victim = world.any(&world.ecs.running())?;
         let why = format!("death {time} of {times}");
-        kill_and_heal(world, &points, &victim, &why).await?;
+        kill_and_repair(world, &points, &victim, &why).await?;
     }
     end(world, points).await
 }

@@ -1,8 +1,8 @@
 //! Proves that nothing hangs on the first task: the founder dies and is replaced, and all copies
 //! come back.
 
-use super::healing::{begin, end, kill_and_heal, setup};
 use super::prelude::*;
+use super::repairing::{begin, end, kill_and_repair, setup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -18,6 +18,6 @@ pub const SCENARIO: Scenario = Scenario {
 async fn run(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let founder = world.founder()?;
-    kill_and_heal(world, &points, &founder, "the first task died").await?;
+    kill_and_repair(world, &points, &founder, "the first task died").await?;
     end(world, points).await
 }

@@ -1,8 +1,8 @@
 //! Proves that the controller is no single point either: the task beside the Raft leader dies, and
 //! the next one finds the timers running.
 
-use super::healing::{begin, end, kill_and_heal, setup};
 use super::prelude::*;
+use super::repairing::{begin, end, kill_and_repair, setup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -18,6 +18,6 @@ pub const SCENARIO: Scenario = Scenario {
 async fn run(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let leader = world.leader()?;
-    kill_and_heal(world, &points, &leader, "the leader died").await?;
+    kill_and_repair(world, &points, &leader, "the leader died").await?;
     end(world, points).await
 }

@@ -1,8 +1,8 @@
 //! Proves that two tasks of different zones can die at once: four of six voters are a quorum, and
 //! each shard has a copy left.
 
-use super::healing::{begin, end, kill_all_and_heal, setup_of_several};
 use super::prelude::*;
+use super::repairing::{begin, end, kill_all_and_repair, setup_of_several};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -21,6 +21,6 @@ async fn run(world: &World) -> Result<(), Failure> {
     let mut others = world.ecs.running();
     others.retain(|task| task.zone != first.zone);
     let second = world.any(&others)?;
-    kill_all_and_heal(world, &[first, second], "two tasks died at once").await?;
+    kill_all_and_repair(world, &[first, second], "two tasks died at once").await?;
     end(world, points).await
 }

@@ -8,13 +8,13 @@ use entrypoint::backup::restore_request::Ask;
 use planner::records::RESTORE_KEY;
 use planner::records::backup::ids::BackupId;
 
-use super::healing::{COLLECTION, begin, setup_of_several};
 use super::prelude::*;
+use super::repairing::{COLLECTION, begin, setup_of_several};
 use crate::observe::ask;
+use crate::world::backups::{self, Backup};
 use crate::world::points::Points;
 use crate::world::points::rest::Target;
 use crate::world::restores;
-use crate::world::sets::{self, Set};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -44,7 +44,7 @@ pub const SCENARIO: Scenario = Scenario {
                 bad.archives();
                 bad.allowed.events.push("restore.*");
             },
-            run: |world| Box::pin(newest_is_bad(world, Set::spoil)),
+            run: |world| Box::pin(newest_is_bad(world, Backup::spoil)),
         },
         Case {
             name: "newest-packs-are-bad",
@@ -57,7 +57,7 @@ pub const SCENARIO: Scenario = Scenario {
                     "proof.failed",
                 ]);
             },
-            run: |world| Box::pin(newest_is_bad(world, Set::spoil_packs)),
+            run: |world| Box::pin(newest_is_bad(world, Backup::spoil_packs)),
         },
         Case {
             name: "newest-lacks-a-shard",
@@ -182,7 +182,7 @@ async fn described(world: &World) -> Result<(), Failure> {
     };
     world.create_key(&through, &key, 2, None).await?;
     let (what, tasks) = ("a key was created", world.size());
-    world.healed(what, since, tasks).await?;
+    world.repaired(what, since, tasks).await?;
     for (collection, field, alias) in [
         (TENANTS, "city", "people"),
         (COLLECTION, "colour", "things"),
@@ -210,7 +210,7 @@ async fn described(world: &World) -> Result<(), Failure> {
 
 async fn newest_is_bad(
     world: &World,
-    spoil: fn(&Set) -> anyhow::Result<()>,
+    spoil: fn(&Backup) -> anyhow::Result<()>,
 ) -> Result<(), Failure> {
     let (points, then) = one_more(world, begin(world).await?).await?;
     // Of what the newest holds more than the one before it nothing is promised.
@@ -220,8 +220,8 @@ async fn newest_is_bad(
     spoil(&bad).context("spoil a backup")?;
     world.fault(&[], format!("a byte of backup {} is another one", bad.id));
     let mut older = whole(world)?;
-    older.retain(|set| set.id < bad.id);
-    let from = older.pop().map(|set| set.id);
+    older.retain(|backup| backup.id < bad.id);
+    let from = older.pop().map(|backup| backup.id);
     let from = from.ok_or_else(|| Failure::new("there is an older backup", "there is none"))?;
     restored(world, points, since, from).await
 }
@@ -231,10 +231,10 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     // A backup in which nothing is complete is none.
     world
-        .create(&world.leader()?, TENANTS, super::healing::USUAL)
+        .create(&world.leader()?, TENANTS, super::repairing::USUAL)
         .await?;
     world
-        .healed("another collection", world.timeline.now(), world.size())
+        .repaired("another collection", world.timeline.now(), world.size())
         .await?;
     let (points, then) = one_more(world, points).await?;
     let (mut points, _) = one_more(world, points).await?;
@@ -248,10 +248,10 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
 async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     world
-        .create(&world.leader()?, TENANTS, super::healing::USUAL)
+        .create(&world.leader()?, TENANTS, super::repairing::USUAL)
         .await?;
     world
-        .healed("another collection", world.timeline.now(), world.size())
+        .repaired("another collection", world.timeline.now(), world.size())
         .await?;
     let (points, _) = one_more(world, points).await?;
     let (mut points, then) = one_more(world, points).await?;
@@ -309,18 +309,20 @@ pub(super) async fn one_more(
     points: Points,
 ) -> Result<(Points, BTreeMap<u64, u64>), Failure> {
     let then = points.acknowledged();
-    let begun = sets::all(world)?.last().map(|set| set.id);
+    let begun = backups::all(world)?.last().map(|backup| backup.id);
     let newer = || {
-        let all = sets::all(world).ok()?;
-        let mut newer = all.into_iter().filter(|set| Some(set.id) > begun);
-        newer.find(|set| set.manifest.is_some() && !set.tombstone)
+        let all = backups::all(world).ok()?;
+        let mut newer = all.into_iter().filter(|backup| Some(backup.id) > begun);
+        newer.find(|backup| backup.manifest.is_some() && !backup.tombstone)
     };
-    let set = world.aim("a finished backup", PATIENCE, newer).await?;
-    set.prove().with_context(|| format!("backup {}", set.id))?;
+    let backup = world.aim("a finished backup", PATIENCE, newer).await?;
+    backup
+        .verify()
+        .with_context(|| format!("backup {}", backup.id))?;
     let held = then.len();
     world.step(format!(
         "backup {} is whole; {held} points were there before",
-        set.id
+        backup.id
     ));
     points.more(world, 10).await?;
     Ok((points, then))
@@ -342,13 +344,13 @@ pub(super) async fn lose(
 }
 
 /// The finished backups, the oldest first.
-fn whole(world: &World) -> Result<Vec<Set>, Failure> {
-    let mut all = sets::all(world)?;
-    all.retain(|set| set.manifest.is_some() && !set.tombstone);
+fn whole(world: &World) -> Result<Vec<Backup>, Failure> {
+    let mut all = backups::all(world)?;
+    all.retain(|backup| backup.manifest.is_some() && !backup.tombstone);
     Ok(all)
 }
 
-pub(super) fn newest(world: &World) -> Result<Set, Failure> {
+pub(super) fn newest(world: &World) -> Result<Backup, Failure> {
     let newest = whole(world)?.pop();
     newest.ok_or_else(|| Failure::new("there is a backup", "there is none"))
 }
@@ -378,7 +380,7 @@ pub(super) async fn restored_within(
     let formed = || world.efs.formed(2).then_some(());
     world.aim(what, RESTORED, formed).await?;
     world
-        .healed_within("everything was lost", since, tasks, bound)
+        .repaired_within("everything was lost", since, tasks, bound)
         .await?;
     let took = world.timeline.now() - since;
     world.step(format!("restored {took:.1} s after everything was lost"));
@@ -391,7 +393,7 @@ pub(super) async fn restored_within(
     }
     let taken = taken(world).await?;
     if taken != from {
-        let detail = format!("set {taken:?} was restored, not {from}");
+        let detail = format!("backup {taken:?} was restored, not {from}");
         return Err(Failure::new("the right backup is restored", detail));
     }
     nobody_served_less(world, points).await
@@ -421,9 +423,9 @@ async fn taken(world: &World) -> Result<String, Failure> {
     let path = format!("/cluster/metadata/keys/{RESTORE_KEY}");
     let host = leader.address.to_string();
     let record = ask::qdrant(&client, &host, &path, &leader.api_key).await;
-    let set = record
+    let backup = record
         .as_ref()
         .and_then(|record| record.get("set")?.as_str());
     let none = || Failure::new("the restore is on record", format!("{record:?}"));
-    set.map(str::to_owned).ok_or_else(none)
+    backup.map(str::to_owned).ok_or_else(none)
 }

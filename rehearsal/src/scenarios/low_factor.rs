@@ -2,8 +2,8 @@
 //! defaults, one created with too few copies gets the rest, and both outlive the death of a task
 //! under load.
 
-use super::healing::{COLLECTION, USUAL, Wanted, end, kill_and_heal, setup, writing};
 use super::prelude::*;
+use super::repairing::{COLLECTION, USUAL, Wanted, end, kill_and_repair, setup, writing};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -27,6 +27,6 @@ async fn run(world: &World) -> Result<(), Failure> {
         .await?;
     let points = writing(world, "two collections were created", since).await?;
     let victim = ordinary(world)?;
-    kill_and_heal(world, &points, &victim, "a task died").await?;
+    kill_and_repair(world, &points, &victim, "a task died").await?;
     end(world, points).await
 }

@@ -2,9 +2,9 @@
 //! and out of DNS, for so long that the minority went on without it. On waking it takes no writes for
 //! longer than a bound, keeps its data aside and joins anew.
 
-use super::healing::begin;
 use super::prelude::*;
-use super::regrouping::{harm_all, of_zones, one_more, setup};
+use super::quorum_recovery::{harm_all, of_zones, one_more, setup};
+use super::repairing::begin;
 use crate::ecs::Names;
 use crate::ecs::cut::Cut;
 use crate::ecs::task::Pause;
@@ -42,7 +42,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     let all: Vec<&Arc<Task>> = away.iter().collect();
     world.fault(&all, "they stand still, out of reach and out of DNS");
     let left = world.size() - away.len();
-    world.healed("the majority vanished", since, left).await?;
+    world.repaired("the majority vanished", since, left).await?;
     points.more(world, 30).await?;
 
     harm_all(world);
@@ -55,7 +55,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     world.fault(&all, "they are back and go on");
     points.until_deaf(world, &away, FENCED).await?;
     world
-        .healed("the majority came back", since, world.size())
+        .repaired("the majority came back", since, world.size())
         .await?;
     if let Some(task) = away.iter().find(|task| !task.running()) {
         let detail = format!("{} has ended", task.name());

@@ -3,12 +3,14 @@
 
 mod address_reuse;
 mod all_restart;
+mod backups_store;
 mod balancer;
 mod busy_everywhere;
 mod chaos;
 mod cold_start;
 mod collections_uneven;
-mod corrupt_set;
+mod controller_dies_mid_plan;
+mod corrupt_backup;
 mod crash_loop_everywhere;
 mod crash_loop_one;
 mod daily_shutdown;
@@ -24,7 +26,6 @@ mod first_write;
 mod founder_dies;
 mod founder_sleeps;
 mod half_lost;
-mod healing;
 mod increments;
 mod insert_during_snapshot;
 mod key_rotated;
@@ -38,11 +39,12 @@ mod majority_returns;
 mod one;
 mod partition;
 mod qdrant_hangs;
+mod quorum_recovery;
 mod random_collections;
 mod rebalance_zones;
 mod records_swept;
-mod regrouping;
 mod released;
+mod repairing;
 mod replace_two;
 mod restore_beside;
 mod restore_interrupted;
@@ -57,13 +59,11 @@ mod rollout_without_protection;
 mod s3;
 mod scale_6_9_6;
 mod scale_to_zero;
+mod scheduled_backups;
 mod shard_keys;
 mod shared_snapshots;
 mod slow_peer;
-mod snapshots;
-mod snapshots_store;
 mod stagger;
-mod steward_dies_mid_plan;
 mod stop_all;
 mod stop_one;
 mod store_emptied;
@@ -151,7 +151,7 @@ pub const ALL: &[&Scenario] = &[
     &kill_any::SCENARIO,
     &kill_two::SCENARIO,
     &zone_loss::SCENARIO,
-    &steward_dies_mid_plan::SCENARIO,
+    &controller_dies_mid_plan::SCENARIO,
     &dead_during_transfer::SCENARIO,
     &slow_peer::SCENARIO,
     &watched::SCENARIO,
@@ -169,8 +169,8 @@ pub const ALL: &[&Scenario] = &[
     &collections_uneven::SCENARIO,
     &shard_keys::SCENARIO,
     &records_swept::SCENARIO,
-    &snapshots::SCENARIO,
-    &snapshots_store::SCENARIO,
+    &scheduled_backups::SCENARIO,
+    &backups_store::SCENARIO,
     &lose_everything::SCENARIO,
     &restore_interrupted::SCENARIO,
     &restore_resize::SCENARIO,
@@ -184,7 +184,7 @@ pub const ALL: &[&Scenario] = &[
     &random_collections::SCENARIO,
     &shared_snapshots::SCENARIO,
     &s3::SCENARIO,
-    &corrupt_set::SCENARIO,
+    &corrupt_backup::SCENARIO,
     &daily_shutdown::SCENARIO,
     &diverged::SCENARIO,
     &low_factor::SCENARIO,

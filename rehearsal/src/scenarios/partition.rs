@@ -2,8 +2,8 @@
 //! and when it comes back it is fenced within a bound, keeps its data aside and joins anew. The tasks
 //! vanish from the network and stand still, so that on waking they believe what they believed before.
 
-use super::healing::{begin, end, followers, setup_of_several};
 use super::prelude::*;
+use super::repairing::{begin, end, followers, setup_of_several};
 use crate::ecs::cut::Cut;
 use crate::ecs::task::Pause;
 
@@ -54,12 +54,12 @@ async fn run(world: &World, leader: bool) -> Result<(), Failure> {
     let since = world.timeline.now();
     let network = Cut::off(&cut, &world.network)?;
     for task in &cut {
-        world.healing.harm(task);
+        world.repairing.harm(task);
         task.pause(Pause::Whole);
     }
     world.fault(&cut.iter().collect::<Vec<_>>(), "cut off from all others");
     let left = world.size() - cut.len();
-    world.healed("two were cut off", since, left).await?;
+    world.repaired("two were cut off", since, left).await?;
     points.more(world, 30).await?;
     let peers: Vec<_> = cut.iter().map(|task| peer_of(world, task)).collect();
 
@@ -67,11 +67,13 @@ async fn run(world: &World, leader: bool) -> Result<(), Failure> {
     world.fault(&cut.iter().collect::<Vec<_>>(), "back again");
     drop(network);
     for task in &cut {
-        world.healing.harm(task);
+        world.repairing.harm(task);
         task.resume();
     }
     points.until_deaf(world, &cut, FENCED).await?;
-    world.healed("they came back", since, world.size()).await?;
+    world
+        .repaired("they came back", since, world.size())
+        .await?;
     for (task, before) in cut.iter().zip(peers) {
         let after = peer_of(world, task);
         if !task.running() || after.is_none() || after == before {

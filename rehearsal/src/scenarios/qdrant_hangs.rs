@@ -2,8 +2,8 @@
 
 use nix::sys::signal::Signal;
 
-use super::healing::{begin, end, setup_of_several};
 use super::prelude::*;
+use super::repairing::{begin, end, setup_of_several};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -42,6 +42,6 @@ async fn run(world: &World) -> Result<(), Failure> {
     world.step(world.aim("it is not ready", UNREADY, unready).await?);
     let since = world.timeline.now();
     world.kill(&hung, "ECS replaces what is not ready").await?;
-    world.healed("a Qdrant hung", since, world.size()).await?;
+    world.repaired("a Qdrant hung", since, world.size()).await?;
     end(world, points).await
 }

@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 
-use super::corrupt_set::made;
+use super::corrupt_backup::made;
 use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::Direct;

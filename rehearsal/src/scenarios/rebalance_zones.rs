@@ -2,8 +2,8 @@
 //! others; when it is back, ECS starts a task there and stops one elsewhere until all are even, and
 //! copies follow.
 
-use super::healing::end;
 use super::prelude::*;
+use super::repairing::end;
 use super::rolling::{begin, setup};
 
 /// See the head of this file.
@@ -29,7 +29,9 @@ async fn run(world: &World) -> Result<(), Failure> {
     tasks.retain(|task| task.zone == away);
     let since = world.timeline.now();
     world.kill_all(&tasks, "its zone is lost").await?;
-    world.healed("a zone was lost", since, world.size()).await?;
+    world
+        .repaired("a zone was lost", since, world.size())
+        .await?;
     points.more(world, 100).await?;
 
     let begun = world.rolls("zones were levelled")?;

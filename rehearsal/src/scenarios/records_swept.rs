@@ -13,7 +13,7 @@ pub const SCENARIO: Scenario = Scenario {
         name: "",
         setup: |setup| {
             setup.at_least = 3;
-            setup.heals = true;
+            setup.repairs = true;
             setup.allowed.events = vec!["peer.gone", "heal.failed"];
         },
         run: |world| Box::pin(run(world)),

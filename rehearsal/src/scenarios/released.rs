@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 
-use super::corrupt_set::made;
+use super::corrupt_backup::made;
 use super::prelude::*;
 use super::restore_beside::{asked, finished, restored, under};
 use super::rolling::{begin, end, of_revision};
 use super::two_versions::EVENTS;
 use crate::ecs::Change;
 use crate::older;
+use crate::world::backups::Backup;
 use crate::world::points::Points;
-use crate::world::sets::Set;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -60,13 +60,16 @@ async fn run(world: &World) -> Result<(), Failure> {
 }
 
 /// A backup by hand, and what was acknowledged before it.
-async fn made_with(world: &World, points: &Points) -> Result<(Set, BTreeMap<u64, u64>), Failure> {
+async fn made_with(
+    world: &World,
+    points: &Points,
+) -> Result<(Backup, BTreeMap<u64, u64>), Failure> {
     let then = points.acknowledged();
     Ok((made(world).await?, then))
 }
 
 /// This version's commands read what the released one has written.
-async fn listed_and_verified(world: &World, set: &Set) -> Result<(), Failure> {
+async fn listed_and_verified(world: &World, backup: &Backup) -> Result<(), Failure> {
     let (program, store) = (&world.leader()?.program, world.efs.records());
     for verb in ["list", "verify"] {
         let mut command = tokio::process::Command::new(program);
@@ -75,7 +78,7 @@ async fn listed_and_verified(world: &World, set: &Set) -> Result<(), Failure> {
         command.env("ENTRYPOINT_BACKUP_INTERVAL", "24h");
         command.env("ENTRYPOINT_QDRANT_BIN", &world.qdrant.program);
         let said = command.output().await.context("run the entrypoint")?;
-        let names = String::from_utf8_lossy(&said.stdout).contains(&set.id.to_string());
+        let names = String::from_utf8_lossy(&said.stdout).contains(&backup.id.to_string());
         if !said.status.success() || !names {
             return Err(Failure::new(
                 "an old backup is read",
@@ -90,10 +93,10 @@ async fn listed_and_verified(world: &World, set: &Set) -> Result<(), Failure> {
 async fn restore(
     world: &World,
     points: &Points,
-    (set, then): (Set, BTreeMap<u64, u64>),
+    (backup, then): (Backup, BTreeMap<u64, u64>),
     name: &str,
 ) -> Result<(), Failure> {
-    let job = asked(world, &set, under(name)).await?;
+    let job = asked(world, &backup, under(name)).await?;
     finished(world, &job).await?;
     restored(world, points, name, then).await
 }

@@ -8,11 +8,11 @@ use anyhow::Context;
 use entrypoint::backup::restore_request::Ask;
 use planner::records::{MARK, RestoreJob, RestoreJobState};
 
-use super::healing::{COLLECTION, Points, begin, follower, setup_of_several};
 use super::prelude::*;
+use super::repairing::{COLLECTION, Points, begin, follower, setup_of_several};
 use crate::observe::ask;
+use crate::world::backups::{self, Backup};
 use crate::world::restores;
-use crate::world::sets::{self, Set};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -25,7 +25,7 @@ pub const SCENARIO: Scenario = Scenario {
             run: |world| Box::pin(beside(world)),
         },
         Case {
-            name: "steward-dies",
+            name: "controller-dies",
             setup,
             run: |world| Box::pin(controller_dies(world)),
         },
@@ -79,43 +79,53 @@ pub(super) fn setup(setup: &mut Setup) {
 pub(super) struct Begun {
     pub(super) points: Points,
     pub(super) then: BTreeMap<u64, u64>,
-    pub(super) set: Set,
+    pub(super) backup: Backup,
 }
 
-pub(super) async fn with_a_set(world: &World) -> Result<Begun, Failure> {
+pub(super) async fn with_a_backup(world: &World) -> Result<Begun, Failure> {
     let points = begin(world).await?;
     let then = points.acknowledged();
-    let begun = sets::all(world)?.last().map(|set| set.id);
+    let begun = backups::all(world)?.last().map(|backup| backup.id);
     let newer = || {
-        let all = sets::all(world).ok()?;
-        let mut newer = all.into_iter().filter(|set| Some(set.id) > begun);
-        newer.find(|set| set.manifest.is_some() && !set.tombstone)
+        let all = backups::all(world).ok()?;
+        let mut newer = all.into_iter().filter(|backup| Some(backup.id) > begun);
+        newer.find(|backup| backup.manifest.is_some() && !backup.tombstone)
     };
-    let set = world.aim("a finished backup", PATIENCE, newer).await?;
-    set.prove().with_context(|| format!("backup {}", set.id))?;
+    let backup = world.aim("a finished backup", PATIENCE, newer).await?;
+    backup
+        .verify()
+        .with_context(|| format!("backup {}", backup.id))?;
     points.more(world, 10).await?;
-    Ok(Begun { points, then, set })
+    Ok(Begun {
+        points,
+        then,
+        backup,
+    })
 }
 
 /// Asks for the collection out of this backup, through a task that does not lead.
-pub(super) async fn asked(world: &World, set: &Set, more: Ask) -> Result<RestoreJob, Failure> {
+pub(super) async fn asked(
+    world: &World,
+    backup: &Backup,
+    more: Ask,
+) -> Result<RestoreJob, Failure> {
     let through = follower(world)?;
     let name = more.new_name.clone().map(|name| name.0);
-    let name = name.unwrap_or_else(|| format!("{COLLECTION}-{}", set.id));
+    let name = name.unwrap_or_else(|| format!("{COLLECTION}-{}", backup.id));
     world.watcher()?.unpromised(&name);
-    let job = restores::ask(&through, &of(set, more)).await?;
+    let job = restores::ask(&through, &of(backup, more)).await?;
     world.step(format!(
         "backup {} is restored by {}",
-        set.id,
+        backup.id,
         through.name()
     ));
     Ok(job)
 }
 
-fn of(set: &Set, more: Ask) -> Ask {
+fn of(backup: &Backup, more: Ask) -> Ask {
     Ask {
         owner: "rehearsal".to_owned(),
-        backup: Some(set.id),
+        backup: Some(backup.id),
         collection: Some(COLLECTION.into()),
         ..more
     }
@@ -187,14 +197,18 @@ pub(super) async fn finished(world: &World, job: &RestoreJob) -> Result<(), Fail
 }
 
 async fn beside(world: &World) -> Result<(), Failure> {
-    let Begun { points, then, set } = with_a_set(world).await?;
-    refused(world, &set).await?;
-    let job = asked(world, &set, under(BESIDE)).await?;
+    let Begun {
+        points,
+        then,
+        backup,
+    } = with_a_backup(world).await?;
+    refused(world, &backup).await?;
+    let job = asked(world, &backup, under(BESIDE)).await?;
     points.more(world, 10).await?;
     finished(world, &job).await?;
     restored(world, &points, BESIDE, then).await?;
     // Sets go on, and hold both.
-    let later = newer(world, &set).await?;
+    let later = newer(world, &backup).await?;
     let names = later.manifest.iter().flat_map(|there| &there.collections);
     let names: Vec<_> = names.map(|there| there.name.0.as_str()).collect();
     if names != [COLLECTION, BESIDE] {
@@ -207,8 +221,12 @@ async fn beside(world: &World) -> Result<(), Failure> {
 }
 
 async fn controller_dies(world: &World) -> Result<(), Failure> {
-    let Begun { points, then, set } = with_a_set(world).await?;
-    let job = asked(world, &set, under(BESIDE)).await?;
+    let Begun {
+        points,
+        then,
+        backup,
+    } = with_a_backup(world).await?;
+    let job = asked(world, &backup, under(BESIDE)).await?;
     let controller = at_work(
         world,
         &["is made", "are placed", "is filled", "are compared"],
@@ -218,28 +236,32 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
     world.kill(&controller, "its controller restores").await?;
     finished(world, &job).await?;
     world
-        .healed("the controller died", since, world.size())
+        .repaired("the controller died", since, world.size())
         .await?;
     restored(world, &points, BESIDE, then).await?;
     points.audit(world).await.map(drop)
 }
 
 async fn holder_dies(world: &World) -> Result<(), Failure> {
-    let Begun { points, then, set } = with_a_set(world).await?;
-    let job = asked(world, &set, under(BESIDE)).await?;
+    let Begun {
+        points,
+        then,
+        backup,
+    } = with_a_backup(world).await?;
+    let job = asked(world, &backup, under(BESIDE)).await?;
     at_work(world, &["are placed", "is filled", "are compared"]).await?;
     let holder = follower(world)?;
     let since = world.timeline.now();
     world.kill(&holder, "it holds what is restored").await?;
     finished(world, &job).await?;
-    world.healed("a holder died", since, world.size()).await?;
+    world.repaired("a holder died", since, world.size()).await?;
     restored(world, &points, BESIDE, then).await?;
     points.audit(world).await.map(drop)
 }
 
 async fn called_off(world: &World) -> Result<(), Failure> {
-    let Begun { points, set, .. } = with_a_set(world).await?;
-    let job = asked(world, &set, under(BESIDE)).await?;
+    let Begun { points, backup, .. } = with_a_backup(world).await?;
+    let job = asked(world, &backup, under(BESIDE)).await?;
     at_work(
         world,
         &["is made", "are placed", "is filled", "are compared"],
@@ -259,13 +281,13 @@ async fn called_off(world: &World) -> Result<(), Failure> {
     for task in world.ecs.running() {
         read_by(world, &task, &job).await?;
     }
-    let job = asked(world, &set, under(BESIDE)).await?;
+    let job = asked(world, &backup, under(BESIDE)).await?;
     finished(world, &job).await?;
     untouched(world, points).await
 }
 
 /// What would be in the way is refused, and nothing is written.
-async fn refused(world: &World, set: &Set) -> Result<(), Failure> {
+async fn refused(world: &World, backup: &Backup) -> Result<(), Failure> {
     for (more, says) in [
         (Ask::default(), "already"),
         (
@@ -278,7 +300,7 @@ async fn refused(world: &World, set: &Set) -> Result<(), Failure> {
         (under(COLLECTION), "already"),
     ] {
         let through = follower(world)?;
-        let done = restores::ask(&through, &of(set, more)).await;
+        let done = restores::ask(&through, &of(backup, more)).await;
         let words = match done {
             Ok(job) => return Err(Failure::new("it is refused", format!("{job:?}"))),
             Err(why) => format!("{why:#}"),
@@ -329,20 +351,22 @@ pub(super) async fn restored(
 
 /// The collection beside it has lost nothing, and nobody was refused.
 pub(super) async fn untouched(world: &World, points: Points) -> Result<(), Failure> {
-    super::healing::end_unnoticed(world, points).await
+    super::repairing::end_unnoticed(world, points).await
 }
 
-async fn newer(world: &World, set: &Set) -> Result<Set, Failure> {
+async fn newer(world: &World, backup: &Backup) -> Result<Backup, Failure> {
     let done = world.timeline.now();
-    let begun = sets::all(world)?.last().map_or(set.id, |last| last.id);
+    let begun = backups::all(world)?
+        .last()
+        .map_or(backup.id, |last| last.id);
     let newer = || {
-        let all = sets::all(world).ok()?;
+        let all = backups::all(world).ok()?;
         let mut all = all.into_iter();
         all.rfind(|other| other.manifest.is_some() && !other.tombstone && other.id > begun)
     };
     let later = world.aim("a later backup", PATIENCE, newer).await?;
     later
-        .prove()
+        .verify()
         .with_context(|| format!("backup {}", later.id))?;
     world.step(format!("backup {} after {done:.1} s", later.id));
     Ok(later)

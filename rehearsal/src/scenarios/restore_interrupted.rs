@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use super::healing::{USUAL, begin, followers};
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
 use super::prelude::*;
+use super::repairing::{USUAL, begin, followers};
 use super::restore_beside::at_work;
 use crate::observe::sample::View;
 
@@ -99,7 +99,7 @@ async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
         world.create(&world.leader()?, &name, USUAL).await?;
     }
     let what = "more collections were created";
-    world.healed(what, since, world.size()).await?;
+    world.repaired(what, since, world.size()).await?;
     let (mut points, then) = one_more(world, points).await?;
     let since = lose(world, &mut points, then).await?;
     let from = newest(world)?.id;

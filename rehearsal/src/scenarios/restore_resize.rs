@@ -1,8 +1,8 @@
 //! Proves that everything comes back into fewer tasks than it was lost from, and into more.
 
-use super::healing::begin;
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
 use super::prelude::*;
+use super::repairing::begin;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {

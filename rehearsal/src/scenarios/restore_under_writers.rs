@@ -3,10 +3,10 @@
 
 use serde_json::json;
 
-use super::healing::COLLECTION;
 use super::prelude::*;
+use super::repairing::COLLECTION;
 use super::restore_beside::{
-    BESIDE, Begun, asked, at_work, finished, get, restored, setup, under, untouched, with_a_set,
+    BESIDE, Begun, asked, at_work, finished, get, restored, setup, under, untouched, with_a_backup,
 };
 use entrypoint::backup::restore_request::Ask;
 
@@ -26,7 +26,7 @@ pub const SCENARIO: Scenario = Scenario {
             run: |world| Box::pin(replace(world, false)),
         },
         Case {
-            name: "replace-steward-dies",
+            name: "replace-controller-dies",
             setup,
             run: |world| Box::pin(replace(world, true)),
         },
@@ -37,13 +37,17 @@ pub const SCENARIO: Scenario = Scenario {
 const ALIAS: &str = "live";
 
 async fn switch(world: &World) -> Result<(), Failure> {
-    let Begun { points, then, set } = with_a_set(world).await?;
+    let Begun {
+        points,
+        then,
+        backup,
+    } = with_a_backup(world).await?;
     world.alias(COLLECTION, ALIAS).await?;
     let more = Ask {
         switch: true,
         ..under(BESIDE)
     };
-    let job = asked(world, &set, more).await?;
+    let job = asked(world, &backup, more).await?;
     finished(world, &job).await?;
     leads_to(world, ALIAS, BESIDE).await?;
     restored(world, &points, BESIDE, then).await?;
@@ -55,21 +59,21 @@ async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
     let Begun {
         mut points,
         then,
-        set,
-    } = with_a_set(world).await?;
+        backup,
+    } = with_a_backup(world).await?;
     world.alias(COLLECTION, ALIAS).await?;
     let more = Ask {
         replace: true,
         ..Ask::default()
     };
     // The writers go on; from the swap on they write to the restored one, under the old name.
-    let job = asked(world, &set, more).await?;
+    let job = asked(world, &backup, more).await?;
     if dies {
         let controller = at_work(world, &["is filled", "are compared"]).await?;
         world.kill(&controller, "its controller replaces").await?;
     }
     finished(world, &job).await?;
-    let name = format!("{COLLECTION}-{}", set.id);
+    let name = format!("{COLLECTION}-{}", backup.id);
     for old in [COLLECTION, ALIAS] {
         leads_to(world, old, &name).await?;
     }

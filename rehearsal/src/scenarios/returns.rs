@@ -6,11 +6,11 @@
 
 use futures::future::BoxFuture;
 
-use super::healing::{begin_under, end, setup_of_several};
 use super::prelude::*;
+use super::repairing::{begin_under, end, setup_of_several};
 use super::victims::Who;
 use crate::observe::copies::Look;
-use crate::verdict::healed::{voters, whole_with};
+use crate::verdict::repaired::{voters, whole_with};
 use crate::world::absence::Away;
 use crate::world::points::TURNOVER;
 
@@ -119,16 +119,16 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
     world.bring_back(absence);
     let direct = points.directly(&away, RETURNED).await?;
     // Who was not removed brings a copy too many: that is read as well, before anything is dropped or mended.
-    let wanted = world.healing.wanted();
+    let wanted = world.repairing.wanted();
     let back = |look: &Look| voters(look).and_then(|()| whole_with(look, &wanted, away.len()));
     world
-        .until_copies("all copies are Active", timing::HEALED, back)
+        .until_copies("all copies are Active", timing::REPAIRED, back)
         .await?;
     let wrong = points.compare(world).await?;
     // It goes when all were compared at rest, and its holder has stayed for as long as it was away.
     points.halt().await?;
     world
-        .healed_within("they came back", since, world.size(), REPLACED)
+        .repaired_within("they came back", since, world.size(), REPLACED)
         .await?;
     let last = direct.values().max().copied().unwrap_or_default();
     world.step(format!(

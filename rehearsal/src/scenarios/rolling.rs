@@ -1,9 +1,9 @@
 //! What every scenario about rollouts begins and ends with.
 //! Owns: their worlds, their steps. Must not: contain a scenario.
 
-use super::healing::begin_under;
-pub(super) use super::healing::{Points, end_unnoticed as end};
 use super::prelude::*;
+use super::repairing::begin_under;
+pub(super) use super::repairing::{Points, end_unnoticed as end};
 use crate::ecs::Change;
 use crate::ecs::deployment::Percent;
 use crate::ecs::{agent, api};
@@ -14,7 +14,7 @@ const MARK: &str = "REVISION_OF_THE_REHEARSAL";
 
 /// The usual world of a rollout: with task protection and the ECS API.
 pub(super) fn setup(setup: &mut Setup, minimum: usize, maximum: usize) {
-    super::healing::setup(setup);
+    super::repairing::setup(setup);
     setup.longest = Duration::from_secs(420);
     setup.policy.percent = Percent { minimum, maximum };
     // Tasks end and begin all the time: what was asked for may be done already. ECS refuses to

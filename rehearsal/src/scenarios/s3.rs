@@ -4,10 +4,10 @@
 
 use anyhow::Context;
 
-use super::healing::{begin, end_unnoticed, kill_and_heal, setup_of_several};
 use super::lose_everything::{lose, newest, one_more, restored};
 use super::prelude::*;
-use super::snapshots::{made, made_within};
+use super::repairing::{begin, end_unnoticed, kill_and_repair, setup_of_several};
+use super::scheduled_backups::{made, made_within};
 use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
 use crate::world::points::Points;
@@ -84,11 +84,11 @@ async fn founder_dies(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let first = made(world, None).await?;
     first
-        .prove()
+        .verify()
         .with_context(|| format!("backup {}", first.id))?;
-    kill_and_heal(world, &points, &world.founder()?, "the founder").await?;
+    kill_and_repair(world, &points, &world.founder()?, "the founder").await?;
     let next = made(world, Some(first)).await?;
-    next.prove()
+    next.verify()
         .with_context(|| format!("backup {}", next.id))?;
     points.audit(world).await.map(drop)
 }
@@ -100,12 +100,12 @@ async fn unreachable(world: &World) -> Result<(), Failure> {
         (Fault::Hang, "the bucket does not answer"),
         (Fault::ReadOnly, "the bucket answers 503 to everything"),
     ] {
-        last.prove()
+        last.verify()
             .with_context(|| format!("backup {}", last.id))?;
         out(world, &points, fault, what).await?;
         last = made_within(world, Some(last), AFTERWARDS).await?;
     }
-    last.prove()
+    last.verify()
         .with_context(|| format!("backup {}", last.id))?;
     end_unnoticed(world, points).await
 }

@@ -2,8 +2,8 @@
 //! one at a time and never fewer; when three are taken away again, copies move off first, where ECS
 //! lets them.
 
-use super::healing::{Wanted, begin_with, end_unnoticed};
 use super::prelude::*;
+use super::repairing::{Wanted, begin_with, end_unnoticed};
 use super::rolling::{setup, setup_blind};
 
 /// See the head of this file.
@@ -38,7 +38,7 @@ async fn up(world: &World) -> Result<(), Failure> {
     end_unnoticed(world, points).await
 }
 
-async fn grown(world: &World) -> Result<super::healing::Points, Failure> {
+async fn grown(world: &World) -> Result<super::repairing::Points, Failure> {
     // One copy for every task of the larger cluster, so that each newcomer has to get one.
     let more = world.size() * 3 / 2;
     let wanted = Wanted {

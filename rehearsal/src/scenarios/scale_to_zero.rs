@@ -87,7 +87,7 @@ async fn run(world: &World, apart: Duration) -> Result<(), Failure> {
     let points = begin(world).await?;
     world.watcher()?.lost();
     for task in world.ecs.running() {
-        world.healing.harm(&task);
+        world.repairing.harm(&task);
     }
     if !apart.is_zero() {
         for left in (1..world.size()).rev() {
@@ -106,18 +106,20 @@ async fn run(world: &World, apart: Duration) -> Result<(), Failure> {
         }
     }
     world.step(format!("all ended with 0 within {took:.1} s"));
-    let set = newest(world)?;
-    let origin = set.manifest.as_ref().map(|manifest| manifest.origin);
+    let backup = newest(world)?;
+    let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
     if origin != Some(BackupOrigin::Stop) {
-        let detail = format!("the newest, {}, is of {origin:?}", set.id);
+        let detail = format!("the newest, {}, is of {origin:?}", backup.id);
         return Err(Failure::new("there is a final backup", detail));
     }
-    let held = set.prove()?;
-    world.step(format!("final backup {} of {held} points", set.id));
+    let held = backup.verify()?;
+    world.step(format!("final backup {} of {held} points", backup.id));
     let since = world.timeline.now();
     world.ecs.scale(world.size());
     let what = "tasks were wanted again";
-    world.healed_within(what, since, world.size(), BACK).await?;
+    world
+        .repaired_within(what, since, world.size(), BACK)
+        .await?;
     let took = world.timeline.now() - since;
     world.step(format!("all is back after {took:.1} s"));
     points.more(world, 30).await?;

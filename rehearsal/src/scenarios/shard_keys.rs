@@ -3,8 +3,8 @@
 //! whatever is created, deleted or killed, at rest every shard of every key has its copies, one in each
 //! zone, and every point of every key is there.
 
-use super::healing::{end, kill_and_heal, setup};
 use super::prelude::*;
+use super::repairing::{end, kill_and_repair, setup};
 use crate::world::points::rest::Target;
 use crate::world::points::{LIGHT, Points};
 
@@ -44,7 +44,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     world.create_key(&through, &key("early"), 2, None).await?;
     let early = Points::start(world, key("early"), LIGHT).await?;
     world
-        .healed("a first key was created", since, world.size())
+        .repaired("a first key was created", since, world.size())
         .await?;
     early.more(world, BETWEEN).await?;
 
@@ -57,7 +57,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     world.create_key(&through, &key("late"), 2, None).await?;
     let late = Points::start(world, key("late"), LIGHT).await?;
     let fault = "a key was created beside a dead peer";
-    world.healed(fault, since, world.size()).await?;
+    world.repaired(fault, since, world.size()).await?;
 
     let since = world.timeline.now();
     let single = key("single");
@@ -66,11 +66,11 @@ async fn run(world: &World) -> Result<(), Failure> {
         .await?;
     let single = Points::start(world, single, LIGHT).await?;
     world
-        .healed("a key asked for one copy", since, world.size())
+        .repaired("a key asked for one copy", since, world.size())
         .await?;
 
     let victim = world.any(&world.ecs.running())?;
-    kill_and_heal(world, &early, &victim, "a task died under all keys").await?;
+    kill_and_repair(world, &early, &victim, "a task died under all keys").await?;
     for points in [early, late, single] {
         end(world, points).await?;
     }

@@ -1,8 +1,8 @@
 //! Proves that slow is not dead: a member that stands still for less than the gone time-out keeps
 //! its place in Raft and is whole again by itself.
 
-use super::healing::{begin, end, followers, setup};
 use super::prelude::*;
+use super::repairing::{begin, end, followers, setup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -31,9 +31,9 @@ async fn run(world: &World) -> Result<(), Failure> {
     let before = voters(world)?;
     let slow = world.any(&followers(world, &[])?)?;
     let since = world.timeline.now();
-    world.freeze(&slow, timing::GONE * 2 / 3).await;
+    world.freeze(&slow, timing::DEAD * 2 / 3).await;
     let fault = "a member stood still";
-    world.healed(fault, since, world.size()).await?;
+    world.repaired(fault, since, world.size()).await?;
     let after = voters(world)?;
     if before != after || !slow.running() {
         let detail = format!("before {before:?}, after {after:?}");

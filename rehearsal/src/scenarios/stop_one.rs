@@ -1,8 +1,8 @@
 //! Proves the hand-over: a task that is asked to stop leaves the cluster before it ends. Its copies
 //! are made elsewhere at once, nobody waits for the gone time-out, and no read fails.
 
-use super::healing::{Wanted, begin, begin_with, end, end_unnoticed, setup};
 use super::prelude::*;
+use super::repairing::{Wanted, begin, begin_with, end, end_unnoticed, setup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -67,7 +67,7 @@ async fn run(
         world.timeline.now() - since
     ));
     world
-        .healed("a task was stopped", since, world.size())
+        .repaired("a task was stopped", since, world.size())
         .await?;
     points.more(world, 30).await?;
     end_unnoticed(world, points).await
@@ -91,7 +91,7 @@ async fn only_copy(world: &World) -> Result<(), Failure> {
         })
         .await?;
     world
-        .healed("a task was stopped", since, world.size())
+        .repaired("a task was stopped", since, world.size())
         .await?;
     end(world, points).await
 }

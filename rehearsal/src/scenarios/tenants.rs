@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::corrupt_set::made;
+use super::corrupt_backup::made;
 use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::Direct;
@@ -135,7 +135,7 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
             .ok_or_else(|| sample.describe())
     };
     world
-        .until("the dead peer is removed", timing::HEALED, removed)
+        .until("the dead peer is removed", timing::REPAIRED, removed)
         .await
         .map(drop)
 }

@@ -2,8 +2,8 @@
 //! (`--times`), every copy comes back each time, and nothing grows with their number: not the store,
 //! not the list of peers, not the memory of a task that lived through all of them.
 
-use super::healing::{Points, begin, end, setup};
 use super::prelude::*;
+use super::repairing::{Points, begin, end, setup};
 use crate::ecs::process;
 
 /// See the head of this file.
@@ -15,7 +15,7 @@ pub const SCENARIO: Scenario = Scenario {
         setup: |world| {
             setup(world);
             // Hundreds of stops on a machine that does other things as well: one may not fit into its
-            // ten seconds. What it left short of copies is healed, or this scenario fails.
+            // ten seconds. What it left short of copies is repaired, or this scenario fails.
             let events = ["heal.failed", "handover.short"];
             world.allowed.events.extend(events);
             world.longest = Duration::from_secs(6 * 3600);
@@ -53,7 +53,7 @@ async fn run(world: &World) -> Result<(), Failure> {
             .exists()
             .then_some(())
     };
-    world.aim("peers.json", timing::HEALED, listed).await?;
+    world.aim("peers.json", timing::REPAIRED, listed).await?;
     let files = world.efs.files();
     // What fills up in the first few replacements is no growth.
     let mut first = None;
@@ -101,6 +101,6 @@ async fn replace(
             world.aim("its end", timing::STOP * 2, over).await?;
         }
     }
-    world.healed(&why, since, world.size()).await?;
+    world.repaired(&why, since, world.size()).await?;
     points.more(world, 10).await
 }

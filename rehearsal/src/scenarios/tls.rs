@@ -1,5 +1,5 @@
 //! Proves that a cluster with TLS is one like any other, with certificates that its tasks make: peers that speak it form,
-//! heal and keep every write; and with TLS on every port clients are answered over it, also by a task that came later.
+//! repair and keep every write; and with TLS on every port clients are answered over it, also by a task that came later.
 //! Rollouts switch it on and off under writes.
 
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 
-use super::healing::{begin, end, kill_and_heal, setup};
 use super::prelude::*;
+use super::repairing::{begin, end, kill_and_repair, setup};
 use super::rolling;
 use crate::ecs::Change;
 
@@ -66,7 +66,7 @@ const POINTS: u64 = 100;
 async fn between_peers(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let victim = ordinary(world)?;
-    kill_and_heal(world, &points, &victim, "a task died").await?;
+    kill_and_repair(world, &points, &victim, "a task died").await?;
     end(world, points).await
 }
 

@@ -9,20 +9,20 @@ use anyhow::Context;
 use entrypoint::backup::restore_request::Ask;
 use planner::records::backup::VerificationLevel;
 
-use super::corrupt_set::made;
-use super::healing::{COLLECTION, Points, begin, begin_under, end, setup_of_several};
+use super::corrupt_backup::made;
 use super::lose_everything::{lose, restored_within};
 use super::prelude::*;
+use super::repairing::{COLLECTION, Points, begin, begin_under, end, setup_of_several};
 use super::restore_beside::{asked, finished, restored, under};
 use super::rolling::of_revision;
 use crate::ecs::Change;
 use crate::ecs::deployment::Percent;
 use crate::older;
 use crate::tools::Qdrant;
+use crate::world::backups::{self, Backup};
 use crate::world::carried::Carried;
 use crate::world::deletions::Deletions;
 use crate::world::points::TURNOVER;
-use crate::world::sets::{self, Set};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -63,7 +63,7 @@ pub(super) const EVENTS: [&str; 8] = [
     "store.lost",
 ];
 
-fn setup(setup: &mut Setup, proofs: &str) {
+fn setup(setup: &mut Setup, verifications: &str) {
     setup_of_several(setup);
     setup.at_least = 4;
     setup.older = true;
@@ -77,7 +77,7 @@ fn setup(setup: &mut Setup, proofs: &str) {
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h".to_owned()),
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
-        ("ENTRYPOINT_BACKUP_VERIFY", proofs.to_owned()),
+        ("ENTRYPOINT_BACKUP_VERIFY", verifications.to_owned()),
     ];
     let events = ["handover.short", "protection.*"];
     setup.allowed.events.extend(events);
@@ -127,7 +127,7 @@ async fn there_and_back(world: &World) -> Result<(), Failure> {
 async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
     let older = older::beside(&world.qdrant, world.folder())?;
     let points = begin(world).await?;
-    let (set, then) = backup(world, &points, &world.qdrant).await?;
+    let (backup, then) = backup(world, &points, &world.qdrant).await?;
     let program = older.program.display().to_string();
     world.ecs.change(BINARY, &program);
     let mut points = points;
@@ -136,19 +136,21 @@ async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
         world,
         points,
         since,
-        set.id,
+        backup.id,
         world.size(),
         TRIED_AND_RESTORED,
     )
     .await?;
     let release = older::release(&older)?;
-    let all = sets::all(world)?;
-    let again = all.iter().find(|there| there.id == set.id);
-    let proofs = again.context("the backup is still there")?.proofs()?;
-    let tried = proofs
-        .iter()
-        .filter(|proof| proof.level == VerificationLevel::L2 && proof.qdrant == release);
-    let files = set.files()?.len();
+    let all = backups::all(world)?;
+    let again = all.iter().find(|there| there.id == backup.id);
+    let verifications = again
+        .context("the backup is still there")?
+        .verifications()?;
+    let tried = verifications.iter().filter(|verification| {
+        verification.level == VerificationLevel::L2 && verification.qdrant == release
+    });
+    let files = backup.files()?.len();
     match tried.count() {
         tried if tried >= files => Ok(()),
         tried => {
@@ -166,22 +168,24 @@ async fn backup(
     world: &World,
     points: &Points,
     by: &Qdrant,
-) -> Result<(Set, BTreeMap<u64, u64>), Failure> {
+) -> Result<(Backup, BTreeMap<u64, u64>), Failure> {
     let then = points.acknowledged();
-    let set = made(world).await?;
-    set.prove().with_context(|| format!("backup {}", set.id))?;
+    let backup = made(world).await?;
+    backup
+        .verify()
+        .with_context(|| format!("backup {}", backup.id))?;
     let release = older::release(by)?;
-    let made_by = set
+    let made_by = backup
         .manifest
         .as_ref()
         .map(|made| made.source.qdrant.as_str());
     if made_by != Some(release.as_str()) {
-        let detail = format!("backup {} says {made_by:?}, not {release}", set.id);
+        let detail = format!("backup {} says {made_by:?}, not {release}", backup.id);
         return Err(Failure::new("a backup says which Qdrant made it", detail));
     }
-    world.step(format!("backup {} is of Qdrant {release}", set.id));
+    world.step(format!("backup {} is of Qdrant {release}", backup.id));
     points.more(world, 10).await?;
-    Ok((set, then))
+    Ok((backup, then))
 }
 
 /// Waits until every task is of this revision, with one of them lost in the middle and points that come and go.
@@ -226,12 +230,12 @@ fn over(world: &World) -> usize {
 async fn restore(
     world: &World,
     points: &Points,
-    set: &Set,
+    backup: &Backup,
     then: BTreeMap<u64, u64>,
     wanted: Ask,
 ) -> Result<(), Failure> {
     let name = wanted.new_name.clone().context("it has a name")?;
-    let job = asked(world, set, wanted).await?;
+    let job = asked(world, backup, wanted).await?;
     finished(world, &job).await?;
     restored(world, points, &name.0, then).await
 }

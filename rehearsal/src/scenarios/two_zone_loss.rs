@@ -1,9 +1,9 @@
 //! Proves that two of three zones can be lost at once: the third goes on as the next generation with
 //! the one copy of every shard that it holds, and the replacements get theirs from there.
 
-use super::healing::begin;
 use super::prelude::*;
-use super::regrouping::{harm_all, of_zones, one_more, setup};
+use super::quorum_recovery::{harm_all, of_zones, one_more, setup};
+use super::repairing::begin;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -24,7 +24,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         .kill_all(&of_zones(world, 2, 0), "two zones are lost")
         .await?;
     world
-        .healed("two zones were lost", since, world.size())
+        .repaired("two zones were lost", since, world.size())
         .await?;
     points.more(world, 30).await?;
     one_more(world, points).await

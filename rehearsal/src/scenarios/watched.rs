@@ -7,8 +7,8 @@ use entrypoint::canary::Outcome;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::healing::{COLLECTION, USUAL, followers};
 use super::prelude::*;
+use super::repairing::{COLLECTION, USUAL, followers};
 use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::observe::ask;
@@ -21,7 +21,7 @@ pub const SCENARIO: Scenario = Scenario {
         Case {
             name: "",
             setup: |setup| {
-                super::healing::setup(setup);
+                super::repairing::setup(setup);
                 setup.env.push(("ENTRYPOINT_CANARY", "10s".to_owned()));
             },
             run: |world| Box::pin(run(world)),
@@ -53,7 +53,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         world.create(&world.leader()?, name, USUAL).await?;
     }
     world
-        .healed("the collection was created", since, world.size())
+        .repaired("the collection was created", since, world.size())
         .await?;
     canary(world).await?;
 
@@ -102,7 +102,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     })
     .await?;
     world
-        .healed("a task was killed", since, world.size())
+        .repaired("a task was killed", since, world.size())
         .await?;
     let running = world.ecs.running();
     shown(world, &running, "entrypoint_nodes_silent", |count| {
@@ -134,7 +134,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     alarm(world, &leader, "entrypoint_alarm{name=\"node_silent\"}").await?;
     let since = world.timeline.now();
     world.signal_qdrants(&[hung], Signal::SIGCONT, "its Qdrant goes on");
-    world.healed("a Qdrant hung", since, world.size()).await?;
+    world.repaired("a Qdrant hung", since, world.size()).await?;
     canary(world).await
 }
 

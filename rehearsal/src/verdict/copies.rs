@@ -46,7 +46,7 @@ pub struct Watch {
 
 impl Watch {
     /// Judges a look; `harmed` are the tasks that the scenario has killed or paused, until that
-    /// is healed.
+    /// is repaired.
     pub fn look(&mut self, look: &Look, harmed: &BTreeSet<usize>) -> Vec<Failure> {
         let answered = look.holders.iter();
         let answered = answered.filter_map(|holder| Some((holder.task, holder.peer()?)));

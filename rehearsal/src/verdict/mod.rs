@@ -3,9 +3,9 @@
 
 pub mod contents;
 pub mod copies;
-pub mod healed;
+pub mod repaired;
 #[cfg(test)]
-mod healed_tests;
+mod repaired_tests;
 pub mod visible;
 
 use std::collections::{BTreeMap, BTreeSet};

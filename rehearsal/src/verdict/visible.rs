@@ -49,7 +49,7 @@ const SIGNS: &[(&str, &[&str])] = &[
         ],
     ),
     ("entrypoint_shards_diverged", &["diverged"]),
-    ("entrypoint_sets_bad", &["corrupt-set"]),
+    ("entrypoint_sets_bad", &["corrupt-backup"]),
     (
         r#"entrypoint_events_total{event="generation.abandoned"}"#,
         &[
@@ -72,7 +72,7 @@ const SIGNS: &[(&str, &[&str])] = &[
         &[
             "dns-and-store-out",
             "s3/unreachable",
-            "snapshots-store/full",
+            "backups-store/full",
             "store-hangs",
             "store-read-only",
         ],

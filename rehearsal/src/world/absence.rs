@@ -38,7 +38,7 @@ impl World {
         self.efs
             .cut_off(&groups(tasks), how == Away::CutOffFromStore);
         for task in tasks {
-            self.healing.harm(task);
+            self.repairing.harm(task);
             task.pause(match how {
                 Away::Frozen => Pause::Whole,
                 _ => Pause::Nothing,
@@ -54,7 +54,7 @@ impl World {
         drop(network);
         self.efs.cut_off(&groups(&tasks), false);
         for task in &tasks {
-            self.healing.harm(task);
+            self.repairing.harm(task);
             task.resume();
         }
         self.fault(&tasks.iter().collect::<Vec<_>>(), "back again");

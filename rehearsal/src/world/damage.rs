@@ -9,7 +9,7 @@ use planner::records::backup::layout;
 use planner::records::backup::missing::{Missing, MissingReason};
 use planner::records::backup::{PartOutcome, PartRecord};
 
-use super::sets::Set;
+use super::backups::Backup;
 
 /// What is done to the first file of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Damage {
     Exchange,
 }
 
-impl Set {
+impl Backup {
     /// Has its manifest say that nobody could copy a shard of this collection.
     ///
     /// # Errors

@@ -1,5 +1,5 @@
 //! Collections with custom sharding, whose shards their user makes, key by key.
-//! Owns: those steps. Must not: contain a scenario, or say what healed means.
+//! Owns: those steps. Must not: contain a scenario, or say what repaired means.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,7 +11,7 @@ use super::points::rest::{Rest, RestError, Target};
 use crate::ecs::task::Task;
 use crate::timing;
 use crate::verdict::Failure;
-use crate::verdict::healed::Wanted;
+use crate::verdict::repaired::Wanted;
 
 impl World {
     /// Creates a collection with custom sharding through a task, however often that has to be asked.
@@ -29,7 +29,7 @@ impl World {
         while !is_there(name, limit, rest.create_custom(through, name, copies).await)? {
             tokio::time::sleep(timing::LOOK).await;
         }
-        self.healing.want(name, Wanted { shards: 0, copies });
+        self.repairing.want(name, Wanted { shards: 0, copies });
         self.step(format!(
             "{name} has no shards yet, and wants {copies} copies"
         ));
@@ -59,14 +59,14 @@ impl World {
             }
             tokio::time::sleep(timing::LOOK).await;
         }
-        let before = self.healing.wanted();
+        let before = self.repairing.wanted();
         let before = before.get(&target.collection);
         let before = before.with_context(|| format!("{target} has no collection"))?;
         let wanted = Wanted {
             shards: before.shards + shards,
             ..*before
         };
-        self.healing.want(&target.collection, wanted);
+        self.repairing.want(&target.collection, wanted);
         let copies = copies.unwrap_or(wanted.copies);
         self.step(format!("{target} has {shards} shards in {copies} copies"));
         Ok(())

@@ -2,19 +2,19 @@
 //! Owns: putting a world together, waiting on conditions. Must not: contain a scenario.
 
 pub mod absence;
+pub mod backups;
 pub mod balancer;
 pub mod carried;
 pub mod damage;
 pub mod deletions;
 mod described;
-pub mod heal;
 mod keys;
 pub mod load;
 pub mod points;
 pub mod qdrants;
+pub mod repair;
 pub mod restores;
 pub mod rollout;
-pub mod sets;
 pub mod tried;
 
 use std::collections::BTreeMap;
@@ -105,8 +105,8 @@ pub struct World {
     pub lasting: Option<Duration>,
     /// Seed of everything random.
     pub seed: u64,
-    /// What healing scenarios have beside all that.
-    pub healing: heal::Healing,
+    /// What repair scenarios have beside all that.
+    pub repairing: repair::Repairing,
     /// How many times longer than usual a wait may take.
     patience: u32,
     client: reqwest::Client,
@@ -188,9 +188,9 @@ impl World {
             env.insert(name.into(), value);
         }
         env.extend(efs.env());
-        if setup.heals && template.is_none() {
+        if setup.repairs && template.is_none() {
             env.extend(
-                timing::HEAL
+                timing::REPAIR
                     .iter()
                     .map(|(name, value)| ((*name).into(), (*value).into())),
             );
@@ -232,7 +232,7 @@ impl World {
         let ecs = Arc::new(ecs);
         let observer = Observer::start(ecs.clone(), timeline.clone(), judge.clone())?;
         let watched = (ecs.clone(), timeline.clone(), judge.clone());
-        let healing = heal::Healing::start(setup.heals.then_some(watched), plan.seed)?;
+        let repairing = repair::Repairing::start(setup.repairs.then_some(watched), plan.seed)?;
         let client = ask::client().context("build a client")?;
         let _server = server;
         Ok(Self {
@@ -251,7 +251,7 @@ impl World {
             faults: plan.faults,
             lasting: plan.lasting,
             seed: plan.seed,
-            healing,
+            repairing,
             patience: template.map_or(1, |_| PATIENCE),
             client,
             _server,
@@ -294,7 +294,7 @@ impl World {
     /// # Errors
     /// When its Qdrant still lives after a moment.
     pub async fn kill(&self, task: &Arc<Task>, why: &str) -> Result<(), Failure> {
-        self.healing.harm(task);
+        self.repairing.harm(task);
         self.fault(&[task], format!("kill -9: {why}"));
         let below = task.below();
         task.kill();
@@ -465,7 +465,7 @@ impl World {
 
     /// Kills every process and waits until they are gone.
     pub async fn end(&self) {
-        self.healing.over();
+        self.repairing.over();
         // A process whose thread hangs in the store is not gone before that answers.
         self.efs.set(crate::efs::Fault::None);
         self.ecs.end().await;

@@ -85,7 +85,7 @@ impl World {
     /// Sends a signal to the Qdrants of these tasks and to nothing else.
     pub fn signal_qdrants(&self, tasks: &[Arc<Task>], signal: Signal, why: &str) {
         for task in tasks {
-            self.healing.harm(task);
+            self.repairing.harm(task);
         }
         self.fault(&tasks.iter().collect::<Vec<_>>(), why);
         for pid in tasks.iter().flat_map(|task| task.below()) {

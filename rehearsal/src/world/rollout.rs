@@ -43,7 +43,7 @@ impl World {
     pub fn rolls(&self, what: &str) -> Result<Begun, Failure> {
         let watcher = self.watcher()?;
         let copies = self
-            .healing
+            .repairing
             .wanted()
             .into_values()
             .map(|wanted| wanted.copies);
@@ -71,7 +71,7 @@ impl World {
         })
         .await?;
         let steady_s = self.timeline.now() - since;
-        self.healed(&what, since, members).await?;
+        self.repaired(&what, since, members).await?;
         let total_s = self.timeline.now() - since;
         let moved = self.watcher()?.transferring() - transferring;
         let tasks = self.ecs.tasks();
@@ -103,7 +103,7 @@ impl World {
             rollout.launched,
             rollout.transfer_share * 100.0,
         ));
-        self.healing.rollout(rollout);
+        self.repairing.rollout(rollout);
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use super::points::ledger::{Difference, Wrong};
 pub struct Tried {
     /// How many there were.
     pub faults: usize,
-    /// Acknowledged writes while they lasted and were healed.
+    /// Acknowledged writes while they lasted and were repaired.
     pub acknowledged: u64,
     /// Points that were acknowledged and are not on every copy.
     pub lost: usize,
@@ -22,7 +22,7 @@ pub struct Tried {
     pub resurrected: usize,
     /// … that a copy has as nobody ever wrote them.
     pub foreign: usize,
-    /// The longest time from the end of a fault until everything was healed, in seconds.
+    /// The longest time from the end of a fault until everything was repaired, in seconds.
     pub healed_s: f64,
     /// The longest time without any successful write, in seconds.
     pub gap_s: f64,
@@ -30,14 +30,14 @@ pub struct Tried {
 
 impl Tried {
     /// Adds one fault.
-    pub fn add(&mut self, acknowledged: u64, healed: f64, gap: Duration, wrong: &Difference) {
+    pub fn add(&mut self, acknowledged: u64, repaired: f64, gap: Duration, wrong: &Difference) {
         self.faults += 1;
         self.acknowledged += acknowledged;
         self.lost += wrong.count(Wrong::Lost);
         self.stale += wrong.count(Wrong::Stale);
         self.resurrected += wrong.count(Wrong::Resurrected);
         self.foreign += wrong.count(Wrong::Foreign);
-        self.healed_s = self.healed_s.max(healed);
+        self.healed_s = self.healed_s.max(repaired);
         self.gap_s = self.gap_s.max(gap.as_secs_f64());
     }
 

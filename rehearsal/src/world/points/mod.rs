@@ -69,7 +69,7 @@ pub const HEAVY: Load = Load {
 const BATCH: usize = 100;
 /// How long the last writes may take, and the copies to become equal.
 const SETTLE: Duration = Duration::from_secs(40);
-/// How long after everything is healed a copy may still lack what was acknowledged.
+/// How long after everything is repaired a copy may still lack what was acknowledged.
 const MENDED: Duration = Duration::from_secs(10);
 
 /// What writers and reader have seen.
@@ -246,7 +246,7 @@ impl Points {
             tally.stale_reads,
         ));
         let name = self.shared.target.to_string();
-        world.healing.tally(&name, tally.clone());
+        world.repairing.tally(&name, tally.clone());
         Ok(tally)
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::ledger::Write;
 use crate::ecs::task::Task;
-use crate::verdict::healed::Wanted;
+use crate::verdict::repaired::Wanted;
 
 /// Longer than an election; a write that takes longer is repeated elsewhere.
 const LIMIT: Duration = Duration::from_secs(10);

@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::{Amount, COLLECTION, Keep, LIMIT, cluster, restore};
+use super::{Amount, COLLECTION, LIMIT, Loaded, cluster, restore};
 use crate::bench::broken;
 use crate::direct::Weight;
 use crate::timing;
@@ -29,50 +29,51 @@ pub async fn main(plan: &Plan, tasks: usize, points: u64) -> Result<ExitCode> {
         points,
         dimensions: WEIGHT.dimensions,
     };
-    let keep = Keep::begin(cluster(plan, tasks, 2).await?, amount, WEIGHT, 2).await?;
-    let backup = keep.set().await?;
+    let loaded = Loaded::begin(cluster(plan, tasks, 2).await?, amount, WEIGHT, 2).await?;
+    let backup = loaded.backup().await?;
     println!("backup: {:.1?}", backup.lasted()?);
-    keep.print_memory();
-    repair(&keep).await?;
-    keep.print_memory();
+    loaded.print_memory();
+    repair(&loaded).await?;
+    loaded.print_memory();
     println!(
         "restore: {:.1} s",
-        restore::lose(&keep, &backup).await?.restored
+        restore::lose(&loaded, &backup).await?.restored
     );
-    keep.print_memory();
+    loaded.print_memory();
     let path = format!("/collections/{COLLECTION}/points/count");
-    for host in keep.hosts() {
-        let found = keep
+    for host in loaded.hosts() {
+        let found = loaded
             .direct
             .post(&host, &path, &json!({"exact": true}))
             .await?;
         ensure!(found == json!({"count": points}), "{host}: {found}");
     }
-    keep.world.end().await;
+    loaded.world.end().await;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn repair(keep: &Keep) -> Result<()> {
-    let leader = keep.world.leader().map_err(broken)?;
-    let victim = keep
+async fn repair(loaded: &Loaded) -> Result<()> {
+    let leader = loaded.world.leader().map_err(broken)?;
+    let victim = loaded
         .world
         .ecs
         .running()
         .into_iter()
         .find(|task| task.number != leader.number);
     let host = leader.address.to_string();
-    let before = keep.direct.copies(&host, COLLECTION).await?.all;
-    keep.world
+    let before = loaded.direct.copies(&host, COLLECTION).await?.all;
+    loaded
+        .world
         .kill(&victim.context("a follower")?, "it holds a copy")
         .await
         .map_err(broken)?;
     let killed = Instant::now();
-    while keep.direct.copies(&host, COLLECTION).await?.all == before {
+    while loaded.direct.copies(&host, COLLECTION).await?.all == before {
         ensure!(killed.elapsed() < LIMIT, "its copy is not dropped");
         tokio::time::sleep(timing::LOOK_AT_COPIES).await;
     }
     let dropped = Instant::now();
-    keep.settled(&[host], false).await?;
+    loaded.settled(&[host], false).await?;
     println!(
         "repair: {:.1?}, after {:.1?} of silence",
         dropped.elapsed(),

@@ -1,5 +1,5 @@
-//! What healing scenarios do: create collections, harm tasks, wait until all is whole again.
-//! Owns: those steps and their figures. Must not: contain a scenario, or say what healed means.
+//! What repair scenarios do: create collections, harm tasks, wait until all is whole again.
+//! Owns: those steps and their figures. Must not: contain a scenario, or say what repaired means.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -22,12 +22,12 @@ use crate::observe::copies::Look;
 use crate::observe::watcher::Watcher;
 use crate::timeline::Timeline;
 use crate::timing;
-use crate::verdict::healed::{Wanted, elsewhere, spread, voters, whole};
+use crate::verdict::repaired::{Wanted, elsewhere, spread, voters, whole};
 use crate::verdict::{Failure, Judge, at_rest};
 
-/// How long one fault took to heal, in seconds from the fault.
+/// How long one fault took to repair, in seconds from the fault.
 #[derive(Debug, Clone, Serialize)]
-pub struct Healed {
+pub struct Repaired {
     /// What was done.
     pub fault: String,
     /// No dead peer is listed any more.
@@ -40,11 +40,12 @@ pub struct Healed {
     pub rest_s: f64,
 }
 
-/// The figures of a case about healing.
+/// The figures of a case about repair.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct HealFigures {
+pub struct RepairFigures {
     /// Every fault.
-    pub healed: Vec<Healed>,
+    #[serde(rename = "healed")]
+    pub repaired: Vec<Repaired>,
     /// What writers and readers saw, by collection.
     pub points: BTreeMap<String, Tally>,
     /// What came of each kind of fault, where they are chosen at random.
@@ -57,15 +58,15 @@ pub struct HealFigures {
     pub deactivated: usize,
 }
 
-/// The part of a world that healing scenarios have besides.
-pub struct Healing {
+/// The part of a world that repair scenarios have besides.
+pub struct Repairing {
     watcher: Option<Watcher>,
     wanted: Mutex<BTreeMap<String, Wanted>>,
     random: Mutex<StdRng>,
-    figures: Mutex<HealFigures>,
+    figures: Mutex<RepairFigures>,
 }
 
-impl Healing {
+impl Repairing {
     /// With a watcher where copies are what it is about.
     ///
     /// # Errors
@@ -128,7 +129,7 @@ impl Healing {
     }
 
     /// The figures so far; nothing where copies are not watched.
-    pub fn figures(&self) -> Option<HealFigures> {
+    pub fn figures(&self) -> Option<RepairFigures> {
         let watcher = self.watcher.as_ref()?;
         let mut figures = lock(&self.figures).clone();
         figures.deactivated = watcher.deactivated();
@@ -142,7 +143,7 @@ impl World {
     /// # Errors
     /// In a case that did not ask for one.
     pub fn watcher(&self) -> Result<&Watcher, Failure> {
-        let watcher = self.healing.watcher.as_ref();
+        let watcher = self.repairing.watcher.as_ref();
         watcher.ok_or_else(|| anyhow::anyhow!("this case watches no copies").into())
     }
 
@@ -196,7 +197,7 @@ impl World {
                 Err(_) => tokio::time::sleep(timing::LOOK).await,
             }
         }
-        self.healing.want(name, wanted);
+        self.repairing.want(name, wanted);
         let Wanted { shards, copies } = asked.unwrap_or(wanted);
         self.step(format!("{name} has {shards} shards in {copies} copies"));
         Ok(())
@@ -208,7 +209,7 @@ impl World {
     /// When the Qdrant of one outlives it.
     pub async fn kill_all(&self, tasks: &[Arc<Task>], why: &str) -> Result<(), Failure> {
         for task in tasks {
-            self.healing.harm(task);
+            self.repairing.harm(task);
         }
         let killed = tasks.iter().map(|task| self.kill(task, why));
         futures::future::try_join_all(killed).await.map(drop)
@@ -216,19 +217,19 @@ impl World {
 
     /// Has a task stopped as an operator or a retired host does it.
     pub fn stop(&self, task: &Arc<Task>, why: &str) {
-        self.healing.harm(task);
+        self.repairing.harm(task);
         self.fault(&[task], format!("StopTask: {why}"));
         self.ecs.stop(task);
     }
 
     /// A number below `bound`, by the seed.
     pub fn draw(&self, bound: usize) -> usize {
-        lock(&self.healing.random).random_range(0..bound.max(1))
+        lock(&self.repairing.random).random_range(0..bound.max(1))
     }
 
     /// Stops the clock of a task for so long.
     pub async fn freeze(&self, task: &Arc<Task>, time: Duration) {
-        self.healing.harm(task);
+        self.repairing.harm(task);
         self.fault(&[task], format!("it stands still for {time:?}"));
         task.pause(Pause::Whole);
         tokio::time::sleep(time).await;
@@ -278,7 +279,7 @@ impl World {
         since: f64,
         bound: Duration,
     ) -> Result<(), Failure> {
-        let wanted = self.healing.wanted();
+        let wanted = self.repairing.wanted();
         let what = format!("the copies are elsewhere after {fault}");
         let condition = |look: &Look| match look.at > since {
             true => elsewhere(look, &wanted),
@@ -294,8 +295,8 @@ impl World {
     ///
     /// # Errors
     /// What is still missing when the time is over.
-    pub async fn healed(&self, fault: &str, since: f64, members: usize) -> Result<(), Failure> {
-        self.healed_within(fault, since, members, timing::HEALED)
+    pub async fn repaired(&self, fault: &str, since: f64, members: usize) -> Result<(), Failure> {
+        self.repaired_within(fault, since, members, timing::REPAIRED)
             .await
     }
 
@@ -303,15 +304,15 @@ impl World {
     ///
     /// # Errors
     /// What is still missing when the time is over.
-    pub async fn healed_within(
+    pub async fn repaired_within(
         &self,
         fault: &str,
         since: f64,
         members: usize,
         bound: Duration,
     ) -> Result<(), Failure> {
-        let wanted = self.healing.wanted();
-        let mut healed = Healed {
+        let wanted = self.repairing.wanted();
+        let mut repaired = Repaired {
             fault: fault.into(),
             removed_s: None,
             joined_s: None,
@@ -331,30 +332,30 @@ impl World {
             };
             let copies = whole(look, &wanted).and_then(|()| spread(look, &wanted));
             let joined = at_rest(&self.observer.latest(), members).and_then(|()| voters(look));
-            mark(&mut healed.removed_s, only_living(look));
-            mark(&mut healed.copies_s, copies.is_ok());
-            mark(&mut healed.joined_s, joined.is_ok());
+            mark(&mut repaired.removed_s, only_living(look));
+            mark(&mut repaired.copies_s, copies.is_ok());
+            mark(&mut repaired.joined_s, joined.is_ok());
             if let Err(complaint) = joined.and(copies) {
                 still = None;
                 return Err(complaint);
             }
-            healed.rest_s = *still.get_or_insert(after);
-            match after - healed.rest_s >= timing::STILL.as_secs_f64() {
+            repaired.rest_s = *still.get_or_insert(after);
+            match after - repaired.rest_s >= timing::STILL.as_secs_f64() {
                 true => Ok(()),
                 false => Err("healed, but only just".into()),
             }
         })
         .await?;
-        self.watcher()?.healed();
+        self.watcher()?.repaired();
         let shown = |time: Option<f64>| time.map_or("never".into(), |time| format!("{time:.1} s"));
         self.step(format!(
             "healed {:.1} s after {fault}: the dead out after {}, all in after {}, copies after {}",
-            healed.rest_s,
-            shown(healed.removed_s),
-            shown(healed.joined_s),
-            shown(healed.copies_s),
+            repaired.rest_s,
+            shown(repaired.removed_s),
+            shown(repaired.joined_s),
+            shown(repaired.copies_s),
         ));
-        lock(&self.healing.figures).healed.push(healed);
+        lock(&self.repairing.figures).repaired.push(repaired);
         Ok(())
     }
 }

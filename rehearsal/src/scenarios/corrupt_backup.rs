@@ -1,20 +1,20 @@
-//! Proves that files of backups which are not what they should be are found by the proofs, each at the level
-//! that can find it, that nothing of a proof is left behind, and that such backups are passed over when
+//! Proves that files of backups which are not what they should be are found by the verifications, each at the level
+//! that can find it, that nothing of a verification is left behind, and that such backups are passed over when
 //! everything is lost.
 
 use anyhow::Context;
 use planner::records::backup::VerificationLevel;
 
-use super::healing::{begin, setup_of_several};
 use super::lose_everything::{lose, restored};
 use super::prelude::*;
+use super::repairing::{begin, setup_of_several};
+use crate::world::backups::{self, Backup};
 use crate::world::damage::Damage;
 use crate::world::points::Points;
-use crate::world::sets::{self, Set};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
-    name: "corrupt-set",
+    name: "corrupt-backup",
     about: "backups are damaged in the store: proofs find it, and a restore takes the one that is good",
     cases: &[Case {
         name: "",
@@ -83,25 +83,29 @@ async fn corrupted(world: &World) -> Result<(), Failure> {
 async fn good(
     world: &World,
     points: Points,
-) -> Result<(Points, std::collections::BTreeMap<u64, u64>, Set), Failure> {
+) -> Result<(Points, std::collections::BTreeMap<u64, u64>, Backup), Failure> {
     let then = points.acknowledged();
-    let set = made(world).await?;
-    set.prove().with_context(|| format!("backup {}", set.id))?;
+    let backup = made(world).await?;
+    backup
+        .verify()
+        .with_context(|| format!("backup {}", backup.id))?;
     let since = world.timeline.now();
-    found(world, &set, |wrong, at| {
+    found(world, &backup, |wrong, at| {
         !wrong && at == VerificationLevel::L2
     })
     .await?;
-    let files = set.manifest.iter().flat_map(|m| &m.collections);
+    let files = backup.manifest.iter().flat_map(|m| &m.collections);
     let files = files.flat_map(|there| &there.files).count();
     let all = || {
-        let set = again(world, &set)?;
-        let proofs = set.proofs().ok()?;
-        let wrong = proofs.iter().flat_map(|proof| &proof.checked);
-        let wrong = wrong.filter(|checked| checked.wrong.is_some()).count();
-        let restored = proofs
+        let backup = again(world, &backup)?;
+        let verifications = backup.verifications().ok()?;
+        let wrong = verifications
             .iter()
-            .filter(|proof| proof.level == VerificationLevel::L2);
+            .flat_map(|verification| &verification.checked);
+        let wrong = wrong.filter(|checked| checked.wrong.is_some()).count();
+        let restored = verifications
+            .iter()
+            .filter(|verification| verification.level == VerificationLevel::L2);
         (restored.count() >= files && wrong == 0).then_some(())
     };
     world
@@ -110,19 +114,19 @@ async fn good(
     let took = world.timeline.now() - since;
     world.step(format!(
         "backup {} is good at every level after {took:.1} s",
-        set.id
+        backup.id
     ));
-    Ok((points, then, set))
+    Ok((points, then, backup))
 }
 
 /// A backup that was damaged before anybody had read it.
-async fn damaged(world: &World, damage: Damage) -> Result<Set, Failure> {
+async fn damaged(world: &World, damage: Damage) -> Result<Backup, Failure> {
     for _ in 0..TRIES {
-        let set = made(world).await?;
-        set.damage(damage).context("damage a backup")?;
-        if set.proofs()?.is_empty() {
-            world.fault(&[], format!("backup {}: {damage:?}", set.id));
-            return Ok(set);
+        let backup = made(world).await?;
+        backup.damage(damage).context("damage a backup")?;
+        if backup.verifications()?.is_empty() {
+            world.fault(&[], format!("backup {}: {damage:?}", backup.id));
+            return Ok(backup);
         }
     }
     let detail = format!("{TRIES} were proven at once");
@@ -132,46 +136,50 @@ async fn damaged(world: &World, damage: Damage) -> Result<Set, Failure> {
 /// Waits for a finding of a backup; gives it in words.
 async fn found(
     world: &World,
-    set: &Set,
+    backup: &Backup,
     is: impl Fn(bool, VerificationLevel) -> bool,
 ) -> Result<String, Failure> {
     let look = || {
-        let proofs = again(world, set)?.proofs().ok()?;
-        proofs.iter().find_map(|proof| {
-            let mut all = proof.checked.iter();
-            let found = all.find(|checked| is(checked.wrong.is_some(), proof.level))?;
+        let verifications = again(world, backup)?.verifications().ok()?;
+        verifications.iter().find_map(|verification| {
+            let mut all = verification.checked.iter();
+            let found = all.find(|checked| is(checked.wrong.is_some(), verification.level))?;
             let wrong = found.wrong.as_deref().unwrap_or("good");
-            Some(format!("{}, shard {}: {wrong}", proof.level, found.shard))
+            Some(format!(
+                "{}, shard {}: {wrong}",
+                verification.level, found.shard
+            ))
         })
     };
     world.aim("what a proof found", PATIENCE, look).await
 }
 
-fn again(world: &World, set: &Set) -> Option<Set> {
-    let all = sets::all(world).ok()?;
-    all.into_iter().find(|now| now.id == set.id)
+fn again(world: &World, backup: &Backup) -> Option<Backup> {
+    let all = backups::all(world).ok()?;
+    all.into_iter().find(|now| now.id == backup.id)
 }
 
 /// A whole backup, made now. One for which the disk was too slow is made again.
-pub(super) async fn made(world: &World) -> Result<Set, Failure> {
+pub(super) async fn made(world: &World) -> Result<Backup, Failure> {
     for _ in 0..TRIES {
-        let set = asked(world).await?;
-        let mut all = set.manifest.iter().flat_map(|made| &made.collections);
-        if set.manifest.is_some() && all.all(|there| there.complete) {
-            return Ok(set);
+        let backup = asked(world).await?;
+        let mut all = backup.manifest.iter().flat_map(|made| &made.collections);
+        if backup.manifest.is_some() && all.all(|there| there.complete) {
+            return Ok(backup);
         }
     }
     let detail = format!("of {TRIES} none was");
     Err(Failure::new("a backup by hand is whole", detail))
 }
 
-async fn asked(world: &World) -> Result<Set, Failure> {
+async fn asked(world: &World) -> Result<Backup, Failure> {
     let leader = world.leader()?;
-    let token = sets::ask(&leader, None).await?;
+    let token = backups::ask(&leader, None).await?;
     let finished = || {
-        let all = sets::all(world).ok()?;
-        all.into_iter()
-            .find(|set| set.answers(&token) && (set.manifest.is_some() || set.tombstone))
+        let all = backups::all(world).ok()?;
+        all.into_iter().find(|backup| {
+            backup.answers(&token) && (backup.manifest.is_some() || backup.tombstone)
+        })
     };
     world.aim("a backup by hand", PATIENCE, finished).await
 }

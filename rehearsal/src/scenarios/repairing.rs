@@ -1,8 +1,8 @@
-//! What every scenario about healing begins and ends with.
+//! What every scenario about repair begins and ends with.
 //! Owns: the usual collection, load and audit. Must not: contain a scenario.
 
 use super::prelude::*;
-pub(super) use crate::verdict::healed::Wanted;
+pub(super) use crate::verdict::repaired::Wanted;
 pub(super) use crate::world::points::Points;
 use crate::world::points::{LIGHT, Load};
 
@@ -19,7 +19,7 @@ const BETWEEN: u64 = 30;
 /// The usual world of such a scenario.
 pub(super) fn setup(setup: &mut Setup) {
     setup.at_least = 4;
-    setup.heals = true;
+    setup.repairs = true;
     // A death is what these scenarios are about.
     setup.allowed.events = vec!["peer.gone"];
 }
@@ -68,13 +68,13 @@ async fn writing_under(
     load: Load,
 ) -> Result<Points, Failure> {
     let points = Points::start(world, COLLECTION, load).await?;
-    world.healed(fault, since, world.size()).await?;
+    world.repaired(fault, since, world.size()).await?;
     points.more(world, BETWEEN).await?;
     Ok(points)
 }
 
-/// Kills one task and waits until that is healed.
-pub(super) async fn kill_and_heal(
+/// Kills one task and waits until that is repaired.
+pub(super) async fn kill_and_repair(
     world: &World,
     points: &Points,
     task: &Arc<Task>,
@@ -82,19 +82,19 @@ pub(super) async fn kill_and_heal(
 ) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.kill(task, why).await?;
-    world.healed(why, since, world.size()).await?;
+    world.repaired(why, since, world.size()).await?;
     points.more(world, BETWEEN).await
 }
 
-/// Kills several at once and waits until that is healed.
-pub(super) async fn kill_all_and_heal(
+/// Kills several at once and waits until that is repaired.
+pub(super) async fn kill_all_and_repair(
     world: &World,
     tasks: &[Arc<Task>],
     why: &str,
 ) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.kill_all(tasks, why).await?;
-    world.healed(why, since, world.size()).await
+    world.repaired(why, since, world.size()).await
 }
 
 /// The running tasks that neither lead nor are one of these.

@@ -24,7 +24,7 @@ use crate::timing;
 
 /// What is there of one backup.
 #[derive(Debug)]
-pub struct Set {
+pub struct Backup {
     /// Its name.
     pub id: BackupId,
     /// Its plan.
@@ -40,13 +40,13 @@ pub struct Set {
 ///
 /// # Errors
 /// When the store cannot be read, or a record in it is refused.
-pub fn all(world: &World) -> Result<Vec<Set>> {
+pub fn all(world: &World) -> Result<Vec<Backup>> {
     let root = world.efs.records().join(layout::SETS);
     let entries = match fs::read_dir(&root) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.context("list the backups")?,
     };
-    let mut sets = Vec::new();
+    let mut backups = Vec::new();
     for entry in entries {
         let entry = entry.context("list the backups")?;
         let name = entry.file_name();
@@ -54,7 +54,7 @@ pub fn all(world: &World) -> Result<Vec<Set>> {
             bail!("{name:?} is no backup");
         };
         let folder = entry.path();
-        sets.push(Set {
+        backups.push(Backup {
             id,
             plan: record(&folder, id, layout::PLAN)?,
             manifest: record(&folder, id, layout::MANIFEST)?,
@@ -62,8 +62,8 @@ pub fn all(world: &World) -> Result<Vec<Set>> {
             folder,
         });
     }
-    sets.sort_by_key(|set| set.id);
-    Ok(sets)
+    backups.sort_by_key(|backup| backup.id);
+    Ok(backups)
 }
 
 /// Asks a task for a backup of one collection, or of all; gives the token of the request.
@@ -92,9 +92,9 @@ pub async fn ask(task: &Task, collection: Option<&str>) -> Result<String> {
     Ok(token.context("a request has a token")?.to_owned())
 }
 
-fn record<R: Record>(folder: &Path, set: BackupId, path: &str) -> Result<Option<R>> {
+fn record<R: Record>(folder: &Path, backup: BackupId, path: &str) -> Result<Option<R>> {
     match fs::read(folder.join(path)) {
-        Ok(bytes) => Ok(Some(read(&set.to_string(), path, &bytes)?)),
+        Ok(bytes) => Ok(Some(read(&backup.to_string(), path, &bytes)?)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).context("read a record"),
     }
@@ -106,8 +106,8 @@ fn record<R: Record>(folder: &Path, set: BackupId, path: &str) -> Result<Option<
 /// When the store cannot be read.
 pub fn left_over(world: &World) -> Result<Vec<PathBuf>> {
     let mut left = hidden(world)?;
-    let bare = all(world)?.into_iter().filter(|set| set.is_bare());
-    left.extend(bare.map(|set| set.folder));
+    let bare = all(world)?.into_iter().filter(|backup| backup.is_bare());
+    left.extend(bare.map(|backup| backup.folder));
     Ok(left)
 }
 
@@ -137,7 +137,7 @@ pub fn hidden(world: &World) -> Result<Vec<PathBuf>> {
     Ok(hidden)
 }
 
-impl Set {
+impl Backup {
     /// The path and hash of each file, as the manifest says.
     ///
     /// # Errors
@@ -205,26 +205,26 @@ impl Set {
         &self.folder
     }
 
-    /// What proofs found of it so far.
+    /// What verifications found of it so far.
     ///
     /// # Errors
     /// When a record cannot be read, or is refused.
-    pub fn proofs(&self) -> Result<Vec<VerificationRecord>> {
+    pub fn verifications(&self) -> Result<Vec<VerificationRecord>> {
         let entries = match fs::read_dir(self.folder.join(layout::VERIFICATIONS)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.context("list the proofs")?,
         };
-        let mut proofs = Vec::new();
+        let mut verifications = Vec::new();
         for entry in entries {
             let name = entry.context("list the proofs")?.file_name();
             let name = name.to_string_lossy();
             // Half a file has a name that begins with a dot.
             if !name.starts_with('.') {
                 let path = format!("{}/{name}", layout::VERIFICATIONS);
-                proofs.extend(record(&self.folder, self.id, &path)?);
+                verifications.extend(record(&self.folder, self.id, &path)?);
             }
         }
-        Ok(proofs)
+        Ok(verifications)
     }
 
     /// A file of it, wherever it lies.
@@ -304,7 +304,7 @@ impl Set {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn prove(&self) -> Result<u64> {
+    pub fn verify(&self) -> Result<u64> {
         let manifest = self.manifest.as_ref().context("it has no manifest")?;
         let mut points = 0_u64;
         for there in &manifest.collections {

@@ -21,13 +21,13 @@ use tokio::io::AsyncReadExt;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::raw::Bench;
-use super::{COLLECTION, COPIES, Keep, LIMIT, SHARDS};
+use super::{COLLECTION, COPIES, LIMIT, Loaded, SHARDS};
 use crate::bench::broken;
 use crate::observe::logs::Tails;
 use crate::report::figures::Spread;
 use crate::timing;
 use crate::world::Plan;
-use crate::world::sets::Set;
+use crate::world::backups::Backup;
 
 /// What is read at once of a file that is given by hand.
 const PIECE: usize = 256 * 1024;
@@ -58,33 +58,33 @@ pub(super) struct Lost {
 
 pub(super) async fn measure(
     plan: &Plan,
-    keep: &Keep,
+    loaded: &Loaded,
     runs: usize,
 ) -> Result<(Restoring, Option<u64>)> {
     let (mut ours, mut serving, mut ages) = (Vec::new(), Vec::new(), Vec::new());
     let (mut http, mut file) = (Vec::new(), Vec::new());
     let mut peak = None;
     for run in 1..=runs {
-        let set = keep.set().await?;
-        let lost = lose(keep, &set).await.context("restore by ours")?;
-        peak = peak.max(keep.peak_kib());
-        keep.settled(&keep.hosts(), true).await?;
+        let backup = loaded.backup().await?;
+        let lost = lose(loaded, &backup).await.context("restore by ours")?;
+        peak = peak.max(loaded.peak_kib());
+        loaded.settled(&loaded.hosts(), true).await?;
         // By hand the shards are plain files.
-        let collections = set.manifest.iter().flat_map(|made| &made.collections);
+        let collections = backup.manifest.iter().flat_map(|made| &made.collections);
         for file in collections.flat_map(|there| &there.files) {
-            let path = set.folder().join(&file.path);
+            let path = backup.folder().join(&file.path);
             std::fs::create_dir_all(path.parent().context("a folder")?)?;
-            std::fs::write(&path, set.read(file)?)?;
+            std::fs::write(&path, backup.read(file)?)?;
             std::fs::File::open(path)?.sync_all()?;
         }
-        let by_http = by_hand(plan, keep, &set, Source::Http)
+        let by_http = by_hand(plan, loaded, &backup, Source::Http)
             .await
             .context("by hand, http")?;
-        let by_file = by_hand(plan, keep, &set, Source::Directory)
+        let by_file = by_hand(plan, loaded, &backup, Source::Directory)
             .await
             .context("by hand, file")?;
-        for there in set.manifest.iter().flat_map(|made| &made.collections) {
-            std::fs::remove_dir_all(set.folder().join(there.index.to_string()))?;
+        for there in backup.manifest.iter().flat_map(|made| &made.collections) {
+            std::fs::remove_dir_all(backup.folder().join(there.index.to_string()))?;
         }
         println!(
             "restore, run {run}: ours {:.2} s, {:.2} s from the loss to serving; by hand {by_http:.2} s by \
@@ -135,11 +135,11 @@ impl Restoring {
 }
 
 /// Every task dies with its disk; waits until the newest backup, which is this one, is served.
-pub(super) async fn lose(keep: &Keep, set: &Set) -> Result<Lost> {
-    let world = &keep.world;
+pub(super) async fn lose(loaded: &Loaded, backup: &Backup) -> Result<Lost> {
+    let world = &loaded.world;
     let tasks = world.ecs.running();
     let (wanted, last) = (tasks.len(), tasks.iter().map(|task| task.number).max());
-    let planned = set.plan.as_ref().context("a plan")?.planned;
+    let planned = backup.plan.as_ref().context("a plan")?.planned;
     let begun = Instant::now();
     let age = Timestamp::now().duration_since(planned.to_string().parse::<Timestamp>()?);
     world
@@ -159,7 +159,7 @@ pub(super) async fn lose(keep: &Keep, set: &Set) -> Result<Lost> {
         tokio::time::sleep(timing::LOOK).await;
     }
     let serving = begun.elapsed().as_secs_f64();
-    let restored = restored(keep, last, set)?;
+    let restored = restored(loaded, last, backup)?;
     Ok(Lost {
         restored,
         serving,
@@ -168,10 +168,10 @@ pub(super) async fn lose(keep: &Keep, set: &Set) -> Result<Lost> {
 }
 
 /// The time between the two events of the restore, which the newest tasks' logs tell.
-fn restored(keep: &Keep, last: Option<usize>, set: &Set) -> Result<f64> {
+fn restored(loaded: &Loaded, last: Option<usize>, backup: &Backup) -> Result<f64> {
     let mut tails = Tails::default();
     let (mut from, mut to) = (None::<Timestamp>, None::<Timestamp>);
-    for task in keep.world.ecs.tasks() {
+    for task in loaded.world.ecs.tasks() {
         if Some(task.number) <= last {
             continue;
         }
@@ -179,7 +179,7 @@ fn restored(keep: &Keep, last: Option<usize>, set: &Set) -> Result<f64> {
             let at = || line.timestamp.parse::<Timestamp>();
             match line.event.as_str() {
                 "restore.begun" => {
-                    let of = set.id.to_string();
+                    let of = backup.id.to_string();
                     ensure!(line.text.contains(&of), "not {of}: {}", line.text);
                     from = Some(at().context("a time")?);
                 }
@@ -204,26 +204,26 @@ enum Source {
 
 /// Puts the files of a backup into bare Qdrants; gives the seconds from the creation of the collection until
 /// all copies are Active and count the same.
-async fn by_hand(plan: &Plan, keep: &Keep, set: &Set, from: Source) -> Result<f64> {
+async fn by_hand(plan: &Plan, loaded: &Loaded, backup: &Backup, from: Source) -> Result<f64> {
     let mut bench = Bench::new(&plan.qdrant, plan.zones)?;
     bench.form(SHARDS * COPIES).await?;
     let hosts = bench.hosts();
     let first = hosts.first().context("a node")?;
-    let server = Server::start(set).await?;
+    let server = Server::start(backup).await?;
     let mut peers = Vec::new();
     for host in &hosts {
-        let me = keep.direct.get(host, "/cluster").await?;
+        let me = loaded.direct.get(host, "/cluster").await?;
         let id = me.get("peer_id").and_then(serde_json::Value::as_u64);
         peers.push((id.context("a peer id")?, host.clone()));
     }
     let begun = Instant::now();
-    let direct = &keep.direct;
+    let direct = &loaded.direct;
     direct
-        .create(first, COLLECTION, keep.weight, SHARDS, COPIES)
+        .create(first, COLLECTION, loaded.weight, SHARDS, COPIES)
         .await?;
-    keep.settled(&hosts, false).await?;
+    loaded.settled(&hosts, false).await?;
     let copies = direct.copies(first, COLLECTION).await?;
-    let manifest = set.manifest.as_ref().context("a manifest")?;
+    let manifest = backup.manifest.as_ref().context("a manifest")?;
     let files = manifest.collections.iter().flat_map(|there| &there.files);
     let files: Vec<_> = files.collect();
     let mut orders = Vec::new();
@@ -238,7 +238,7 @@ async fn by_hand(plan: &Plan, keep: &Keep, set: &Set, from: Source) -> Result<f6
                 let folder = bench.folder_of(&host).join("snapshots").join(COLLECTION);
                 let folder = folder.join("shards").join(shard.to_string());
                 std::fs::create_dir_all(&folder).context("make a folder")?;
-                std::fs::hard_link(set.folder().join(&file.path), folder.join(NAME))
+                std::fs::hard_link(backup.folder().join(&file.path), folder.join(NAME))
                     .context("link a file")?;
                 NAME.to_owned()
             }
@@ -251,7 +251,7 @@ async fn by_hand(plan: &Plan, keep: &Keep, set: &Set, from: Source) -> Result<f6
         });
     }
     try_join_all(orders).await?;
-    keep.settled(&hosts, false).await?;
+    loaded.settled(&hosts, false).await?;
     let counts = copies.all.iter().map(|(shard, peer, _)| {
         let host = peers
             .iter()
@@ -269,7 +269,7 @@ async fn by_hand(plan: &Plan, keep: &Keep, set: &Set, from: Source) -> Result<f6
     counts.dedup();
     ensure!(counts.len() == SHARDS, "copies differ: {counts:?}");
     let all: u64 = counts.iter().map(|(_, count)| count).sum();
-    ensure!(all >= keep.amount.points, "only {all} points are there");
+    ensure!(all >= loaded.amount.points, "only {all} points are there");
     bench.end().await;
     Ok(took)
 }
@@ -284,11 +284,11 @@ struct Server {
 }
 
 impl Server {
-    async fn start(set: &Set) -> Result<Self> {
+    async fn start(backup: &Backup) -> Result<Self> {
         let listener = tokio::net::TcpListener::bind((std::net::Ipv4Addr::LOCALHOST, 0)).await;
         let listener = listener.context("bind a port")?;
         let address = listener.local_addr().context("a port")?;
-        let folder = Arc::new(set.folder().to_owned());
+        let folder = Arc::new(backup.folder().to_owned());
         let app = axum::Router::new()
             .route("/{*file}", axum::routing::get(give))
             .with_state(folder);

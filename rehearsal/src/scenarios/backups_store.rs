@@ -9,16 +9,16 @@ use std::time::SystemTime;
 use anyhow::Context;
 use planner::records::backup::layout;
 
-use super::healing::{begin, end, end_unnoticed};
 use super::prelude::*;
-use super::snapshots::{PATIENCE, made, often_and_broken};
+use super::repairing::{begin, end, end_unnoticed};
+use super::scheduled_backups::{PATIENCE, made, often_and_broken};
 use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
-use crate::world::sets::{self, Set};
+use crate::world::backups::{self, Backup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
-    name: "snapshots-store",
+    name: "backups-store",
     about: "the store of the backups is full, hangs, is slow, read-only; a source dies in mid-stream",
     cases: &[
         Case {
@@ -76,7 +76,7 @@ async fn misbehaves(world: &World, fault: Fault, what: &str) -> Result<(), Failu
     let points = begin(world).await?;
     let first = made(world, None).await?;
     first
-        .prove()
+        .verify()
         .with_context(|| format!("backup {}", first.id))?;
     begun(world, &first).await?;
     world.efs.set(fault);
@@ -102,27 +102,30 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
     world.efs.set(Fault::Stall);
     world.fault(&[], "what is written of shards hangs");
     let streaming = || {
-        let halves = sets::hidden(world).ok()?;
+        let halves = backups::hidden(world).ok()?;
         halves.iter().find_map(|half| writer(world, half))
     };
     let source = world.aim("a shard on its way", PATIENCE, streaming).await?;
-    let open = sets::all(world)?;
-    let open = open.last().map(|set| set.id).filter(|id| *id > first.id);
+    let open = backups::all(world)?;
+    let open = open
+        .last()
+        .map(|backup| backup.id)
+        .filter(|id| *id > first.id);
     let open = open.ok_or_else(|| Failure::missed("a backup that is being made"))?;
     let since = world.timeline.now();
     world.kill(&source, "it streams a shard").await?;
     world.efs.set(Fault::None);
     world.fault(&[], "the store is as ever");
     let over = |_: &Sample| {
-        let all = sets::all(world).map_err(|error| format!("{error:#}"))?;
-        let over = |set: &Set| set.manifest.is_some() || set.tombstone;
-        match all.iter().find(|set| set.id == open) {
-            Some(set) if !over(set) => Err(format!("set {open} is open")),
+        let all = backups::all(world).map_err(|error| format!("{error:#}"))?;
+        let over = |backup: &Backup| backup.manifest.is_some() || backup.tombstone;
+        match all.iter().find(|backup| backup.id == open) {
+            Some(backup) if !over(backup) => Err(format!("backup {open} is open")),
             _ => Ok(()),
         }
     };
     world.until("the backup is over", PATIENCE, over).await?;
-    world.healed("a source died", since, world.size()).await?;
+    world.repaired("a source died", since, world.size()).await?;
     resumed(world).await?;
     end(world, points).await
 }
@@ -151,7 +154,7 @@ async fn left_over(world: &World) -> Result<(), Failure> {
     fs::write(first.folder().join(layout::PIN), pin).context("pin a backup")?;
     resumed(world).await?;
     first
-        .prove()
+        .verify()
         .with_context(|| format!("backup {}", first.id))?;
     end_unnoticed(world, points).await
 }
@@ -168,12 +171,12 @@ fn lay(path: &Path) -> std::io::Result<()> {
 }
 
 /// Waits for a backup that is being made.
-async fn begun(world: &World, after: &Set) -> Result<(), Failure> {
+async fn begun(world: &World, after: &Backup) -> Result<(), Failure> {
     let begun = || {
-        let all = sets::all(world).ok()?;
-        let mut newer = all.into_iter().filter(|set| set.id > after.id);
+        let all = backups::all(world).ok()?;
+        let mut newer = all.into_iter().filter(|backup| backup.id > after.id);
         newer
-            .any(|set| set.plan.is_some() && set.manifest.is_none())
+            .any(|backup| backup.plan.is_some() && backup.manifest.is_none())
             .then_some(())
     };
     world.aim("a backup that has begun", PATIENCE, begun).await
@@ -193,20 +196,20 @@ fn writer(world: &World, half: &Path) -> Option<Arc<Task>> {
 /// Two more backups are made, every one that has a manifest is whole, and nothing is left of what
 /// was broken off.
 async fn resumed(world: &World) -> Result<(), Failure> {
-    let mut last = sets::all(world)?.pop();
+    let mut last = backups::all(world)?.pop();
     for _ in 0..2 {
         let next = made(world, last).await?;
-        next.prove()
+        next.verify()
             .with_context(|| format!("backup {}", next.id))?;
         last = Some(next);
     }
     let tidy = |_: &Sample| {
-        let left = sets::left_over(world).map_err(|error| format!("{error:#}"))?;
+        let left = backups::left_over(world).map_err(|error| format!("{error:#}"))?;
         // A backup that is being made has halves of files, and is the newest.
-        let newest = sets::all(world)
+        let newest = backups::all(world)
             .map_err(|error| format!("{error:#}"))?
             .pop();
-        let newest = newest.map(|set| set.folder().to_owned());
+        let newest = newest.map(|backup| backup.folder().to_owned());
         let mut left = left.iter().filter(|path| {
             newest
                 .as_ref()
@@ -216,32 +219,32 @@ async fn resumed(world: &World) -> Result<(), Failure> {
             .map_or(Ok(()), |path| Err(format!("{} is left", path.display())))
     };
     world.until("nothing is left behind", TIDY, tidy).await?;
-    for set in sets::all(world)? {
-        if set.manifest.is_some() && !set.tombstone {
-            prove(world, &set)?;
+    for backup in backups::all(world)? {
+        if backup.manifest.is_some() && !backup.tombstone {
+            verify(world, &backup)?;
         }
     }
     Ok(())
 }
 
 /// Every file that the manifest names is good, unless the backup has gone meanwhile.
-fn prove(world: &World, set: &Set) -> Result<(), Failure> {
-    let whole = |set: &Set| {
-        let all = set.manifest.iter().flat_map(|there| &there.collections);
+fn verify(world: &World, backup: &Backup) -> Result<(), Failure> {
+    let whole = |backup: &Backup| {
+        let all = backup.manifest.iter().flat_map(|there| &there.collections);
         all.clone().all(|there| there.complete)
     };
-    if !whole(set) {
+    if !whole(backup) {
         return Ok(());
     }
-    let Err(error) = set.prove() else {
+    let Err(error) = backup.verify() else {
         return Ok(());
     };
-    let still = sets::all(world)?;
+    let still = backups::all(world)?;
     match still
         .iter()
-        .any(|other| other.id == set.id && !other.tombstone)
+        .any(|other| other.id == backup.id && !other.tombstone)
     {
         false => Ok(()),
-        true => Err(error.context(format!("backup {}", set.id)).into()),
+        true => Err(error.context(format!("backup {}", backup.id)).into()),
     }
 }

@@ -1,8 +1,8 @@
-//! Tests of [`super::healed`]: a healed cluster of six, and everything that can be wrong with it.
+//! Tests of [`super::repaired`]: a repaired cluster of six, and everything that can be wrong with it.
 
 use std::collections::BTreeMap;
 
-use super::healed::{Wanted, spread, voters, whole};
+use super::repaired::{Wanted, spread, voters, whole};
 use crate::observe::copies::{Collection, Copy, Holder, Look, Transfer};
 use crate::observe::sample::Raft;
 

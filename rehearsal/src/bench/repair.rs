@@ -1,4 +1,4 @@
-//! `bench-heal`: how much longer ours takes to heal one killed node of several than the same steps by
+//! `bench-repair`: how much longer ours takes to repair one killed node of several than the same steps by
 //! hand in the best order: the dead peer out, its replacement in, the copies complete.
 //! Owns: these figures, and the hand. Must not: judge what is fast enough.
 //!
@@ -109,7 +109,7 @@ pub async fn main(plan: &Plan, tasks: usize, runs: usize, json: Option<&Path>) -
         quiet: true,
         ..plan.clone()
     };
-    let grace = timing::GONE.as_secs_f64();
+    let grace = timing::DEAD.as_secs_f64();
     let (mut ours, mut raws) = (Vec::new(), Vec::new());
     for run in 1..=runs {
         let raw = by_hand(plan, tasks).await.context("by hand")?;
@@ -154,10 +154,10 @@ pub async fn main(plan: &Plan, tasks: usize, runs: usize, json: Option<&Path>) -
     Ok(ExitCode::SUCCESS)
 }
 
-/// A follower and then the leader, killed and healed by ours.
+/// A follower and then the leader, killed and repaired by ours.
 async fn by_ours(plan: &Plan, tasks: usize) -> Result<(Times, Times)> {
     let mut setup = Setup::new(tasks);
-    setup.env = timing::HEAL
+    setup.env = timing::REPAIR
         .iter()
         .map(|(name, value)| (*name, (*value).to_owned()))
         .collect();

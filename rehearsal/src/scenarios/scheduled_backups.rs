@@ -4,13 +4,13 @@
 
 use anyhow::Context;
 
-use super::healing::{USUAL, begin, end, follower, setup_of_several};
 use super::prelude::*;
-use crate::world::sets::{self, Set};
+use super::repairing::{USUAL, begin, end, follower, setup_of_several};
+use crate::world::backups::{self, Backup};
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
-    name: "snapshots",
+    name: "backups",
     about: "backups are made by the clock under writes, are whole, and go again; the controller dies in one",
     cases: &[
         Case {
@@ -19,7 +19,7 @@ pub const SCENARIO: Scenario = Scenario {
             run: |world| Box::pin(by_the_clock(world)),
         },
         Case {
-            name: "steward-dies",
+            name: "controller-dies",
             setup: often_and_broken,
             run: |world| Box::pin(controller_dies(world)),
         },
@@ -91,34 +91,41 @@ async fn by_the_clock(world: &World) -> Result<(), Failure> {
     let mut last = None;
     let mut before = 0;
     for _ in 0..2 * KEPT {
-        let set = made(world, last).await?;
-        let held = set.prove().with_context(|| format!("backup {}", set.id))?;
+        let backup = made(world, last).await?;
+        let held = backup
+            .verify()
+            .with_context(|| format!("backup {}", backup.id))?;
         if held < before {
-            let detail = format!("{} points after {before} in backup {}", held, set.id);
+            let detail = format!("{} points after {before} in backup {}", held, backup.id);
             return Err(Failure::new("a later backup holds no less", detail));
         }
-        let summary = format!("backup {} is whole and holds {held} points or more", set.id);
+        let summary = format!(
+            "backup {} is whole and holds {held} points or more",
+            backup.id
+        );
         world.step(summary);
-        (last, before) = (Some(set), held);
+        (last, before) = (Some(backup), held);
         points.more(world, 10).await?;
     }
     if before == 0 {
         return Err(Failure::new("sets hold points", "none does"));
     }
     // The newest are there and whole, and beside them one that is being made and a few that wait.
-    let mut there = sets::all(world)?;
-    there.retain(|set| set.plan.is_some() && !set.tombstone);
+    let mut there = backups::all(world)?;
+    there.retain(|backup| backup.plan.is_some() && !backup.tombstone);
     if there.len() > KEPT + 3 {
         let detail = format!("{} are there, {KEPT} are kept", there.len());
         return Err(Failure::new("old backups go", detail));
     }
-    there.retain(|set| set.manifest.is_some());
+    there.retain(|backup| backup.manifest.is_some());
     if there.len() < KEPT {
         let detail = format!("{} are there, {KEPT} are kept", there.len());
         return Err(Failure::new("new backups stay", detail));
     }
-    for set in &there {
-        set.prove().with_context(|| format!("backup {}", set.id))?;
+    for backup in &there {
+        backup
+            .verify()
+            .with_context(|| format!("backup {}", backup.id))?;
     }
     end(world, points).await
 }
@@ -128,12 +135,12 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
     let first = made(world, None).await?;
     let since = first.id;
     let begun = || {
-        let all = sets::all(world).ok()?;
+        let all = backups::all(world).ok()?;
         // A folder alone is nothing yet: a controller that dies before its plan is there leaves no
         // set.
         let newer = all
             .into_iter()
-            .find(|set| set.id > since && set.plan.is_some())?;
+            .find(|backup| backup.id > since && backup.plan.is_some())?;
         newer.manifest.is_none().then_some(newer)
     };
     let open = world
@@ -146,13 +153,13 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
         .await?;
     // Neither half of a backup nor a second plan: it is finished or given up, and the next one is whole.
     let next = made(world, Some(first)).await?;
-    next.prove()
+    next.verify()
         .with_context(|| format!("backup {}", next.id))?;
     world
-        .healed("the controller died", since, world.size())
+        .repaired("the controller died", since, world.size())
         .await?;
     let last = made(world, Some(next)).await?;
-    last.prove()
+    last.verify()
         .with_context(|| format!("backup {}", last.id))?;
     let open = open.id;
     world
@@ -160,10 +167,10 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
             "the backup of the dead controller is over",
             PATIENCE,
             |_| {
-                let all = sets::all(world).map_err(|error| format!("{error:#}"))?;
-                match all.iter().find(|set| set.id == open) {
-                    Some(set) if set.manifest.is_none() && !set.tombstone => {
-                        Err(format!("set {open} is open"))
+                let all = backups::all(world).map_err(|error| format!("{error:#}"))?;
+                match all.iter().find(|backup| backup.id == open) {
+                    Some(backup) if backup.manifest.is_none() && !backup.tombstone => {
+                        Err(format!("backup {open} is open"))
                     }
                     _ => Ok(()),
                 }
@@ -178,10 +185,10 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.create(&world.leader()?, SECOND, USUAL).await?;
     let made = "the second collection was created";
-    world.healed(made, since, world.size()).await?;
+    world.repaired(made, since, world.size()).await?;
     // One collection, through a task that does not lead.
     let through = follower(world)?;
-    let token = sets::ask(&through, Some(SECOND)).await?;
+    let token = backups::ask(&through, Some(SECOND)).await?;
     let one = asked(world, &token).await?;
     let names: Vec<_> = one.manifest.iter().flat_map(|m| &m.collections).collect();
     if names.len() != 1 || names.iter().any(|there| there.name.0 != SECOND) {
@@ -192,18 +199,18 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
             detail,
         ));
     }
-    one.prove().with_context(|| format!("backup {}", one.id))?;
+    one.verify().with_context(|| format!("backup {}", one.id))?;
     points.more(world, 10).await?;
     // All of them, and who should make the backup dies before it can have.
     let leader = world.leader()?;
     let through = follower(world)?;
-    let token = sets::ask(&through, None).await?;
+    let token = backups::ask(&through, None).await?;
     let since = world.timeline.now();
     world
         .kill(&leader, "its controller is asked for a backup")
         .await?;
     let all = asked(world, &token).await?;
-    let held = all.prove().with_context(|| format!("backup {}", all.id))?;
+    let held = all.verify().with_context(|| format!("backup {}", all.id))?;
     let there = all.manifest.iter().flat_map(|m| &m.collections).count();
     if held == 0 || there != 2 || all.id <= one.id {
         let detail = format!(
@@ -213,7 +220,7 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
         return Err(Failure::new("a backup by hand is of everything", detail));
     }
     world
-        .healed("the controller died", since, world.size())
+        .repaired("the controller died", since, world.size())
         .await?;
     // Whoever has led meanwhile saw that the request has its backup.
     let _ = asked(world, &token).await?;
@@ -221,19 +228,19 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
 }
 
 /// Waits for the finished backup of this request, which is the only one.
-async fn asked(world: &World, token: &str) -> Result<Set, Failure> {
-    let of = |set: &Set| set.answers(token);
+async fn asked(world: &World, token: &str) -> Result<Backup, Failure> {
+    let of = |backup: &Backup| backup.answers(token);
     let finished = || {
-        let all = sets::all(world).ok()?;
+        let all = backups::all(world).ok()?;
         let there: Vec<_> = all.into_iter().filter(of).collect();
-        let over = |set: &Set| set.manifest.is_some() || set.tombstone;
+        let over = |backup: &Backup| backup.manifest.is_some() || backup.tombstone;
         (!there.is_empty() && there.iter().all(over)).then_some(there)
     };
     let mut there = world
         .aim("a backup by hand", 2 * PATIENCE, finished)
         .await?;
     match (there.pop(), there.len()) {
-        (Some(set), 0) if !set.tombstone => Ok(set),
+        (Some(backup), 0) if !backup.tombstone => Ok(backup),
         (last, more) => {
             let detail = format!("{last:?} and {more} more for request {token}");
             Err(Failure::new("a request becomes one backup", detail))
@@ -242,21 +249,22 @@ async fn asked(world: &World, token: &str) -> Result<Set, Failure> {
 }
 
 /// Waits for a finished backup that is newer than this one.
-pub(super) async fn made(world: &World, last: Option<Set>) -> Result<Set, Failure> {
+pub(super) async fn made(world: &World, last: Option<Backup>) -> Result<Backup, Failure> {
     made_within(world, last, PATIENCE).await
 }
 
 /// The same with another patience.
 pub(super) async fn made_within(
     world: &World,
-    last: Option<Set>,
+    last: Option<Backup>,
     patience: Duration,
-) -> Result<Set, Failure> {
-    let last = last.map(|set| set.id);
+) -> Result<Backup, Failure> {
+    let last = last.map(|backup| backup.id);
     let newer = || {
-        let all = sets::all(world).ok()?;
-        all.into_iter()
-            .rfind(|set| set.manifest.is_some() && !set.tombstone && Some(set.id) > last)
+        let all = backups::all(world).ok()?;
+        all.into_iter().rfind(|backup| {
+            backup.manifest.is_some() && !backup.tombstone && Some(backup.id) > last
+        })
     };
     world.aim("a finished backup", patience, newer).await
 }

@@ -15,7 +15,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::{COLLECTION, Keep};
+use super::{COLLECTION, Loaded};
 use crate::bench::percentile;
 use crate::direct::{Direct, Weight};
 use crate::report::figures::Spread;
@@ -105,24 +105,24 @@ impl Steady {
     }
 }
 
-pub(super) async fn measure(keep: &Keep, runs: usize, searches: bool) -> Result<Latency> {
+pub(super) async fn measure(loaded: &Loaded, runs: usize, searches: bool) -> Result<Latency> {
     let writer = Steady {
         searches,
-        ..keep.writer()
+        ..loaded.writer()
     };
     let (mut without, mut with) = (Windows::default(), Windows::default());
     let mut streamed = Windows::default();
-    let mut sets = Vec::new();
+    let mut backups = Vec::new();
     // What connections and caches cost at first is nobody's.
     writer.during(tokio::time::sleep(BETWEEN)).await?;
     for run in 1..=runs {
         let ((), quiet) = writer.during(tokio::time::sleep(WINDOW)).await?;
         without.add(quiet)?;
-        let (set, busy) = writer.during(keep.set()).await?;
+        let (backup, busy) = writer.during(loaded.backup()).await?;
         with.add(busy)?;
-        sets.push(set?.lasted()?.as_secs_f64());
+        backups.push(backup?.lasted()?.as_secs_f64());
         tokio::time::sleep(BETWEEN).await;
-        let (bare, beside) = writer.during(keep.bare_streams()).await?;
+        let (bare, beside) = writer.during(loaded.bare_streams()).await?;
         bare?;
         streamed.add(beside)?;
         tokio::time::sleep(BETWEEN).await;
@@ -131,7 +131,7 @@ pub(super) async fn measure(keep: &Keep, runs: usize, searches: bool) -> Result<
             without.last(),
             streamed.last(),
             with.last(),
-            sets.last().copied().unwrap_or_default()
+            backups.last().copied().unwrap_or_default()
         );
     }
     let (quiet_50, quiet_99) = (Spread::of(without.p50), Spread::of(without.p99));
@@ -149,7 +149,7 @@ pub(super) async fn measure(keep: &Keep, runs: usize, searches: bool) -> Result<
         streamed_p99_ms: bare_99,
         with_p50_ms: set_50,
         with_p99_ms: set_99,
-        set_s: Spread::of(sets),
+        set_s: Spread::of(backups),
     })
 }
 

@@ -1,4 +1,4 @@
-//! `bench-keep`: what making backups costs and how long a restore takes, beside the same by hand on the same
+//! `bench-backup`: what making backups costs and how long a restore takes, beside the same by hand on the same
 //! bytes in the same run.
 //! Owns: these figures and their order. Must not: judge what is fast enough.
 //!
@@ -26,7 +26,7 @@ use crate::direct::{Direct, Weight};
 use crate::ecs::process;
 use crate::scenario::Setup;
 use crate::timing;
-use crate::world::sets::{self, Set};
+use crate::world::backups::{self, Backup};
 use crate::world::{Plan, World};
 
 const COLLECTION: &str = "bench";
@@ -86,13 +86,13 @@ pub async fn main(
         dimensions: amount.dimensions,
         payload: 0,
     };
-    let keep = Keep::begin(cluster(plan, tasks, COPIES).await?, amount, weight, COPIES).await?;
-    let publishing = publish::measure(&keep, runs).await?;
-    let latency = latency::measure(&keep, runs, false).await?;
-    let searches = latency::measure(&keep, runs, true).await?;
-    let peak_before = keep.peak_kib();
-    keep.print_memory();
-    let (restoring, peak_after) = restore::measure(plan, &keep, runs).await?;
+    let loaded = Loaded::begin(cluster(plan, tasks, COPIES).await?, amount, weight, COPIES).await?;
+    let publishing = publish::measure(&loaded, runs).await?;
+    let latency = latency::measure(&loaded, runs, false).await?;
+    let searches = latency::measure(&loaded, runs, true).await?;
+    let peak_before = loaded.peak_kib();
+    loaded.print_memory();
+    let (restoring, peak_after) = restore::measure(plan, &loaded, runs).await?;
     let figured = Figured {
         format: 1,
         qdrant: plan.qdrant.label.clone(),
@@ -109,7 +109,7 @@ pub async fn main(
         entrypoint_peak_kib: peak_before.max(peak_after),
         restoring,
     };
-    keep.world.end().await;
+    loaded.world.end().await;
     figured.publishing.print();
     figured.latency.print("writes");
     figured.searches.print("searches");
@@ -161,43 +161,45 @@ async fn cluster(plan: &Plan, tasks: usize, copies: usize) -> Result<World> {
 }
 
 /// A cluster with the collection in it.
-struct Keep {
+struct Loaded {
     world: World,
     direct: Direct,
     weight: Weight,
     amount: Amount,
 }
 
-impl Keep {
+impl Loaded {
     /// Creates the collection, waits until its empty copies are in their zones, and fills it.
     async fn begin(world: World, amount: Amount, weight: Weight, copies: usize) -> Result<Self> {
-        let keep = Self {
+        let loaded = Self {
             world,
             direct: Direct::new()?,
             weight,
             amount,
         };
-        let first = keep.hosts().into_iter().next().context("a task")?;
-        keep.direct
+        let first = loaded.hosts().into_iter().next().context("a task")?;
+        loaded
+            .direct
             .create(&first, COLLECTION, weight, SHARDS * COPIES / copies, copies)
             .await?;
-        keep.settled(&keep.hosts(), true).await?;
+        loaded.settled(&loaded.hosts(), true).await?;
         let begun = Instant::now();
-        keep.direct
-            .fill(&keep.hosts(), COLLECTION, 0..amount.points, weight)
+        loaded
+            .direct
+            .fill(&loaded.hosts(), COLLECTION, 0..amount.points, weight)
             .await?;
         if weight.payload == 0 {
-            keep.direct.seal(&first, COLLECTION).await?;
+            loaded.direct.seal(&first, COLLECTION).await?;
         }
-        keep.settled(&keep.hosts(), true).await?;
-        keep.optimized().await?;
+        loaded.settled(&loaded.hosts(), true).await?;
+        loaded.optimized().await?;
         println!(
             "{} points of {} dimensions written in {:.0} s",
             amount.points,
             amount.dimensions,
             begun.elapsed().as_secs_f64()
         );
-        Ok(keep)
+        Ok(loaded)
     }
 
     async fn optimized(&self) -> Result<()> {
@@ -238,18 +240,18 @@ impl Keep {
     }
 
     /// Asks for a backup and waits for its manifest.
-    async fn set(&self) -> Result<Set> {
+    async fn backup(&self) -> Result<Backup> {
         let task = self.world.leader().map_err(broken)?;
-        let token = sets::ask(&task, None).await?;
+        let token = backups::ask(&task, None).await?;
         let limit = Instant::now() + LIMIT;
         while Instant::now() < limit {
-            let all = sets::all(&self.world)?;
-            let of = |set: &Set| set.answers(&token);
+            let all = backups::all(&self.world)?;
+            let of = |backup: &Backup| backup.answers(&token);
             match all.into_iter().find(of) {
-                Some(set) if set.tombstone => bail!("backup {} was given up", set.id),
-                Some(set) if set.manifest.is_some() => {
-                    set.files()?;
-                    return Ok(set);
+                Some(backup) if backup.tombstone => bail!("backup {} was given up", backup.id),
+                Some(backup) if backup.manifest.is_some() => {
+                    backup.files()?;
+                    return Ok(backup);
                 }
                 // Times are told by the files: looking more often would only cost what is measured.
                 _ => tokio::time::sleep(timing::LOOK).await,

@@ -1,13 +1,13 @@
 //! Proves that a plan survives its controller: a member dies, and as soon as its removal or a
 //! transfer has begun, so does the leader. The next controller ends what was begun.
 
-use super::healing::{begin, end, followers, setup_of_several};
 use super::prelude::*;
+use super::repairing::{begin, end, followers, setup_of_several};
 use crate::observe::copies::Look;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
-    name: "steward-dies-mid-plan",
+    name: "controller-dies-mid-plan",
     about: "a member dies, and the controller in the middle of healing that",
     cases: &[
         Case {
@@ -23,7 +23,7 @@ pub const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Whether healing has begun, given the dead peer.
+/// Whether repair has begun, given the dead peer.
 type Begun = fn(&Look, u64) -> bool;
 
 /// A copy of the dead peer was dropped, or it is out already.
@@ -54,13 +54,13 @@ async fn run(world: &World, begun: Begun) -> Result<(), Failure> {
     let watcher = world.watcher()?;
     let seen = || begun(&watcher.latest(), dead).then_some(());
     world
-        .aim("the first step of healing", timing::HEALED, seen)
+        .aim("the first step of healing", timing::REPAIRED, seen)
         .await?;
     world
         .kill(&world.leader()?, "its controller is healing")
         .await?;
     let fault = "a member and then the controller died";
-    world.healed(fault, since, world.size()).await?;
+    world.repaired(fault, since, world.size()).await?;
     end(world, points).await
 }
 

@@ -2,8 +2,8 @@
 //! shard is left, and what must be true of the generation that comes after.
 //! Owns: those. Must not: contain a scenario.
 
-use super::healing::{Points, end, setup_of_several};
 use super::prelude::*;
+use super::repairing::{Points, end, setup_of_several};
 
 /// The world of such a scenario: one generation more is formed, with alarms.
 pub(super) fn setup(setup: &mut Setup) {
@@ -40,10 +40,10 @@ pub(super) fn of_zones(world: &World, zones: usize, more: usize) -> Vec<Arc<Task
     chosen
 }
 
-/// Whatever is done to the others, also the survivors' copies come and go until it is healed.
+/// Whatever is done to the others, also the survivors' copies come and go until it is repaired.
 pub(super) fn harm_all(world: &World) {
     for task in world.ecs.running() {
-        world.healing.harm(&task);
+        world.repairing.harm(&task);
     }
 }
 

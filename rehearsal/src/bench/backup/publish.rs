@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::{COLLECTION, Keep};
+use super::{COLLECTION, Loaded};
 use crate::report::figures::Spread;
 
 /// Ids from here on are nobody else's.
@@ -23,28 +23,34 @@ pub(super) struct Publishing {
     added_percent: Option<Spread>,
 }
 
-pub(super) async fn measure(keep: &Keep, runs: usize) -> Result<Publishing> {
-    let first = keep.set().await?;
+pub(super) async fn measure(loaded: &Loaded, runs: usize) -> Result<Publishing> {
+    let first = loaded.backup().await?;
     let collections = first.manifest.iter().flat_map(|made| &made.collections);
     let set_bytes = collections
         .flat_map(|it| &it.files)
         .map(|file| file.bytes)
         .sum();
     let [mut ours, mut streams, mut read, mut added] = [const { Vec::new() }; 4];
-    let more = keep.amount.points.div_ceil(100);
+    let more = loaded.amount.points.div_ceil(100);
     for run in 0..runs as u64 {
         let from = NEW + run * more;
-        keep.direct
-            .fill(&keep.hosts(), COLLECTION, from..from + more, keep.weight)
+        loaded
+            .direct
+            .fill(
+                &loaded.hosts(),
+                COLLECTION,
+                from..from + more,
+                loaded.weight,
+            )
             .await?;
-        keep.optimized().await?;
-        let set = keep.set().await?;
-        let cost = set.cost(&keep.world)?;
-        ours.push(set.lasted()?.as_secs_f64());
+        loaded.optimized().await?;
+        let backup = loaded.backup().await?;
+        let cost = backup.cost(&loaded.world)?;
+        ours.push(backup.lasted()?.as_secs_f64());
         read.push(cost.0);
         added.push(cost.1);
         let begun = Instant::now();
-        keep.bare_streams().await?;
+        loaded.bare_streams().await?;
         streams.push(begun.elapsed().as_secs_f64());
         println!(
             "after 1 % new points: {:.1} % read, {:.1} % added",

@@ -1,4 +1,4 @@
-//! When a cluster is healed: voters, copies, zones and load as they should be at rest.
+//! When a cluster is repaired: voters, copies, zones and load as they should be at rest.
 //! Owns: that judgement, as a function of one look. Must not: ask or wait.
 
 use std::collections::{BTreeMap, BTreeSet};
