@@ -2,8 +2,8 @@
 //! who is gone; without both nobody is removed, however long that takes, and it goes on when one of
 //! them is back.
 
-use super::healing::{begin, end, followers, kill_and_heal, setup_of_several};
 use super::prelude::*;
+use super::repairing::{begin, end, followers, kill_and_repair, setup_of_several};
 use crate::dns::Mode;
 use crate::efs::Fault;
 
@@ -43,7 +43,7 @@ async fn run(world: &World, back: Back) -> Result<(), Failure> {
     world.efs.set(Fault::Hang);
     world.fault(&[], "the store hangs");
     let first = ordinary(world)?;
-    kill_and_heal(world, &points, &first, "a task died without a store").await?;
+    kill_and_repair(world, &points, &first, "a task died without a store").await?;
 
     world
         .dns
@@ -80,7 +80,7 @@ async fn run(world: &World, back: Back) -> Result<(), Failure> {
     }
     world.fault(&[], "one of the two is back");
     world
-        .healed("a task died unseen", since, world.size())
+        .repaired("a task died unseen", since, world.size())
         .await?;
     world.dns.change(|behaviour| behaviour.mode = Mode::Normal);
     world.efs.set(Fault::None);
