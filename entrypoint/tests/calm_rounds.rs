@@ -258,6 +258,10 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> Asked {
     {
         let mut world = world.lock().unwrap();
         world.nodes = nodes;
+        // As a controller leaves it when it has taken its permission back.
+        let orders = "entrypoint.orders".to_owned();
+        world.keys.insert(orders, json!({"format": 1}));
+        world.commit += 1;
         world.leader = if leads { 1 } else { 2 };
     }
     // The first rounds among others are not calm yet.
@@ -301,14 +305,14 @@ async fn of_three_and_of_thirty(net: u8, leads: bool) -> Asked {
 async fn a_calm_member_asks_as_much_among_thirty_as_among_three() {
     let asked = of_three_and_of_thirty(1, false).await;
     let all: usize = asked.own_qdrant.values().sum();
-    assert!(all <= 2, "{asked:?}");
+    assert!(all <= 1, "{asked:?}");
 }
 
 #[tokio::test]
 async fn a_calm_controller_asks_as_much_among_thirty_as_among_three() {
     let asked = of_three_and_of_thirty(3, true).await;
     let all: usize = asked.own_qdrant.values().sum();
-    assert!(all <= 3, "as a member, and one: {asked:?}");
+    assert!(all <= 2, "as a member, and one: {asked:?}");
     assert!(
         !asked
             .own_qdrant

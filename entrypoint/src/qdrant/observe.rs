@@ -112,17 +112,18 @@ impl Qdrant {
             |info: &ClusterInfo| (info.raft.pending_operations == 0).then_some(info.raft.commit);
         let stands =
             applied(info).is_some() && applied(info) == self.last.as_ref().and_then(applied);
-        let none = Observed::Known(ControllerOrders::default());
         let holds = |(commit, read): (u64, Instant)| {
             commit == info.raft.commit && read.elapsed() < NO_ORDERS_HOLD
         };
         if stands && self.no_orders_at.is_some_and(holds) {
-            return none;
+            return Observed::Known(ControllerOrders::default());
         }
         let orders = read_orders(&self.client)
             .await
             .map_or_else(Observed::Unknown, Observed::Known);
-        self.no_orders_at = (stands && orders == none).then(|| (info.raft.commit, Instant::now()));
+        let empty = |orders: &ControllerOrders| orders.grant.is_none() && orders.leaving.is_none();
+        let empty = orders.known().is_some_and(empty);
+        self.no_orders_at = (stands && empty).then(|| (info.raft.commit, Instant::now()));
         orders
     }
 }
