@@ -47,7 +47,7 @@ fn a_name_that_does_not_exist_yet_needs_time() {
     let mut scene = Scene::empty();
     scene.seen.dns = Dns::Arrived([].into());
     let rounds = SETTLE.as_secs() / 5;
-    waits(&scene.rounds(rounds), "no whole answer");
+    waits(&scene.rounds(rounds), "no complete answer");
     acts(&scene.round(), &FIRST);
 }
 
@@ -59,7 +59,7 @@ fn the_time_before_the_first_answer_does_not_count() {
     scene.seen.dns = Dns::Arrived([].into());
     scene.after(SETTLE);
     scene.after(Duration::from_secs(1));
-    waits(&scene.after(Duration::from_secs(1)), "no whole answer");
+    waits(&scene.after(Duration::from_secs(1)), "no complete answer");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_new_address_starts_the_settling_anew() {
     scene.rounds(6);
     scene.neighbour(2);
     scene.seen.dns = Dns::Arrived([address(2)].into());
-    waits(&scene.rounds(6), "no whole answer");
+    waits(&scene.rounds(6), "no complete answer");
     acts(&scene.round(), &FIRST);
 }
 
