@@ -71,7 +71,9 @@ pub const SCENARIO: Scenario = Scenario {
             name: "one-is-refused",
             setup: |refused| {
                 setup(refused);
-                refused.allowed.events.push("restore.*");
+                // Copies of the new collection move to their zones while backups are made.
+                let events = ["restore.*", "set.incomplete"];
+                refused.allowed.events.extend(events);
             },
             run: |world| Box::pin(one_is_refused(world)),
         },
