@@ -9,8 +9,8 @@ use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{Refusal, under_way};
 
-/// In so many transfers of small shards a peer takes part at a time. With 64 the target falls behind in Raft,
-/// Qdrant's waits of ten seconds run out, and it all takes longer (`bench-many`).
+/// In so many transfers of small shards a peer takes part at a time. 64 are no faster (`bench-many`): the
+/// target falls so far behind in Raft that Qdrant's waits of ten seconds run out.
 const SMALL_AT_ONCE: usize = 16;
 
 /// May this shard go from here to there beside everything that is under way?
