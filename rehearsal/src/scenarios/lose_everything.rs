@@ -10,6 +10,7 @@ use planner::records::backup::ids::BackupId;
 
 use super::prelude::*;
 use super::repairing::{COLLECTION, begin, setup_of_several};
+use crate::direct::{Direct, Weight};
 use crate::observe::ask;
 use crate::world::backups::{self, Backup};
 use crate::world::points::Points;
@@ -71,7 +72,7 @@ pub const SCENARIO: Scenario = Scenario {
             name: "one-is-refused",
             setup: |refused| {
                 setup(refused);
-                // Copies of the new collection move to their zones while backups are made.
+                // A backup may be under way when the second collection is created.
                 let events = ["restore.*", "set.incomplete"];
                 refused.allowed.events.extend(events);
             },
@@ -249,11 +250,15 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
 /// The new Qdrants take one collection only: it is served, and an alarm names the other.
 async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
-    world
-        .create(&world.leader()?, TENANTS, super::repairing::USUAL)
-        .await?;
-    world
-        .repaired("another collection", world.timeline.now(), world.size())
+    // Not through the world, which would expect it back; with a copy on every task, so that none is moved.
+    let host = world.leader()?.address.to_string();
+    let weight = Weight {
+        dimensions: 4,
+        payload: 0,
+    };
+    let direct = Direct::new()?;
+    direct
+        .create(&host, TENANTS, weight, 1, world.size())
         .await?;
     let (points, _) = one_more(world, points).await?;
     let (mut points, then) = one_more(world, points).await?;
