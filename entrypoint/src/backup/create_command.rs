@@ -201,7 +201,7 @@ mod tests {
     fn a_backup_that_lacks_a_collection_is_no_success() {
         let mut manifest = sample::manifest();
         let why = verdict(&manifest).unwrap_err();
-        assert!(why.contains("not whole: collection-0000: "), "{why}");
+        assert!(why.contains("not complete: collection-0000: "), "{why}");
         for there in &mut manifest.collections {
             there.complete = true;
         }

@@ -175,7 +175,7 @@ fn half_of_a_collection_is_not_restored() {
     half.collections[1].complete = false;
     let empty = there(&[]);
     let why = pieces(&of(None, None), &half, &empty).unwrap_err();
-    assert!(why.to_string().contains("films is not whole"), "{why}");
+    assert!(why.to_string().contains("films is not complete"), "{why}");
     assert!(pieces(&of(Some("books"), None), &half, &empty).is_ok());
 }
 
