@@ -20,8 +20,9 @@ use serde_json::Value;
 const TEST: &str = "three_tasks_are_one_cluster_where_there_is_only_ipv6";
 /// Says that this process is in the network already.
 const INSIDE: &str = "IPV6_TEST_INSIDE";
+/// Without `nodad` an address cannot be bound for a moment.
 const NETWORK: &str = "ip link set lo up; ip address delete 127.0.0.1/8 dev lo; \
-    for n in 1 2 3 53; do ip address add fd00:77::$n/64 dev lo; done";
+    for n in 1 2 3 53; do ip address add fd00:77::$n/64 dev lo nodad; done";
 const NAME: &str = "qdrant.test";
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -42,6 +42,8 @@ pub struct Settings {
     pub snapshots: PathBuf,
     /// How long the copying of a shard takes.
     pub transfer: Duration,
+    /// It asks for a copy of what is Dead here, unless its limit of incoming transfers is 0.
+    pub recovers: bool,
     /// Whether it has the patch `write-fence`.
     pub fence: bool,
     /// What collections get that are created without a number.
@@ -178,6 +180,11 @@ pub fn parse(
         .collect(),
         snapshots: snapshots.into(),
         transfer: Duration::from_millis(read(env, "STANDIN_TRANSFER_MS", 200)?),
+        recovers: read(
+            env,
+            "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT",
+            1_u32,
+        )? > 0,
         fence: read(env, "STANDIN_FENCE", true)?,
         max_collections: optional(env, "QDRANT__STORAGE__MAX_COLLECTIONS")?,
         collection: CollectionDefaults {

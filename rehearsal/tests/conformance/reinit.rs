@@ -201,7 +201,9 @@ async fn a_stale_copy_is_called_active(lab: Lab) {
     let first = alone(lab.node(1)).start();
     first.leads_itself().await;
     assert_eq!(first.replicas().await.unwrap()[&(0, id)], "Dead");
-    let third = joining(&lab, 3, 1).start();
+    // Its own recovery, which begins if it sees the copy Dead first, would race with what is tested.
+    let limit = "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT";
+    let third = joining(&lab, 3, 1).env(limit, "0").start();
     third.is_voter_among(2).await;
     third.until_replica(0, id, "Active", 60).await;
     first.until_replica(0, id, "Active", 10).await;

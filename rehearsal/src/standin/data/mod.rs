@@ -126,7 +126,7 @@ pub fn sync_own_replicas(node: &Arc<Node>) {
                         key,
                         set_state(name, *shard_id, me, ReplicaState::Active, None),
                     )),
-                    Some(ReplicaState::Dead) if !incoming => {
+                    Some(ReplicaState::Dead) if !incoming && node.settings.recovers => {
                         let active = |(id, state): (&u64, &ReplicaState)| {
                             let active = *id != me && *state == ReplicaState::Active;
                             active.then(|| (*id, inner.model.peers.get(id).cloned()))
