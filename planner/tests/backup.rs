@@ -38,6 +38,8 @@ mod refusals;
 mod repository;
 #[path = "backup/requests.rs"]
 mod requests;
+#[path = "backup/restore_requests.rs"]
+mod restore_requests;
 #[path = "backup/restoring.rs"]
 mod restoring;
 #[path = "backup/resuming.rs"]

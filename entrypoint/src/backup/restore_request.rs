@@ -4,10 +4,7 @@
 //! What speaks against it is said to who asks, at once, and nothing is written. The key map has no
 //! compare-and-set: who asks reads its own record back, and is told when another one stands there.
 
-mod choice;
 mod on_record;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeSet;
 
@@ -19,6 +16,10 @@ use planner::backup::restore::decision::{self, DECISION_KEY, DecidedRestore, Res
 use planner::backup::restore::deleted_collections;
 use planner::backup::restore::everything;
 use planner::backup::restore::job;
+pub use planner::backup::restore::request::RestoreRequest as Ask;
+use planner::backup::restore::request::{
+    ExistingCollections, Refusal, job_collections, named_backup, newest_backup, opens,
+};
 use planner::ids::{StoreId, Token};
 use planner::names::CollectionName;
 use planner::observed::Observed;
@@ -31,7 +32,6 @@ use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
-use self::choice::{ExistingCollections, counts, newest, opens, pieces};
 pub(super) use self::on_record::{accepted, believed, reading, unfinished, wish};
 use super::catalog::{BackupCatalog, Known, look};
 use super::{BackupStore, now};
@@ -45,39 +45,6 @@ const UNNAMED: &str = "the store has not said yet which cluster this is";
 
 /// What is longer is no name.
 const LONGEST_NAME: usize = 200;
-
-/// The body of `POST /v1/restores`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Ask {
-    /// Who asks.
-    pub owner: String,
-    /// The backup; otherwise the newest that has what is wanted.
-    #[serde(rename = "set", default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<BackupId>,
-    /// The one collection that is wanted; otherwise all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub collection: Option<CollectionName>,
-    /// What it is to be called; otherwise as in the backup.
-    #[serde(default, rename = "as", skip_serializing_if = "Option::is_none")]
-    pub new_name: Option<CollectionName>,
-    /// The aliases of the collection that is there lead to the restored one in the end.
-    #[serde(default)]
-    pub switch: bool,
-    /// Collections that are there are deleted in the end, and their names lead to the restored ones.
-    #[serde(default)]
-    pub replace: bool,
-    /// What is missing stays lost: while everything is restored, and of earlier lives of the cluster.
-    #[serde(default)]
-    pub accept_loss: bool,
-    /// A backup of a newer Qdrant is restored although the one that is here has not done so for a
-    /// test. The first released version refuses a request that names it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub newer_qdrant: bool,
-    /// Say what would be done, and do nothing.
-    #[serde(default)]
-    pub dry_run: bool,
-}
 
 /// The body of `DELETE /v1/restores`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +121,17 @@ fn in_the_way<T>(why: impl Into<String>) -> Result<T, NotTaken> {
     Err(NotTaken::InTheWay(why.into()))
 }
 
+impl From<Refusal> for NotTaken {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Bad(why) => Self::Bad(why),
+            Refusal::NotFound(why) => Self::NotFound(why),
+            Refusal::InTheWay(why) => Self::InTheWay(why),
+            Refusal::Unread(why) => Self::Unread(why),
+        }
+    }
+}
+
 impl From<qdrant_api::Error> for NotTaken {
     fn from(error: qdrant_api::Error) -> Self {
         Self::Qdrant(Box::new(error))
@@ -225,17 +203,14 @@ impl Restoring {
             ));
         }
         let manifest = self.manifest(&ask, &here).await?;
-        let there = ExistingCollections {
-            identities: self.qdrant.collection_identities().await?,
-            aliases: self.qdrant.aliases().await?,
-        };
+        let there = self.existing().await?;
         let job = RestoreJob {
             format: FORMAT,
             token: Token(uuid::Uuid::new_v4().simple().to_string()),
             by,
             at,
             backup: manifest.backup,
-            pieces: pieces(&ask, &manifest, &there)?,
+            pieces: job_collections(&ask, &manifest, &there)?,
             tries: 0,
             state: RestoreJobState::Running,
         };
@@ -252,6 +227,17 @@ impl Restoring {
             }
         }
         Ok(Taken::Job(job))
+    }
+
+    async fn existing(&self) -> Result<ExistingCollections, NotTaken> {
+        let identities = self.qdrant.collection_identities().await?.into_iter();
+        let aliases = self.qdrant.aliases().await?.into_iter();
+        Ok(ExistingCollections {
+            uuids: identities
+                .map(|(name, it)| (CollectionName(name), it.uuid))
+                .collect(),
+            aliases: aliases.map(|it| CollectionName(it.alias_name)).collect(),
+        })
     }
 
     /// A decision about the restore of everything.
@@ -435,8 +421,8 @@ impl Restoring {
             there.take_newer();
         }
         let backup = match ask.backup {
-            Some(backup) => counts(there.seen(), backup, ask)?,
-            None => newest(there.seen(), ask)?,
+            Some(backup) => named_backup(there.seen(), backup, ask)?,
+            None => newest_backup(there.seen(), ask)?,
         };
         self.read(backup).await
     }
@@ -466,32 +452,39 @@ impl Restoring {
     }
 }
 
-impl Ask {
-    fn makes_sense(&self) -> Result<(), NotTaken> {
-        if self.new_name.is_some() && self.collection.is_none() {
-            return bad("--as needs --collection: one name cannot be given to all");
-        }
-        if self.switch && self.new_name.is_none() {
-            return bad("--switch needs --as: aliases are led to a collection of another name");
-        }
-        if self.switch && self.replace {
-            return bad(
-                "--switch keeps the collection that is there, --replace deletes it: choose one",
-            );
-        }
-        let more =
-            self.backup.is_some() || self.collection.is_some() || self.replace || self.switch;
-        if self.accept_loss && (more || self.newer_qdrant) {
-            return bad("--accept-loss stands alone");
-        }
-        Ok(())
-    }
-}
-
 fn owner(name: &str) -> Result<String, NotTaken> {
     match name.trim() {
         "" => bad("a restore by hand needs an owner"),
         name if name.len() > LONGEST_NAME => bad("the owner of a restore has 200 letters at most"),
         name => Ok(name.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_restore_needs_an_owner_with_a_name() {
+        for name in [" ", &"x".repeat(201)] {
+            assert_eq!(owner(name).unwrap_err().code(), StatusCode::BAD_REQUEST);
+        }
+    }
+
+    #[test]
+    fn a_record_that_is_newer_or_broken_is_refused_and_stays() {
+        assert_eq!(believed(None), Ok(None));
+        assert_eq!(believed(Some(json!(null))), Ok(None));
+        for (value, says) in [
+            (json!({"format": 2, "who": "knows"}), "format 2"),
+            (json!({"token": "word"}), "no format"),
+            (json!("yes"), "no format"),
+            (json!({"format": 1, "token": "word"}), "not read"),
+        ] {
+            let why = believed(Some(value)).unwrap_err();
+            assert!(why.contains(says) && why.contains(JOB_KEY), "{why}");
+        }
     }
 }

@@ -5,3 +5,4 @@ pub mod decision;
 pub mod deleted_collections;
 pub mod everything;
 pub mod job;
+pub mod request;

@@ -1,30 +1,107 @@
-//! Works out what a requested restore will do: which backup, which collections, and what is in the
+//! Decides what a restore by hand will do: which backup, which collections under which names, and what is in the
 //! way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
-use planner::backup::restore::choose::{
-    SkipReason, WantedCollections, choose_backup_to_restore, may_open,
-};
-use planner::names::CollectionName;
-use planner::records::backup::BackupManifest;
-use planner::records::backup::ids::BackupId;
-use planner::records::{JobCollection, JobCollectionState, NameChange};
-use qdrant_api::{Alias, CollectionIdentity};
+use serde::{Deserialize, Serialize};
 
-use super::{Ask, NotTaken, in_the_way};
+use super::choose::{SkipReason, WantedCollections, choose_backup_to_restore, may_open};
+use crate::backup::catalog::{BackupContents, BackupState, KnownBackup};
+use crate::names::CollectionName;
+use crate::records::backup::BackupManifest;
+use crate::records::backup::ids::BackupId;
+use crate::records::{JobCollection, JobCollectionState, NameChange};
+
+/// The body of `POST /v1/restores`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreRequest {
+    /// Who asks.
+    pub owner: String,
+    /// The backup; otherwise the newest that has what is wanted.
+    #[serde(rename = "set", default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupId>,
+    /// The one collection that is wanted; otherwise all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collection: Option<CollectionName>,
+    /// What it is to be called; otherwise as in the backup.
+    #[serde(default, rename = "as", skip_serializing_if = "Option::is_none")]
+    pub new_name: Option<CollectionName>,
+    /// The aliases of the collection that is there lead to the restored one in the end.
+    #[serde(default)]
+    pub switch: bool,
+    /// Collections that are there are deleted in the end, and their names lead to the restored ones.
+    #[serde(default)]
+    pub replace: bool,
+    /// What is missing stays lost: while everything is restored, and of earlier lives of the cluster.
+    #[serde(default)]
+    pub accept_loss: bool,
+    /// A backup of a newer Qdrant is restored although the one that is here has not done so for a
+    /// test. The first released version refuses a request that names it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub newer_qdrant: bool,
+    /// Say what would be done, and do nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// Why nothing comes of a request; each for people.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// What is asked for makes no sense.
+    Bad(String),
+    /// It is not there.
+    NotFound(String),
+    /// Something that is there is in the way.
+    InTheWay(String),
+    /// It cannot be said now.
+    Unread(String),
+}
+
+fn in_the_way<T>(why: String) -> Result<T, Refusal> {
+    Err(Refusal::InTheWay(why))
+}
+
+impl RestoreRequest {
+    /// Whether its words agree.
+    ///
+    /// # Errors
+    /// [`Refusal::Bad`] with the first contradiction.
+    pub fn makes_sense(&self) -> Result<(), Refusal> {
+        let bad = |why: &str| Err(Refusal::Bad(why.to_owned()));
+        if self.new_name.is_some() && self.collection.is_none() {
+            return bad("--as needs --collection: one name cannot be given to all");
+        }
+        if self.switch && self.new_name.is_none() {
+            return bad("--switch needs --as: aliases are led to a collection of another name");
+        }
+        if self.switch && self.replace {
+            return bad(
+                "--switch keeps the collection that is there, --replace deletes it: choose one",
+            );
+        }
+        let more =
+            self.backup.is_some() || self.collection.is_some() || self.replace || self.switch;
+        if self.accept_loss && (more || self.newer_qdrant) {
+            return bad("--accept-loss stands alone");
+        }
+        Ok(())
+    }
+}
 
 /// A backup that is named counts when it is ours, nobody deletes it, and the Qdrant that is here
 /// can open what is wanted of it.
-pub(super) fn counts(
+///
+/// # Errors
+/// What speaks against it.
+pub fn named_backup(
     seen: &[KnownBackup],
     backup: BackupId,
-    ask: &Ask,
-) -> Result<BackupId, NotTaken> {
-    let not = |why: String| Err(NotTaken::InTheWay(format!("backup {backup}: {why}")));
+    ask: &RestoreRequest,
+) -> Result<BackupId, Refusal> {
+    let not = |why: String| Err(Refusal::InTheWay(format!("backup {backup}: {why}")));
     match seen.iter().find(|seen| seen.id == backup) {
-        None => Err(NotTaken::NotFound(format!("there is no backup {backup}"))),
+        None => Err(Refusal::NotFound(format!("there is no backup {backup}"))),
         Some(seen) if seen.tombstoned => not("it is being deleted".to_owned()),
         Some(seen) => match &seen.state {
             BackupState::Made(contents) => opens(backup, contents, ask).map(|()| backup),
@@ -32,17 +109,20 @@ pub(super) fn counts(
                 not("it is not finished".to_owned())
             }
             BackupState::Foreign(why) => not(why.clone()),
-            BackupState::Unread(why) => Err(NotTaken::Unread(format!("backup {backup}: {why}"))),
+            BackupState::Unread(why) => Err(Refusal::Unread(format!("backup {backup}: {why}"))),
         },
     }
 }
 
 /// The Qdrant that is here can open what is wanted of this backup, as far as it is complete.
-pub(super) fn opens(
+///
+/// # Errors
+/// What speaks against it.
+pub fn opens(
     backup: BackupId,
     contents: &BackupContents,
-    ask: &Ask,
-) -> Result<(), NotTaken> {
+    ask: &RestoreRequest,
+) -> Result<(), Refusal> {
     let complete = contents
         .collections
         .iter()
@@ -50,11 +130,14 @@ pub(super) fn opens(
     let wanted = complete.map(|(name, _)| name.clone());
     let wanted = wanted.filter(|name| ask.collection.as_ref().is_none_or(|one| one == name));
     let may = may_open(contents, &wanted.collect());
-    may.map_err(|why| NotTaken::InTheWay(format!("backup {backup}: {why}")))
+    may.map_err(|why| Refusal::InTheWay(format!("backup {backup}: {why}")))
 }
 
 /// The newest backup that has what is asked for.
-pub(super) fn newest(seen: &[KnownBackup], ask: &Ask) -> Result<BackupId, NotTaken> {
+///
+/// # Errors
+/// What speaks against it.
+pub fn newest_backup(seen: &[KnownBackup], ask: &RestoreRequest) -> Result<BackupId, Refusal> {
     let wanted = match &ask.collection {
         Some(name) => WantedCollections::These(BTreeSet::from([name.clone()])),
         None => WantedCollections::All,
@@ -80,35 +163,37 @@ pub(super) fn newest(seen: &[KnownBackup], ask: &Ask) -> Result<BackupId, NotTak
         Some((backup, why)) => format!("no backup can be restored; the newest is {backup}: {why}"),
         None => "there is no backup".to_owned(),
     };
-    Err(NotTaken::NotFound(why))
+    Err(Refusal::NotFound(why))
 }
 
 /// What is served now.
-pub(super) struct ExistingCollections {
-    pub(super) identities: BTreeMap<String, CollectionIdentity>,
-    pub(super) aliases: Vec<Alias>,
+#[derive(Clone, Debug, Default)]
+pub struct ExistingCollections {
+    /// Each collection, with its uuid where it has one.
+    pub uuids: BTreeMap<CollectionName, Option<String>>,
+    /// The names that are aliases.
+    pub aliases: BTreeSet<CollectionName>,
 }
 
 impl ExistingCollections {
-    fn collection(&self, name: &CollectionName) -> Option<&CollectionIdentity> {
-        self.identities.get(&name.0)
-    }
-
     fn is_taken(&self, name: &CollectionName) -> bool {
-        let is_alias = |alias: &Alias| alias.alias_name == name.0;
-        self.collection(name).is_some() || self.aliases.iter().any(is_alias)
+        self.uuids.contains_key(name) || self.aliases.contains(name)
     }
 }
 
 /// What is made, by the name that it gets.
-pub(super) fn pieces(
-    ask: &Ask,
+///
+/// # Errors
+/// What speaks against it.
+pub fn job_collections(
+    ask: &RestoreRequest,
     manifest: &BackupManifest,
     there: &ExistingCollections,
-) -> Result<BTreeMap<CollectionName, JobCollection>, NotTaken> {
+) -> Result<BTreeMap<CollectionName, JobCollection>, Refusal> {
     let backup = manifest.backup;
-    let of_set = manifest.collections.iter();
-    let wanted: Vec<_> = of_set
+    let wanted: Vec<_> = manifest
+        .collections
+        .iter()
         .filter(|entry| {
             ask.collection
                 .as_ref()
@@ -120,7 +205,7 @@ pub(super) fn pieces(
             || "no collection".to_owned(),
             |name| format!("no collection {name}"),
         );
-        return Err(NotTaken::NotFound(format!(
+        return Err(Refusal::NotFound(format!(
             "there is {what} in backup {backup}"
         )));
     }
@@ -132,7 +217,7 @@ pub(super) fn pieces(
                 "{from} is not complete in backup {backup}: ask for it by itself from another backup, with --collection and --backup"
             ));
         }
-        let old = there.collection(from);
+        let old = there.uuids.get(from);
         // Nobody uses this name, so nobody writes to what is half there.
         let beside = CollectionName(format!("{from}-{backup}"));
         let (name, then) = match (&ask.new_name, ask.replace, old) {
@@ -152,7 +237,7 @@ pub(super) fn pieces(
                 return in_the_way(format!("there is no collection {from} to be replaced"));
             }
             (name, true, Some(old)) => {
-                let Some(uuid) = old.uuid.clone() else {
+                let Some(uuid) = old.clone() else {
                     return in_the_way(format!(
                         "{from} has no uuid, so it could not be told from another one: restore it --as another name"
                     ));

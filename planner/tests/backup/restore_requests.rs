@@ -1,16 +1,18 @@
-use std::collections::BTreeMap;
+//! What a restore by hand will do, and what is in its way.
 
-use planner::backup::catalog::{BackupContents, BackupState};
+use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
+use planner::backup::restore::request::{
+    ExistingCollections, Refusal, RestoreRequest, job_collections, named_backup, newest_backup,
+};
+use planner::names::CollectionName;
+use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry};
 use planner::records::{JobCollection, JobCollectionState, NameChange};
-use qdrant_api::{Alias, CollectionIdentity};
-use serde_json::json;
+use planner::release::UNKNOWN;
 
-use super::choice::{ExistingCollections, counts, newest, pieces};
-use super::*;
-use crate::backup::tests::sample;
+use crate::sample;
 
-/// A backup of `books` and `films`, whole.
+/// A backup of `books` and `films`, complete.
 fn manifest() -> BackupManifest {
     let mut manifest = sample::manifest();
     let entry = manifest.collections.pop().unwrap();
@@ -24,36 +26,26 @@ fn manifest() -> BackupManifest {
     manifest
 }
 
-/// A cluster with these collections, and an alias `live` of the first of them.
+/// A cluster with these collections, and an alias `live`.
 fn there(names: &[&str]) -> ExistingCollections {
-    let identity = |name: &str| CollectionIdentity {
-        uuid: Some(format!("uuid of {name}")),
-        metadata: BTreeMap::new(),
-    };
-    let named = names
-        .iter()
-        .map(|name| ((*name).to_owned(), identity(name)));
-    let first = names.first().map(|name| Alias {
-        alias_name: "live".to_owned(),
-        collection_name: (*name).to_owned(),
-    });
+    let named = |name: &&str| (sample::name(name), Some(format!("uuid of {name}")));
     ExistingCollections {
-        identities: named.collect(),
-        aliases: first.into_iter().collect(),
+        uuids: names.iter().map(named).collect(),
+        aliases: sample::names(&["live"]),
     }
 }
 
-fn of(collection: Option<&str>, new_name: Option<&str>) -> Ask {
-    Ask {
+fn of(collection: Option<&str>, new_name: Option<&str>) -> RestoreRequest {
+    RestoreRequest {
         owner: "on call".to_owned(),
         collection: collection.map(Into::into),
         new_name: new_name.map(Into::into),
-        ..Ask::default()
+        ..RestoreRequest::default()
     }
 }
 
-fn made(ask: &Ask, there: &ExistingCollections) -> Vec<(String, String, NameChange)> {
-    let pieces = pieces(ask, &manifest(), there).unwrap();
+fn made(ask: &RestoreRequest, there: &ExistingCollections) -> Vec<(String, String, NameChange)> {
+    let pieces = job_collections(ask, &manifest(), there).unwrap();
     let named = |(name, piece): (CollectionName, JobCollection)| {
         assert_eq!(piece.at, JobCollectionState::Waiting);
         (name.0, piece.from.0, piece.then)
@@ -61,9 +53,11 @@ fn made(ask: &Ask, there: &ExistingCollections) -> Vec<(String, String, NameChan
     pieces.into_iter().map(named).collect()
 }
 
-fn refused(ask: &Ask, there: &ExistingCollections) -> (u16, String) {
-    let why = pieces(ask, &manifest(), there).unwrap_err();
-    (why.code().as_u16(), why.to_string())
+fn in_the_way(ask: &RestoreRequest, there: &ExistingCollections) -> String {
+    match job_collections(ask, &manifest(), there) {
+        Err(Refusal::InTheWay(why)) => why,
+        other => panic!("{ask:?}: {other:?}"),
+    }
 }
 
 fn triple(name: &str, from: &str, then: NameChange) -> (String, String, NameChange) {
@@ -71,7 +65,7 @@ fn triple(name: &str, from: &str, then: NameChange) -> (String, String, NameChan
 }
 
 fn beside(name: &str) -> String {
-    format!("{name}-{}", sample::SET)
+    format!("{name}-{}", sample::SLOT)
 }
 
 #[test]
@@ -91,7 +85,7 @@ fn beside_the_one_that_is_there_it_has_another_name() {
         made(&beside, &there),
         [triple("books-2", "books", NameChange::Nothing)]
     );
-    let switch = Ask {
+    let switch = RestoreRequest {
         switch: true,
         ..beside
     };
@@ -105,11 +99,11 @@ fn beside_the_one_that_is_there_it_has_another_name() {
 fn what_replaces_another_one_knows_which_one() {
     let there = there(&["books"]);
     let uuid = "uuid of books".to_owned();
-    let replace = |ask| Ask {
+    let replace = |ask| RestoreRequest {
         replace: true,
         ..ask
     };
-    let name = format!("books-{}", sample::SET);
+    let name = format!("books-{}", sample::SLOT);
     let all = made(&replace(of(None, None)), &there);
     let books = NameChange::Replace { uuid: uuid.clone() };
     // What is not there is not replaced.
@@ -122,50 +116,47 @@ fn what_replaces_another_one_knows_which_one() {
 #[test]
 fn what_is_in_the_way_is_said_and_nothing_comes_of_it() {
     let full = there(&["books", "films"]);
-    let switch = |ask| Ask {
+    let switch = |ask| RestoreRequest {
         switch: true,
         ..ask
     };
-    let replace = |ask| Ask {
+    let replace = |ask| RestoreRequest {
         replace: true,
         ..ask
     };
-    for (ask, there, code, says) in [
-        (of(None, None), &full, 409, "there is a books already"),
-        (of(Some("books"), None), &full, 409, "--replace"),
-        (of(Some("books"), Some("films")), &full, 409, "another name"),
+    for (ask, there, says) in [
+        (of(None, None), &full, "there is a books already"),
+        (of(Some("books"), None), &full, "--replace"),
+        (of(Some("books"), Some("films")), &full, "another name"),
         // A name that is an alias is taken as well.
         (
             of(Some("books"), Some("live")),
             &full,
-            409,
             "there is a live already",
         ),
-        (of(Some("news"), None), &full, 404, "no collection news"),
         (
             switch(of(Some("books"), Some("b"))),
             &there(&["films"]),
-            409,
             "no collection books",
         ),
         (
             replace(of(Some("books"), Some("b"))),
             &there(&["films"]),
-            409,
             "no collection books",
         ),
     ] {
-        let (found, why) = refused(&ask, there);
-        assert_eq!(found, code, "{ask:?}: {why}");
+        let why = in_the_way(&ask, there);
         assert!(why.contains(says), "{ask:?}: {why}");
     }
+    let unknown = job_collections(&of(Some("news"), None), &manifest(), &full);
+    assert!(matches!(unknown, Err(Refusal::NotFound(why)) if why.contains("no collection news")));
     let mut alias = there(&["other"]);
-    alias.aliases[0].alias_name = "books".to_owned();
-    let (_, why) = refused(&of(Some("books"), None), &alias);
+    alias.aliases.insert("books".into());
+    let why = in_the_way(&of(Some("books"), None), &alias);
     assert!(why.contains("is an alias now"), "{why}");
     let mut old = there(&["books"]);
-    old.identities.get_mut("books").unwrap().uuid = None;
-    let (_, why) = refused(&replace(of(Some("books"), None)), &old);
+    old.uuids.insert("books".into(), None);
+    let why = in_the_way(&replace(of(Some("books"), None)), &old);
     assert!(why.contains("no uuid"), "{why}");
 }
 
@@ -174,9 +165,9 @@ fn half_of_a_collection_is_not_restored() {
     let mut half = manifest();
     half.collections[1].complete = false;
     let empty = there(&[]);
-    let why = pieces(&of(None, None), &half, &empty).unwrap_err();
-    assert!(why.to_string().contains("films is not complete"), "{why}");
-    assert!(pieces(&of(Some("books"), None), &half, &empty).is_ok());
+    let why = job_collections(&of(None, None), &half, &empty).unwrap_err();
+    assert!(matches!(why, Refusal::InTheWay(why) if why.contains("films is not complete")));
+    assert!(job_collections(&of(Some("books"), None), &half, &empty).is_ok());
 }
 
 #[test]
@@ -186,14 +177,14 @@ fn words_that_contradict_each_other_are_refused() {
     for (ask, says) in [
         (of(None, Some("b")), "--collection"),
         (
-            Ask {
+            RestoreRequest {
                 switch: true,
                 ..of(Some("books"), None)
             },
             "--as",
         ),
         (
-            Ask {
+            RestoreRequest {
                 switch: true,
                 replace: true,
                 ..good.clone()
@@ -201,7 +192,7 @@ fn words_that_contradict_each_other_are_refused() {
             "choose one",
         ),
         (
-            Ask {
+            RestoreRequest {
                 accept_loss: true,
                 ..good
             },
@@ -209,24 +200,10 @@ fn words_that_contradict_each_other_are_refused() {
         ),
     ] {
         let why = ask.makes_sense().unwrap_err();
-        assert_eq!(why.code(), StatusCode::BAD_REQUEST);
-        assert!(why.to_string().contains(says), "{why}");
-    }
-    assert!(owner(" ").is_err() && owner(&"x".repeat(201)).is_err());
-}
-
-#[test]
-fn a_record_that_is_newer_or_broken_is_refused_and_stays() {
-    assert_eq!(believed(None), Ok(None));
-    assert_eq!(believed(Some(json!(null))), Ok(None));
-    for (value, says) in [
-        (json!({"format": 2, "who": "knows"}), "format 2"),
-        (json!({"token": "word"}), "no format"),
-        (json!("yes"), "no format"),
-        (json!({"format": 1, "token": "word"}), "not read"),
-    ] {
-        let why = believed(Some(value)).unwrap_err();
-        assert!(why.contains(says) && why.contains(JOB_KEY), "{why}");
+        assert!(
+            matches!(&why, Refusal::Bad(why) if why.contains(says)),
+            "{why:?}"
+        );
     }
 }
 
@@ -244,7 +221,7 @@ fn seen(running: &str) -> [KnownBackup; 2] {
             restoring: false,
         }
     };
-    let backup: BackupId = sample::SET.parse().unwrap();
+    let backup: BackupId = sample::SLOT.parse().unwrap();
     [
         there("20200101T000000Z".parse().unwrap(), "1.18.0"),
         there(backup, "1.19.0"),
@@ -254,27 +231,27 @@ fn seen(running: &str) -> [KnownBackup; 2] {
 #[test]
 fn a_backup_of_a_newer_qdrant_needs_a_word_for_it() {
     let (all, one) = (of(None, None), of(Some("books"), None));
-    let backup: BackupId = sample::SET.parse().unwrap();
+    let backup: BackupId = sample::SLOT.parse().unwrap();
     for ask in [&all, &one] {
         for running in ["1.19.0", "1.20.0"] {
-            assert_eq!(newest(&seen(running), ask).unwrap(), backup);
-            assert_eq!(counts(&seen(running), backup, ask).unwrap(), backup);
+            assert_eq!(newest_backup(&seen(running), ask).unwrap(), backup);
+            assert_eq!(named_backup(&seen(running), backup, ask).unwrap(), backup);
         }
         for running in ["1.18.3", UNKNOWN] {
             // Nothing older is taken in its place either.
             for why in [
-                newest(&seen(running), ask).unwrap_err(),
-                counts(&seen(running), backup, ask).unwrap_err(),
+                newest_backup(&seen(running), ask).unwrap_err(),
+                named_backup(&seen(running), backup, ask).unwrap_err(),
             ] {
-                let text = why.to_string();
+                let text = format!("{why:?}");
                 assert!(text.contains("--newer-qdrant"), "{running}: {text}");
-                assert!(text.contains(sample::SET), "{running}: {text}");
+                assert!(text.contains(sample::SLOT), "{running}: {text}");
             }
         }
         let old = seen("1.18.3")[0].id;
-        assert_eq!(counts(&seen("1.18.3"), old, ask).unwrap(), old);
+        assert_eq!(named_backup(&seen("1.18.3"), old, ask).unwrap(), old);
     }
-    let accepts = Ask {
+    let accepts = RestoreRequest {
         accept_loss: true,
         newer_qdrant: true,
         ..all
