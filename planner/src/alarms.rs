@@ -3,6 +3,8 @@
 //! From this list come the runbook's table, the rules for Prometheus, the alarms of the CloudFormation
 //! templates, and what `entrypoint status` and the page say. A name is never reused for something else.
 
+pub mod standing;
+
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
