@@ -11,7 +11,6 @@ use planner::backup::catalog::BackupState;
 use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
 use planner::backup::restore::decision::{self, DecisionEffect, RestoreDecision};
 use planner::backup::restore::everything::{self, RestoreStep};
-use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
@@ -21,19 +20,17 @@ use planner::records::{
 };
 use planner::release::UNKNOWN;
 use planner::repair::cluster_view::ClusterView;
-use qdrant_api::{Alias, AliasChange};
 
 use super::super::catalog::{Known, look};
 use super::super::{left_out, restore_request};
+use super::aliases_and_quotas::{restore_aliases, restore_quotas};
 use super::collection::Making;
 use super::context::{Basis, Counts, Place, RestoreContext};
 use super::outcome::{Done, Failed, wait};
-use super::{APPLY_SECS, PAUSE, Step};
-use crate::backup::cluster_settings::are_set;
+use super::{PAUSE, Step};
 use crate::events;
 use crate::qdrant::{parse_restore, probe_commit, read_cluster_identity};
 use crate::repair::COMMIT_TIMEOUT;
-use crate::repair::other_qdrant::qdrant_of;
 
 /// How long all wanted tasks are waited for before anything is created.
 const GATHER: Duration = Duration::from_secs(60);
@@ -135,12 +132,12 @@ impl RestoreOfEverything<'_> {
                 tracing::warn!(event = events::RESTORE_ACCEPTED, "by {}", wish.by);
                 Ok(true)
             }
-            DecisionEffect::Use(backup) => self.use_set(&wish, backup).await.map(|()| true),
+            DecisionEffect::Use(backup) => self.use_backup(&wish, backup).await.map(|()| true),
         }
     }
 
     /// A person wants this backup, whatever speaks for another one.
-    async fn use_set(&self, wish: &RestoreDecision, backup: BackupId) -> Done<()> {
+    async fn use_backup(&self, wish: &RestoreDecision, backup: BackupId) -> Done<()> {
         let manifest = match self.site.counts(backup, &self.place.store).await? {
             Counts::Yes(manifest) => manifest,
             Counts::No(why) => return Err(Failed::Wait(why)),
@@ -442,9 +439,9 @@ impl RestoreOfEverything<'_> {
         for source in sources {
             match site.manifest(source).await {
                 Ok(manifest) => {
-                    self.name(&manifest).await?;
+                    restore_aliases(site, record, &manifest).await?;
                     if Some(source) == backup && record.accepted.is_none() {
-                        self.set_quotas(&manifest).await?;
+                        restore_quotas(site, &manifest).await?;
                     }
                 }
                 Err(why) if record.accepted.is_none() => return Err(why),
@@ -475,67 +472,5 @@ impl RestoreOfEverything<'_> {
             record.collections.len()
         );
         Ok(())
-    }
-
-    /// Last, because they could refuse what is restored. Quotas of the tasks' own configuration stay.
-    async fn set_quotas(&self, manifest: &BackupManifest) -> Done<()> {
-        let site = self.site;
-        let settings = site.backup_store.settings(manifest).await;
-        let Some(quotas) = settings.map_err(|error| wait(&error))?.quotas else {
-            return Ok(());
-        };
-        // Each is asked: a single Qdrant that does not know of quotas would stop for good.
-        let info = site.info().await?;
-        for peer in info.peers.keys() {
-            let qdrant = qdrant_of(&site.client, &info, PeerId(*peer)).map_err(Failed::Wait)?;
-            match qdrant.with_timeout(COMMIT_TIMEOUT).quotas().await {
-                Ok(present) if are_set(&present) => return Ok(()),
-                Ok(_) => {}
-                Err(error) if error.is_not_found() => {
-                    tracing::warn!(
-                        event = events::RESTORE_SKIPPED,
-                        "the quotas {quotas}: the Qdrant of peer {peer} is too old"
-                    );
-                    return Ok(());
-                }
-                Err(error) => return Err(wait(&error)),
-            }
-        }
-        let client = site.client.with_timeout(COMMIT_TIMEOUT);
-        client
-            .set_quotas(&quotas)
-            .await
-            .map_err(|error| wait(&error))
-    }
-
-    /// Gives the collections their other names again.
-    async fn name(&self, manifest: &BackupManifest) -> Done<()> {
-        let mut changes = Vec::new();
-        for there in &manifest.collections {
-            let aliases = there.description.iter().flat_map(|what| &what.aliases);
-            let RestoreProgress {
-                backup,
-                older,
-                collections,
-                ..
-            } = &self.record;
-            let from_here =
-                [*backup, older.get(&there.name).copied()].contains(&Some(manifest.backup));
-            for alias in aliases.filter(|_| from_here && collections.contains_key(&there.name)) {
-                // It has become the name of a collection since.
-                if collections.contains_key(&CollectionName(alias.clone())) {
-                    continue;
-                }
-                changes.push(AliasChange::Create(Alias {
-                    alias_name: alias.clone(),
-                    collection_name: there.name.0.clone(),
-                }));
-            }
-        }
-        if changes.is_empty() {
-            return Ok(());
-        }
-        let given = self.site.client.set_aliases(&changes, APPLY_SECS).await;
-        given.map_err(|error| wait(&error))
     }
 }

@@ -6,10 +6,12 @@
 //! | [`everything`] | the steps of the restore of everything |
 //! | [`job`] | the steps of one by hand |
 //! | [`collection`], [`fill`] | one collection, from nothing to copies that are the same |
+//! | [`aliases_and_quotas`] | what comes back beside the collections |
 //! | [`context`] | the cluster, the backups, and the record that a step goes by |
 //! | [`lapse`] | how long a lead may be unseen before what is half made is given up |
 //! | [`outcome`] | how a step came to nothing |
 
+mod aliases_and_quotas;
 mod collection;
 mod context;
 mod everything;

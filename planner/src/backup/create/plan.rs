@@ -79,7 +79,7 @@ impl fmt::Display for NoPlan {
             Self::Empty => f.write_str("there is no collection"),
             Self::NoSuchCollection(name) => write!(f, "there is no collection {name}"),
             Self::NothingWhole(all) => {
-                f.write_str("no collection can be taken complete")?;
+                f.write_str("every collection would be incomplete")?;
                 all.iter()
                     .try_for_each(|(name, missing)| write!(f, "; {name}: {missing}"))
             }

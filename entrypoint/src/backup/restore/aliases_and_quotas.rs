@@ -1,0 +1,79 @@
+//! Brings back what a backup holds beside its collections, at the end of the restore of everything.
+
+use planner::ids::PeerId;
+use planner::names::CollectionName;
+use planner::records::RestoreProgress;
+use planner::records::backup::BackupManifest;
+use qdrant_api::{Alias, AliasChange};
+
+use super::APPLY_SECS;
+use super::context::RestoreContext;
+use super::outcome::{Done, Failed, wait};
+use crate::backup::cluster_settings::are_set;
+use crate::events;
+use crate::repair::COMMIT_TIMEOUT;
+use crate::repair::other_qdrant::qdrant_of;
+
+/// Last, because they could refuse what is restored. Quotas of the tasks' own configuration stay.
+pub(super) async fn restore_quotas(site: &RestoreContext, manifest: &BackupManifest) -> Done<()> {
+    let settings = site.backup_store.settings(manifest).await;
+    let Some(quotas) = settings.map_err(|error| wait(&error))?.quotas else {
+        return Ok(());
+    };
+    // Each is asked: a single Qdrant that does not know of quotas would stop for good.
+    let info = site.info().await?;
+    for peer in info.peers.keys() {
+        let qdrant = qdrant_of(&site.client, &info, PeerId(*peer)).map_err(Failed::Wait)?;
+        match qdrant.with_timeout(COMMIT_TIMEOUT).quotas().await {
+            Ok(present) if are_set(&present) => return Ok(()),
+            Ok(_) => {}
+            Err(error) if error.is_not_found() => {
+                tracing::warn!(
+                    event = events::RESTORE_SKIPPED,
+                    "the quotas {quotas}: the Qdrant of peer {peer} is too old"
+                );
+                return Ok(());
+            }
+            Err(error) => return Err(wait(&error)),
+        }
+    }
+    let client = site.client.with_timeout(COMMIT_TIMEOUT);
+    client
+        .set_quotas(&quotas)
+        .await
+        .map_err(|error| wait(&error))
+}
+
+/// Gives the collections their other names again.
+pub(super) async fn restore_aliases(
+    site: &RestoreContext,
+    record: &RestoreProgress,
+    manifest: &BackupManifest,
+) -> Done<()> {
+    let mut changes = Vec::new();
+    for there in &manifest.collections {
+        let aliases = there.description.iter().flat_map(|what| &what.aliases);
+        let RestoreProgress {
+            backup,
+            older,
+            collections,
+            ..
+        } = record;
+        let from_here = [*backup, older.get(&there.name).copied()].contains(&Some(manifest.backup));
+        for alias in aliases.filter(|_| from_here && collections.contains_key(&there.name)) {
+            // It has become the name of a collection since.
+            if collections.contains_key(&CollectionName(alias.clone())) {
+                continue;
+            }
+            changes.push(AliasChange::Create(Alias {
+                alias_name: alias.clone(),
+                collection_name: there.name.0.clone(),
+            }));
+        }
+    }
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let given = site.client.set_aliases(&changes, APPLY_SECS).await;
+    given.map_err(|error| wait(&error))
+}
