@@ -11,16 +11,22 @@ use super::BackupStore;
 /// Who has pinned a backup with such a collection.
 pub(super) const PINNED_BY: &str = "the restore";
 
-/// What a person must know of the newest of these pins.
-pub(super) async fn alarm(backup_store: &BackupStore, backups: &[KnownBackup]) -> Option<String> {
+/// What a person must know of the newest of these pins. While one cannot be read, what was said `before` stands.
+pub(super) async fn alarm(
+    backup_store: &BackupStore,
+    backups: &[KnownBackup],
+    before: Option<String>,
+) -> Option<String> {
     for id in backups.iter().rev().filter(|it| it.pinned).map(|it| it.id) {
-        if let RecordRead::Good(pin) = backup_store.read::<Pin>(id, BackupEntry::Pin).await
-            && pin.by == PINNED_BY
-        {
-            return Some(format!(
-                "the restore has left out a part of backup {id}: {}. Restore it or give it up, then `entrypoint backup unpin {id}`",
-                pin.why
-            ));
+        match backup_store.read::<Pin>(id, BackupEntry::Pin).await {
+            RecordRead::Good(pin) if pin.by == PINNED_BY => {
+                return Some(format!(
+                    "the restore has left out a part of backup {id}: {}. Restore it or give it up, then `entrypoint backup unpin {id}`",
+                    pin.why
+                ));
+            }
+            RecordRead::Unread(_) if before.is_some() => return before,
+            _ => {}
         }
     }
     None

@@ -284,7 +284,8 @@ impl BackupScheduler {
                     tracing::warn!(event = events::BACKUP_KEPT, "{why}");
                 }
             }
-            watch.left_out = left_out::alarm(&self.backup_store, there.seen()).await;
+            watch.left_out =
+                left_out::alarm(&self.backup_store, there.seen(), watch.left_out.take()).await;
             watch.catalog.saw(there, Instant::now());
         }
         let Some(there) = watch.catalog.last() else {
