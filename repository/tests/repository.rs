@@ -12,6 +12,7 @@ mod common;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
@@ -20,7 +21,7 @@ use repository::{
 };
 use tempfile::TempDir;
 
-use self::common::{Dying, Folder, noise, restic};
+use self::common::{Disturbed, Folder, noise, restic};
 
 const MIB: usize = 1024 * 1024;
 
@@ -401,21 +402,69 @@ fn a_verification_reads_what_it_has_not_read_lately() {
     assert!(verify(Written { size: 1, ..first }, Duration::MAX).is_err());
 }
 
+/// A repository with a backup of this content, in one pack of which it needs a third.
+fn partly_needed(dir: &Path, content: &[u8]) -> Id {
+    let ours = open(dir);
+    let mut mixed = ours.write().unwrap();
+    mixed.push(content).unwrap();
+    mixed.end_span().unwrap();
+    mixed.push(&noise(22, MIB)).unwrap();
+    mixed.finish("a").unwrap();
+    let tree = write(&ours, content).tree;
+    keep(&ours, "a", tree);
+    tree
+}
+
+#[test]
+fn a_prune_that_hangs_for_days_at_any_step_takes_nothing_from_those_who_went_on() {
+    let (content, wanted_again) = (noise(21, MIB / 2), noise(22, MIB));
+    for step in 0.. {
+        let dir = TempDir::new().unwrap();
+        let tree = partly_needed(dir.path(), &content);
+        let (at, left) = (dir.path().to_owned(), AtomicI32::new(step));
+        let (made, backup) = std::sync::mpsc::channel();
+        // Meanwhile another task backs up what the prune takes for garbage, and prunes as well.
+        let hang = move || {
+            if left.fetch_sub(1, Ordering::Relaxed) == 0 {
+                let other = open(&at);
+                let tree = write(&other, &noise(22, MIB)).tree;
+                keep(&other, "b", tree);
+                prune(&other, 90);
+                prune(&other, 160);
+                made.send(tree)?;
+            }
+            Ok(())
+        };
+        let slow = Disturbed(Folder(dir.path().to_owned()), hang);
+        let slow = Arc::new(Repository::open(Arc::new(slow), OPEN).unwrap());
+        prune(&slow, 25);
+        prune(&slow, 80);
+        let Ok(second) = backup.try_recv() else {
+            assert!(step > 8, "{step}");
+            break;
+        };
+        for hours in [170, 240, 320] {
+            let ours = open(dir.path());
+            assert!(read(&ours, tree).unwrap() == content, "{step}");
+            assert!(read(&ours, second).unwrap() == wanted_again, "{step}");
+            ours.mend().unwrap();
+            prune(&ours, hours);
+        }
+    }
+}
+
 #[test]
 fn a_prune_that_is_killed_at_any_step_takes_nothing_that_is_needed() {
     let content = noise(21, MIB / 2);
     for changes in 0.. {
         let dir = TempDir::new().unwrap();
-        let ours = open(dir.path());
-        // One pack, of which a third is needed.
-        let mut mixed = ours.write().unwrap();
-        mixed.push(&content).unwrap();
-        mixed.end_span().unwrap();
-        mixed.push(&noise(22, MIB)).unwrap();
-        mixed.finish("a").unwrap();
-        let tree = write(&ours, &content).tree;
-        keep(&ours, "a", tree);
-        let dying = Dying(Folder(dir.path().to_owned()), changes.into());
+        let tree = partly_needed(dir.path(), &content);
+        let (ours, left) = (open(dir.path()), AtomicI32::new(changes));
+        let kill = move || match left.fetch_sub(1, Ordering::Relaxed) {
+            1.. => Ok(()),
+            _ => Err("killed".into()),
+        };
+        let dying = Disturbed(Folder(dir.path().to_owned()), kill);
         let dying = Repository::open(Arc::new(dying), OPEN).unwrap();
         let mut hours = [25, 80].into_iter();
         let survived = hours.all(|hours| dying.prune(later(hours), Patience::default()).is_ok());

@@ -51,7 +51,12 @@ impl RepositoryPruning {
     }
 
     /// Begins it when its time has come and nothing speaks against it. Gives what does, for people.
-    pub(super) async fn look(&mut self, backups: &[KnownBackup]) -> Result<(), String> {
+    /// `is_put_off` is told for how long it has been due.
+    pub(super) async fn look(
+        &mut self,
+        backups: &[KnownBackup],
+        is_put_off: impl FnOnce(Duration) -> bool,
+    ) -> Result<(), String> {
         match self.under_way.as_mut().map(oneshot::Receiver::try_recv) {
             None => {}
             Some(Err(TryRecvError::Empty)) => return Ok(()),
@@ -60,7 +65,8 @@ impl RepositoryPruning {
                 return self.ended(ended.map_err(|_| "pruning crashed; please report it")?);
             }
         }
-        if self.last.elapsed() < self.after {
+        let due_for = self.last.elapsed().checked_sub(self.after);
+        if due_for.is_none_or(is_put_off) {
             return Ok(());
         }
         let there = self.backup_store.repository(Op::List, snapshots).await;

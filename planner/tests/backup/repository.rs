@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
 use planner::backup::create::plan::{BackupOrder, plan_backup};
-use planner::backup::prune::repository::{RepositoryStep, next_repository_step};
+use planner::backup::prune::repository::{RepositoryStep, is_backup_near, next_repository_step};
+use planner::backup::schedule::Interval;
 use planner::ids::PeerId;
 use planner::records::backup::ids::Sha256;
 use planner::records::backup::missing::MissingReason;
@@ -155,4 +156,21 @@ fn backups_whose_folders_were_all_moved_away_keep_their_snapshots() {
     let since = [in_repository(SLOT)];
     let snapshots = ["20250101T000000Z", "20260101T000000Z", SLOT];
     assert_eq!(after(&since, &snapshots), RepositoryStep::Prune);
+}
+
+#[test]
+fn a_prune_is_put_off_for_a_backup_that_is_about_to_begin_but_not_for_ever() {
+    for (now, requested, hours, near) in [
+        ("20260228T091600Z", false, 0, false),
+        ("20260228T091600Z", true, 0, true),
+        ("20260228T092800Z", false, 0, true),
+        ("20260228T092800Z", true, 6, false),
+    ] {
+        let (now, waited) = (backup_id(now).time(), Duration::from_secs(hours * 3600));
+        assert_eq!(
+            is_backup_near(Interval::default(), now, requested, waited),
+            near,
+            "{now}"
+        );
+    }
 }

@@ -4,7 +4,6 @@ use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::atomic::{AtomicI32, Ordering};
 
 use repository::{Fault, Files, Id, Kind, OPEN};
 
@@ -84,17 +83,10 @@ impl Files for Folder {
     }
 }
 
-/// The same for a process that is killed after so many changes.
-pub struct Dying(pub Folder, pub AtomicI32);
+/// The same, where something comes before each change: a kill, or a long wait.
+pub struct Disturbed<F>(pub Folder, pub F);
 
-impl Dying {
-    fn alive(&self) -> Result<&Folder, Fault> {
-        let left = self.1.fetch_sub(1, Ordering::Relaxed);
-        (left > 0).then_some(&self.0).ok_or("killed".into())
-    }
-}
-
-impl Files for Dying {
+impl<F: Fn() -> Result<(), Fault> + Send + Sync + 'static> Files for Disturbed<F> {
     fn describe(&self) -> String {
         self.0.describe()
     }
@@ -112,11 +104,13 @@ impl Files for Dying {
     }
 
     fn write(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<(), Fault> {
-        self.alive()?.write(kind, id, bytes)
+        self.1()?;
+        self.0.write(kind, id, bytes)
     }
 
     fn remove(&self, kind: Kind, id: Id) -> Result<(), Fault> {
-        self.alive()?.remove(kind, id)
+        self.1()?;
+        self.0.remove(kind, id)
     }
 }
 

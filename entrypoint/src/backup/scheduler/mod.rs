@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use planner::backup::catalog::KnownBackup;
+use planner::backup::prune::repository::is_backup_near;
 use planner::backup::prune::retention;
 use planner::backup::request::{BackupRequest, RequestDecision, RequestInput, decide_request};
 use planner::backup::restore::choose::unexplained_losses;
@@ -279,7 +280,12 @@ impl BackupScheduler {
                 let prune = self.pruner.prune(&there, &self.known, ours, running, now);
                 // What cannot be deleted now holds up no backup.
                 let mut troubles = prune.await;
-                troubles.extend(self.repository_pruning.look(there.seen()).await.err());
+                let (every, requested) = (
+                    self.settings.kept.interval,
+                    !matches!(on_record, OnRecord::Nothing),
+                );
+                let near = |waited| is_backup_near(every, now, requested, waited);
+                troubles.extend(self.repository_pruning.look(there.seen(), near).await.err());
                 for why in troubles {
                     tracing::warn!(event = events::BACKUP_KEPT, "{why}");
                 }

@@ -7,9 +7,21 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 
 use crate::backup::catalog::{BackupState, KnownBackup};
+use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
+use crate::time::Utc;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// For so long a prune waits for a moment without a backup. Where backups fill their interval there is none.
+const PUT_OFF: Duration = Duration::from_secs(6 * 3600);
+
+/// Whether a prune that has been due for `waited` is put off: somebody has asked for a backup, or the next scheduled
+/// one begins within a quarter of the interval.
+pub fn is_backup_near(interval: Interval, now: Utc, requested: bool, waited: Duration) -> bool {
+    let scheduled = interval.next(now).since(now) < interval.length() / 4;
+    (requested || scheduled) && waited < PUT_OFF
+}
 
 /// What comes next.
 #[derive(Clone, Debug, PartialEq, Eq)]
