@@ -293,4 +293,4 @@ fn tell(change: &Change) {
 
 #[cfg(test)]
 #[path = "compare_copies_tests.rs"]
-mod tests;
+pub(super) mod tests;

@@ -114,7 +114,7 @@ async fn qdrant(net: u8, nth: usize, told: Arc<Mutex<Told>>) {
     tokio::spawn(async move { axum::serve(listener, router).await });
 }
 
-fn post_of_a_controller() -> ControllerPlace {
+pub fn post_of_a_controller() -> ControllerPlace {
     let ourselves = Peer {
         liveness: Liveness::Alive,
         zone: None,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
+use futures::future::join_all;
 use planner::observed::Observed;
 use planner::repair::action::{Purpose, RepairAction};
 use planner::repair::cluster_view::ClusterView;
@@ -70,7 +70,12 @@ impl Controller {
         // The survey and each wave take their time, and the rounds go on meanwhile.
         while !left.is_empty()
             && let Some(post) = self.newest(takes, posts).await
-            && (first || began.elapsed() <= self.settings.fresh)
+            && began.elapsed()
+                <= if first {
+                    post.fresh_for
+                } else {
+                    self.settings.fresh
+                }
         {
             observe_cluster::people(&mut view, &post);
             observe_cluster::people(&mut after, &post);
@@ -89,11 +94,11 @@ impl Controller {
                 }
             }
             let (client, view) = (&self.client, &view);
-            let asked = futures::stream::iter(permitted).map(|planned| async move {
+            let asked = permitted.into_iter().map(|planned| async move {
                 let done = act::carry_out(client, &planned.action, view).await;
                 (planned, done)
             });
-            let asked: Vec<_> = asked.buffer_unordered(ASKED_AT_ONCE).collect().await;
+            let asked = join_all(asked).await;
             let refused = asked.iter().any(|(_, done)| done.is_err());
             for (planned, done) in asked {
                 self.note(&planned, done, view);
@@ -160,5 +165,101 @@ fn name_of(action: &RepairAction) -> &'static str {
         RepairAction::LetEcsStop(_) => events::PEER_RELEASED,
         RepairAction::EndDrain(_) => events::DRAIN_ENDED,
         _ => events::REPAIR_ACTION,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use planner::ids::PeerId;
+    use planner::names::{CollectionName, ShardId, ShardRef};
+    use planner::repair::cluster_view::Peer;
+    use planner::repair::liveness::{DeathWitness, Liveness};
+    use planner::repair::settings::ControllerSettings;
+    use qdrant_api::Client;
+    use serde_json::json;
+
+    use super::super::compare_copies::tests::post_of_a_controller;
+    use super::super::observe_cluster::tests::{surveyed, view};
+    use super::*;
+    use crate::config::RepairMode;
+    use crate::http::control_port::tests::board;
+
+    const DEAD: PeerId = PeerId(2);
+
+    /// How many of three drops of a dead peer's copies Qdrant is asked for, when this happens at the first.
+    async fn dropped(meanwhile: fn(&mut ControllerPlace)) -> usize {
+        let mut post = post_of_a_controller();
+        let liveness = Liveness::Dead {
+            witnesses: [DeathWitness::NotInDns].into(),
+            lasted: Duration::ZERO,
+        };
+        let dead = Peer {
+            liveness,
+            ..post.ourselves.clone()
+        };
+        post.peers.insert(DEAD, dead.clone());
+        let (rounds, posts) = channel::channel(Some(post));
+        let asked = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&asked);
+        let qdrant = axum::Router::new().fallback(move || async move {
+            counted.fetch_add(1, Ordering::Relaxed);
+            rounds.send_modify(|post| meanwhile(post.as_mut().unwrap()));
+            axum::Json(json!({"result": true, "status": "ok", "time": 0.0}))
+        });
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let base = listener.local_addr().unwrap().try_into().unwrap();
+        tokio::spawn(async move { axum::serve(listener, qdrant).await });
+
+        let collection = surveyed(
+            r#"{"peer_id":1,"shard_count":1,"shard_transfers":[],
+            "local_shards":[{"shard_id":0,"points_count":1,"state":"Active"}],
+            "remote_shards":[{"shard_id":0,"peer_id":2,"state":"Dead"}]}"#,
+        );
+        let names = ["a", "b", "c"].map(CollectionName::from);
+        let all = names
+            .clone()
+            .map(|name| (name, Observed::Known(collection.clone())));
+        let mut view = view(Observed::Known(all.into()));
+        view.peers.insert(DEAD, dead);
+        let drops = names.map(|collection| PlannedAction {
+            action: RepairAction::DropReplica {
+                shard: ShardRef {
+                    collection,
+                    shard: ShardId(0),
+                },
+                peer: DEAD,
+            },
+            purpose: Purpose::HolderDead,
+        });
+        let fresh = Duration::from_secs(60);
+        let client = Client::new(base, None, fresh).unwrap();
+        let settings = ControllerSettings {
+            fresh,
+            ..ControllerSettings::default()
+        };
+        let mut controller = Controller::new(
+            client,
+            settings,
+            RepairMode::Act,
+            channel::channel(board()).0,
+        );
+        controller.carry_out(&drops, view, true, &posts).await;
+        asked.load(Ordering::Relaxed)
+    }
+
+    #[tokio::test]
+    async fn each_wave_is_permitted_by_what_is_known_of_the_peers_then() {
+        assert_eq!(dropped(|_| {}).await, 3);
+        let returns = |post: &mut ControllerPlace| {
+            post.peers.get_mut(&DEAD).unwrap().liveness = Liveness::Alive
+        };
+        assert_eq!(dropped(returns).await, 1);
+        assert_eq!(
+            dropped(|post| post.ourselves.details.ending = true).await,
+            1
+        );
     }
 }

@@ -46,7 +46,7 @@ pub fn backup_overdue(
 }
 
 /// That the canary has failed again, the last time in these steps.
-pub fn canary_fails(in_a_row: u64, steps: &[&str]) -> Option<Raised> {
+pub fn canary_fails(in_a_row: u32, steps: &[&str]) -> Option<Raised> {
     (in_a_row >= 2).then(|| {
         let steps = steps.join(", ");
         let text = format!("the canary fails to {steps}: `entrypoint canary` says where and why");

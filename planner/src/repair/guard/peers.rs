@@ -112,6 +112,7 @@ pub(super) fn may_forget_unlisted(
     }
     held.try_for_each(|shard| {
         let there = view.shard(&shard).ok_or(Refusal::NotThere)?;
+        // Also one that lacks writes: who is not expected any more never joins with its data.
         if lives(view, there) {
             return Ok(());
         }
