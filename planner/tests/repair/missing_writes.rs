@@ -380,3 +380,16 @@ fn an_incomplete_copy_is_not_the_one_that_is_left() {
     lack(&mut leaves, TWO, None);
     assert_eq!(may(&leaves, drop), Ok(()));
 }
+
+#[test]
+fn a_dead_peers_complete_copy_is_waited_for_while_the_only_other_one_is_being_stopped() {
+    let drop = RepairAction::DropReplica {
+        shard: shard(0),
+        peer: ONE,
+    };
+    let mut view = incomplete();
+    live(&mut view, ONE, dead(Duration::ZERO));
+    assert_eq!(may(&view, drop.clone()), Ok(()));
+    view.peers.get_mut(&FOUR).unwrap().details.ending = true;
+    assert!(matches!(may(&view, drop), Err(Refusal::TooSoon { .. })));
+}

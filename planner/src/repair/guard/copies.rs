@@ -145,7 +145,10 @@ pub(super) fn may_drop(
             // Those that are left are known to lack something: what only this one has is waited for.
             let left = settings.lost_copy_timeout.saturating_sub(*lasted);
             let active = there.copies.get(&peer).is_some_and(Copy::is_active);
-            match active && !left.is_zero() && !lives_on(view, there, peer, |_| true) {
+            match active
+                && !left.is_zero()
+                && !lives_on(view, there, peer, |other| !other.details.ending)
+            {
                 true => Err(Refusal::TooSoon { left }),
                 false => Ok(()),
             }
