@@ -103,7 +103,7 @@ impl Row {
 /// When one of the runs fails.
 pub async fn main(plan: &Plan, tasks: usize, runs: usize, json: Option<&Path>) -> Result<ExitCode> {
     if tasks < 4 {
-        bail!("with fewer than four tasks a death cannot be healed to {COPIES} copies elsewhere");
+        bail!("with fewer than four tasks a death cannot be repaired to {COPIES} copies elsewhere");
     }
     let quiet = Plan {
         quiet: true,
@@ -452,7 +452,7 @@ impl Hand {
             }
             tokio::time::sleep(timing::LOOK).await;
         }
-        bail!("not healed after a minute: out {out:?}, in {joined:?}");
+        bail!("not repaired after a minute: out {out:?}, in {joined:?}");
     }
 }
 

@@ -154,7 +154,8 @@ async fn run(world: &World) -> Result<(), Failure> {
     match tell(world) {
         0 => end(world, points).await,
         wrong => {
-            let detail = format!("{wrong} points were wrong on a copy after everything was healed");
+            let detail =
+                format!("{wrong} points were wrong on a copy after everything was repaired");
             Err(Failure::new("no acknowledged point is lost", detail))
         }
     }

@@ -15,7 +15,7 @@ use crate::world::points::Points;
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "corrupt-backup",
-    about: "backups are damaged in the store: proofs find it, and a restore takes the one that is good",
+    about: "backups are damaged in the store: verification finds it, and a restore takes the one that is good",
     cases: &[Case {
         name: "",
         setup,
@@ -129,7 +129,7 @@ async fn damaged(world: &World, damage: Damage) -> Result<Backup, Failure> {
             return Ok(backup);
         }
     }
-    let detail = format!("{TRIES} were proven at once");
+    let detail = format!("{TRIES} were verified at once");
     Err(Failure::new("a backup can be damaged", detail))
 }
 
@@ -151,7 +151,7 @@ async fn found(
             ))
         })
     };
-    world.aim("what a proof found", PATIENCE, look).await
+    world.aim("what a verification found", PATIENCE, look).await
 }
 
 fn again(world: &World, backup: &Backup) -> Option<Backup> {
@@ -169,7 +169,7 @@ pub(super) async fn made(world: &World) -> Result<Backup, Failure> {
         }
     }
     let detail = format!("of {TRIES} none was");
-    Err(Failure::new("a backup by hand is whole", detail))
+    Err(Failure::new("a backup by hand is complete", detail))
 }
 
 async fn asked(world: &World) -> Result<Backup, Failure> {
@@ -181,7 +181,9 @@ async fn asked(world: &World) -> Result<Backup, Failure> {
             backup.answers(&token) && (backup.manifest.is_some() || backup.tombstone)
         })
     };
-    world.aim("a backup by hand", PATIENCE, finished).await
+    // `--times` is the number of collections where there are many.
+    let patience = PATIENCE + Duration::from_secs(3) * world.times.unwrap_or(0) as u32;
+    world.aim("a backup by hand", patience, finished).await
 }
 
 /// At most the task that restores just now has a folder for it.

@@ -129,7 +129,7 @@ async fn days(world: &World) -> Result<(), Failure> {
         let backup = last(world)?;
         let took = start(world, BACK).await?;
         world.step(format!(
-            "day {day}: set {} is back after {took:.1} s",
+            "day {day}: backup {} is back after {took:.1} s",
             backup.id
         ));
         points.more(world, 30).await?;

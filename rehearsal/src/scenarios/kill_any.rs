@@ -7,7 +7,7 @@ use super::repairing::{begin, end, kill_and_repair, setup};
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "kill-any",
-    about: "any task dies, one after the other (--times): healed each time",
+    about: "any task dies, one after the other (--times): repaired each time",
     cases: &[Case {
         name: "",
         setup,

@@ -7,7 +7,7 @@ use super::repairing::{begin, end, kill_and_repair, setup};
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "kill-leader",
-    about: "the Raft leader and its controller die under load: another controller heals",
+    about: "the Raft leader and its controller die under load: another controller repairs",
     cases: &[Case {
         name: "",
         setup,

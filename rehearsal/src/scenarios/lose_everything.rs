@@ -222,7 +222,7 @@ async fn newest_is_bad(
     let bad = newest(world)?;
     spoil(&bad).context("spoil a backup")?;
     world.fault(&[], format!("a byte of backup {} is another one", bad.id));
-    let mut older = whole(world)?;
+    let mut older = finished(world)?;
     older.retain(|backup| backup.id < bad.id);
     let from = older.pop().map(|backup| backup.id);
     let from = from.ok_or_else(|| Failure::new("there is an older backup", "there is none"))?;
@@ -316,19 +316,10 @@ pub(super) async fn one_more(
     points: Points,
 ) -> Result<(Points, BTreeMap<u64, u64>), Failure> {
     let then = points.acknowledged();
-    let begun = backups::all(world)?.last().map(|backup| backup.id);
-    let newer = || {
-        let all = backups::all(world).ok()?;
-        let mut newer = all.into_iter().filter(|backup| Some(backup.id) > begun);
-        newer.find(|backup| backup.manifest.is_some() && !backup.tombstone)
-    };
-    let backup = world.aim("a finished backup", PATIENCE, newer).await?;
-    backup
-        .verify()
-        .with_context(|| format!("backup {}", backup.id))?;
+    let backup = super::scheduled_backups::next(world).await?;
     let held = then.len();
     world.step(format!(
-        "backup {} is whole; {held} points were there before",
+        "backup {} is complete; {held} points were there before",
         backup.id
     ));
     points.more(world, 10).await?;
@@ -351,14 +342,14 @@ pub(super) async fn lose(
 }
 
 /// The finished backups, the oldest first.
-fn whole(world: &World) -> Result<Vec<Backup>, Failure> {
+fn finished(world: &World) -> Result<Vec<Backup>, Failure> {
     let mut all = backups::all(world)?;
     all.retain(|backup| backup.manifest.is_some() && !backup.tombstone);
     Ok(all)
 }
 
 pub(super) fn newest(world: &World) -> Result<Backup, Failure> {
-    let newest = whole(world)?.pop();
+    let newest = finished(world)?.pop();
     newest.ok_or_else(|| Failure::new("there is a backup", "there is none"))
 }
 

@@ -17,7 +17,10 @@ pub const SCENARIO: Scenario = Scenario {
     about: "collections with random settings and indexes are the same after a total loss",
     cases: &[Case {
         name: "",
-        setup: quiet_setup,
+        setup: |world| {
+            quiet_setup(world);
+            world.real = false;
+        },
         run: |world| Box::pin(run(world)),
     }],
 };

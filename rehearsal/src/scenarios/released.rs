@@ -1,29 +1,46 @@
 //! Proves that a cluster of the released version becomes one of this version in a rollout, and goes back, under
-//! writes; and that a backup made by either is restored by the other.
-
-use std::collections::BTreeMap;
+//! writes; that a backup made by either is restored by the other; and that the old backups go in their time.
 
 use anyhow::Context;
 
 use super::corrupt_backup::made;
 use super::prelude::*;
-use super::restore_beside::{asked, finished, restored, under};
+use super::restore_beside::under;
 use super::rolling::{begin, end, of_revision};
-use super::two_versions::EVENTS;
+use super::scheduled_backups::{self, PATIENCE};
+use super::two_versions::{EVENTS, restore};
 use crate::ecs::Change;
 use crate::older;
-use crate::world::backups::Backup;
+use crate::world::backups::{self, Backup};
 use crate::world::points::Points;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "released",
     about: "from the released version of the entrypoint to this one and back, each with a backup of the other",
-    cases: &[Case {
-        name: "",
-        setup,
-        run: |world| Box::pin(run(world)),
-    }],
+    cases: &[
+        Case {
+            name: "",
+            setup,
+            run: |world| Box::pin(run(world)),
+        },
+        Case {
+            name: "pruned",
+            setup: |world| {
+                scheduled_backups::often_and_broken(world);
+                let often = std::mem::take(&mut world.env);
+                setup(world);
+                (world.env, world.size, world.at_least) = (often, 3, 3);
+                world.allowed.events.extend([
+                    "set.given_up",
+                    "set.incomplete",
+                    "set.part_failed",
+                    "set.not_taken",
+                ]);
+            },
+            run: |world| Box::pin(pruned(world)),
+        },
+    ],
 };
 
 fn setup(setup: &mut Setup) {
@@ -47,58 +64,76 @@ async fn run(world: &World) -> Result<(), Failure> {
         ..Change::default()
     });
     let points = begin(world).await?;
-    let backup = made_with(world, &points).await?;
+    let (then, backup) = (points.acknowledged(), made(world).await?);
 
     rolled(world, &points, THIS, "this version was rolled out").await?;
-    listed_and_verified(world, &backup.0).await?;
-    restore(world, &points, backup, "from-the-released").await?;
-    let backup = made_with(world, &points).await?;
+    listed_and_verified(world, &backup).await?;
+    restore(world, &points, &backup, then, under("from-the-released")).await?;
+    let (then, backup) = (points.acknowledged(), made(world).await?);
 
     rolled(world, &points, released, "the released version came back").await?;
-    restore(world, &points, backup, "from-this").await?;
+    restore(world, &points, &backup, then, under("from-this")).await?;
     end(world, points).await
 }
 
-/// A backup by hand, and what was acknowledged before it.
-async fn made_with(
-    world: &World,
-    points: &Points,
-) -> Result<(Backup, BTreeMap<u64, u64>), Failure> {
-    let then = points.acknowledged();
-    Ok((made(world).await?, then))
+/// This version deletes the backups of the released one when their time has come, all but the pinned one.
+async fn pruned(world: &World) -> Result<(), Failure> {
+    world.ecs.deploy(Change {
+        program: Some(older::entrypoint()?),
+        env: [("ENTRYPOINT_KEEP_ALL".to_owned(), "600s".to_owned())].into(),
+    });
+    let points = begin(world).await?;
+    let pinned = scheduled_backups::next(world).await?;
+    let id = pinned.id.to_string();
+    command(
+        world,
+        &["pin", &id, "--reason", "to stay", "--owner", "rehearsal"],
+    )
+    .await?;
+    let last = scheduled_backups::next(world).await?.id;
+    rolled(world, &points, THIS, "this version was rolled out").await?;
+    let only_the_pinned = || {
+        let all = backups::all(world).ok()?;
+        let old = all.iter().map(|backup| backup.id).filter(|id| *id <= last);
+        old.eq([pinned.id]).then_some(())
+    };
+    world
+        .aim("the end of the old backups", PATIENCE, only_the_pinned)
+        .await?;
+    pinned.verify().context("the pinned backup")?;
+    end(world, points).await
 }
 
 /// This version's commands read what the released one has written.
 async fn listed_and_verified(world: &World, backup: &Backup) -> Result<(), Failure> {
-    let (program, store) = (&world.leader()?.program, world.efs.records());
     for verb in ["list", "verify"] {
-        let mut command = tokio::process::Command::new(program);
-        command.args(["backup", verb]).env_clear();
-        command.env("ENTRYPOINT_STORE", format!("file://{}", store.display()));
-        command.env("ENTRYPOINT_BACKUP_INTERVAL", "24h");
-        command.env("ENTRYPOINT_QDRANT_BIN", &world.qdrant.program);
-        let said = command.output().await.context("run the entrypoint")?;
-        let names = String::from_utf8_lossy(&said.stdout).contains(&backup.id.to_string());
-        if !said.status.success() || !names {
+        let said = command(world, &[verb]).await?;
+        if !said.contains(&backup.id.to_string()) {
             return Err(Failure::new(
                 "an old backup is read",
-                format!("{verb}: {said:?}"),
+                format!("{verb}: {said}"),
             ));
         }
     }
     Ok(())
 }
 
-/// Brings it back beside what is served.
-async fn restore(
-    world: &World,
-    points: &Points,
-    (backup, then): (Backup, BTreeMap<u64, u64>),
-    name: &str,
-) -> Result<(), Failure> {
-    let job = asked(world, &backup, under(name)).await?;
-    finished(world, &job).await?;
-    restored(world, points, name, then).await
+/// What `entrypoint backup …` of the leader's version prints, asked in the words that both versions know.
+async fn command(world: &World, arguments: &[&str]) -> Result<String, Failure> {
+    let (program, store) = (&world.leader()?.program, world.efs.records());
+    let mut command = tokio::process::Command::new(program);
+    command.arg("snapshots").args(arguments).env_clear();
+    command.env("ENTRYPOINT_STORE", format!("file://{}", store.display()));
+    command.env("ENTRYPOINT_SETS", "24h");
+    command.env("ENTRYPOINT_QDRANT_BIN", &world.qdrant.program);
+    let said = command.output().await.context("run the entrypoint")?;
+    match said.status.success() {
+        true => Ok(String::from_utf8_lossy(&said.stdout).into_owned()),
+        false => Err(Failure::new(
+            "a command ends well",
+            format!("{arguments:?}: {said:?}"),
+        )),
+    }
 }
 
 async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Result<(), Failure> {

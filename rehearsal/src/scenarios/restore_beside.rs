@@ -85,16 +85,7 @@ pub(super) struct Begun {
 pub(super) async fn with_a_backup(world: &World) -> Result<Begun, Failure> {
     let points = begin(world).await?;
     let then = points.acknowledged();
-    let begun = backups::all(world)?.last().map(|backup| backup.id);
-    let newer = || {
-        let all = backups::all(world).ok()?;
-        let mut newer = all.into_iter().filter(|backup| Some(backup.id) > begun);
-        newer.find(|backup| backup.manifest.is_some() && !backup.tombstone)
-    };
-    let backup = world.aim("a finished backup", PATIENCE, newer).await?;
-    backup
-        .verify()
-        .with_context(|| format!("backup {}", backup.id))?;
+    let backup = super::scheduled_backups::next(world).await?;
     points.more(world, 10).await?;
     Ok(Begun {
         points,

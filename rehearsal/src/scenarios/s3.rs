@@ -15,7 +15,7 @@ use crate::world::points::Points;
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "s3",
-    about: "the store is a bucket of an S3 server: founding, sets, no answer from it, total loss",
+    about: "the store is a bucket of an S3 server: founding, backups, no answer from it, total loss",
     cases: &[
         Case {
             name: "founder-dies",
@@ -24,7 +24,11 @@ pub const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "unreachable",
-            setup,
+            setup: |out| {
+                setup(out);
+                // Backups fail meanwhile, and a person is told.
+                out.allowed.events.push("alarm");
+            },
             run: |world| Box::pin(unreachable(world)),
         },
         Case {

@@ -11,7 +11,7 @@ use crate::world::backups::{self, Backup};
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "backups",
-    about: "backups are made by the clock under writes, are whole, and go again; the controller dies in one",
+    about: "backups are made by the clock under writes, are complete, and go again; the controller dies in one",
     cases: &[
         Case {
             name: "by-the-clock",
@@ -100,7 +100,7 @@ async fn by_the_clock(world: &World) -> Result<(), Failure> {
             return Err(Failure::new("a later backup holds no less", detail));
         }
         let summary = format!(
-            "backup {} is whole and holds {held} points or more",
+            "backup {} is complete and holds {held} points or more",
             backup.id
         );
         world.step(summary);
@@ -108,7 +108,7 @@ async fn by_the_clock(world: &World) -> Result<(), Failure> {
         points.more(world, 10).await?;
     }
     if before == 0 {
-        return Err(Failure::new("sets hold points", "none does"));
+        return Err(Failure::new("backups hold points", "none does"));
     }
     // The newest are there and whole, and beside them one that is being made and a few that wait.
     let mut there = backups::all(world)?;
@@ -253,7 +253,16 @@ pub(super) async fn made(world: &World, last: Option<Backup>) -> Result<Backup, 
     made_within(world, last, PATIENCE).await
 }
 
-/// The same with another patience.
+/// A backup that was planned after now, verified.
+pub(super) async fn next(world: &World) -> Result<Backup, Failure> {
+    let backup = made(world, backups::all(world)?.pop()).await?;
+    backup
+        .verify()
+        .with_context(|| format!("backup {}", backup.id))?;
+    Ok(backup)
+}
+
+/// As [`made`], with another patience.
 pub(super) async fn made_within(
     world: &World,
     last: Option<Backup>,

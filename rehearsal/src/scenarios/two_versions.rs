@@ -227,7 +227,7 @@ fn over(world: &World) -> usize {
 }
 
 /// The collection out of this backup, beside the one that is served.
-async fn restore(
+pub(super) async fn restore(
     world: &World,
     points: &Points,
     backup: &Backup,

@@ -141,11 +141,11 @@ impl Backup {
     /// The path and hash of each file, as the manifest says.
     ///
     /// # Errors
-    /// When there is none, or a collection is not whole.
+    /// When there is none, or a collection is not complete.
     pub fn files(&self) -> Result<Vec<(String, Option<String>)>> {
         let manifest = self.manifest.as_ref().context("it has no manifest")?;
         if let Some(there) = manifest.collections.iter().find(|there| !there.complete) {
-            bail!("{} is not whole: {:?}", there.name, there.missing);
+            bail!("{} is not complete: {:?}", there.name, there.missing);
         }
         let files = manifest.collections.iter().flat_map(|there| &there.files);
         let file = |file: &FileEntry| (file.path.clone(), file.sha256.map(|hash| hash.to_string()));
@@ -212,11 +212,11 @@ impl Backup {
     pub fn verifications(&self) -> Result<Vec<VerificationRecord>> {
         let entries = match fs::read_dir(self.folder.join(layout::VERIFICATIONS)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.context("list the proofs")?,
+            entries => entries.context("list the verifications")?,
         };
         let mut verifications = Vec::new();
         for entry in entries {
-            let name = entry.context("list the proofs")?.file_name();
+            let name = entry.context("list the verifications")?.file_name();
             let name = name.to_string_lossy();
             // Half a file has a name that begins with a dot.
             if !name.starts_with('.') {
@@ -309,7 +309,7 @@ impl Backup {
         let mut points = 0_u64;
         for there in &manifest.collections {
             if !there.complete {
-                bail!("{} is not whole: {:?}", there.name, there.missing);
+                bail!("{} is not complete: {:?}", there.name, there.missing);
             }
             for file in &there.files {
                 let bytes = self.read(file)?;

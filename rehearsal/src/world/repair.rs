@@ -320,7 +320,7 @@ impl World {
             rest_s: 0.0,
         };
         let mut still: Option<f64> = None;
-        let what = format!("{members} members healed after {fault}");
+        let what = format!("{members} members repaired after {fault}");
         self.until_copies(&what, bound, |look| {
             let after = look.at - since;
             if after < 0.0 {
@@ -342,14 +342,14 @@ impl World {
             repaired.rest_s = *still.get_or_insert(after);
             match after - repaired.rest_s >= timing::STILL.as_secs_f64() {
                 true => Ok(()),
-                false => Err("healed, but only just".into()),
+                false => Err("repaired, but only just".into()),
             }
         })
         .await?;
         self.watcher()?.repaired();
         let shown = |time: Option<f64>| time.map_or("never".into(), |time| format!("{time:.1} s"));
         self.step(format!(
-            "healed {:.1} s after {fault}: the dead out after {}, all in after {}, copies after {}",
+            "repaired {:.1} s after {fault}: the dead out after {}, all in after {}, copies after {}",
             repaired.rest_s,
             shown(repaired.removed_s),
             shown(repaired.joined_s),

@@ -51,7 +51,7 @@ impl std::fmt::Display for Tried {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{} faults, {} acknowledged, {} lost, {} stale, {} resurrected, {} foreign; healed after \
+            "{} faults, {} acknowledged, {} lost, {} stale, {} resurrected, {} foreign; repaired after \
              {:.1} s at the latest, {:.1} s the longest gap without a write",
             self.faults,
             self.acknowledged,

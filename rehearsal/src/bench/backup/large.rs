@@ -32,14 +32,14 @@ pub async fn main(plan: &Plan, tasks: usize, points: u64) -> Result<ExitCode> {
     let loaded = Loaded::begin(cluster(plan, tasks, 2).await?, amount, WEIGHT, 2).await?;
     let backup = loaded.backup().await?;
     println!("backup: {:.1?}", backup.lasted()?);
-    loaded.print_memory();
+    loaded.print_memory().await;
     repair(&loaded).await?;
-    loaded.print_memory();
+    loaded.print_memory().await;
     println!(
         "restore: {:.1} s",
         restore::lose(&loaded, &backup).await?.restored
     );
-    loaded.print_memory();
+    loaded.print_memory().await;
     let path = format!("/collections/{COLLECTION}/points/count");
     for host in loaded.hosts() {
         let found = loaded

@@ -91,7 +91,7 @@ pub async fn main(
     let latency = latency::measure(&loaded, runs, false).await?;
     let searches = latency::measure(&loaded, runs, true).await?;
     let peak_before = loaded.peak_kib();
-    loaded.print_memory();
+    loaded.print_memory().await;
     let (restoring, peak_after) = restore::measure(plan, &loaded, runs).await?;
     let figured = Figured {
         format: 1,
@@ -279,14 +279,16 @@ impl Loaded {
         try_join_all(streams).await.map(drop)
     }
 
-    fn print_memory(&self) {
+    async fn print_memory(&self) {
+        // The entrypoint gives memory back every ten seconds.
+        tokio::time::sleep(Duration::from_secs(12)).await;
         let tasks = self.world.ecs.running();
         let now = tasks
             .iter()
             .filter_map(|task| process::resident_kib(task.process()?.pid));
         let [peak, now] =
             [self.peak_kib(), now.max()].map(|kib| kib.map_or(f64::NAN, |kib| kib as f64 / 1024.0));
-        println!("the largest entrypoint: {peak:.1} MiB at most, {now:.1} MiB now");
+        println!("the largest entrypoint: {peak:.1} MiB at most, {now:.1} MiB 12 s later");
     }
 
     /// The most that any of the entrypoints that run now ever held.
