@@ -31,6 +31,7 @@ pub const SCENARIO: Scenario = Scenario {
                 let often = std::mem::take(&mut world.env);
                 setup(world);
                 (world.env, world.size, world.at_least) = (often, 3, 3);
+                world.policy.percent.maximum = 200;
                 world.allowed.events.extend([
                     "set.given_up",
                     "set.incomplete",
