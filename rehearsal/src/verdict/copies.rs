@@ -152,13 +152,17 @@ impl Watch {
                     None if active.iter().any(|other| !before.contains(other)) => {}
                     // It was made for one that is back.
                     None if before.len() > first && active.len() >= first => {}
-                    None => match moves.keys().find(|moved| moved.from == *peer) {
-                        Some(moved) => {
-                            let key = (place.clone(), moved.to);
-                            self.owed.insert(key, (*peer, at));
+                    None => {
+                        let moved = moves.keys().find(|moved| moved.from == *peer);
+                        // Qdrant reads its own copy's state first: an answer can show a move's end but for that.
+                        let own = self.peers.get(&task).copied();
+                        let arrives =
+                            |own: &u64| copies.get(own).is_some_and(|copy| !copy.active());
+                        match moved.map(|moved| moved.to).or(own.filter(arrives)) {
+                            Some(to) => drop(self.owed.insert((place.clone(), to), (*peer, at))),
+                            None => failures.push(taken(peer, "dropped")),
                         }
-                        None => failures.push(taken(peer, "dropped")),
-                    },
+                    }
                 }
             }
             self.owed.retain(|(there, to), (from, since)| {
@@ -366,6 +370,19 @@ mod tests {
         );
         // Or its task was killed.
         assert_eq!(judge(&[moving, early, late], &[3]), [""; 0]);
+    }
+
+    #[test]
+    fn the_target_of_a_move_may_show_its_own_copy_a_moment_late() {
+        let before = look(&[(2, A), (3, A)], &[]);
+        let torn = look(&[(1, "Partial"), (3, A)], &[]);
+        let after = look(&[(1, A), (3, A)], &[]);
+        assert_eq!(judge(&[before.clone(), torn.clone(), after], &[]), [""; 0]);
+        let late = Look {
+            at: 7.0,
+            ..torn.clone()
+        };
+        assert_eq!(judge(&[before, torn, late], &[]), [TAKEN]);
     }
 
     #[test]
