@@ -5,8 +5,10 @@ use anyhow::Context;
 
 use super::corrupt_backup::made;
 use super::prelude::*;
+// The light load: to the released version, which does not name its Qdrant, copies go point by point.
+use super::repairing::begin;
 use super::restore_beside::under;
-use super::rolling::{begin, end, of_revision};
+use super::rolling::{end, of_revision};
 use super::scheduled_backups::{self, PATIENCE};
 use super::two_versions::{EVENTS, restore};
 use crate::ecs::Change;
