@@ -68,7 +68,8 @@ async fn create(direct: &Direct, host: &str, name: &str, random: &mut StdRng) ->
     direct.change(host, name, &part("change")).await
 }
 
-/// All settings, and then all points: reading those takes the owner's limits away.
+/// All settings, and then all points. Reading those takes the owner's limits away, and `prevent_unoptimized`, under
+/// which Qdrant hides points now and then.
 async fn everything(
     world: &World,
     direct: &Direct,
@@ -84,7 +85,7 @@ async fn everything(
             .change(
                 &host,
                 name,
-                &json!({"strict_mode_config": {"enabled": false}}),
+                &json!({"strict_mode_config": {"enabled": false}, "optimizers_config": {"prevent_unoptimized": false}}),
             )
             .await?;
         let path = format!("/collections/{name}/points/scroll");
