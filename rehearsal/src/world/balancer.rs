@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -90,7 +89,15 @@ listen tasks
             }
             tokio::time::sleep(timing::AIM).await;
         }
-        let targets = tokio::spawn(follow(world.ecs.clone(), socket));
+        // Before anybody sends a request: without a task it answers 503.
+        let (ecs, mut told) = (world.ecs.clone(), BTreeMap::new());
+        register(&ecs, &socket, &mut told).await;
+        let targets = tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(timing::AIM).await;
+                register(&ecs, &socket, &mut told).await;
+            }
+        });
         Ok(Self {
             address,
             process,
@@ -106,32 +113,28 @@ impl Drop for Balancer {
 }
 
 /// Tells it of each task what ECS tells a load balancer.
-async fn follow(ecs: Arc<Ecs>, socket: PathBuf) {
-    let mut told = BTreeMap::new();
-    loop {
-        for task in ecs.tasks() {
-            let before = told.get(&task.number).copied();
-            let state = match before {
-                _ if task.ended().is_some() => "maint",
-                _ if task.stopping().is_some() => "drain",
-                Some(state) => state,
-                None if task.health(Duration::ZERO) == Health::Healthy => "ready",
-                None => continue,
-            };
-            if before == Some(state) {
-                continue;
-            }
-            let server = format!("set server tasks/t{}", task.number);
-            let order = format!(
-                "{server} addr {} port 6333; {server} state {state}",
-                task.address
-            );
-            // What it did not take it is told again.
-            if tell(&socket, &order).await.is_ok() {
-                told.insert(task.number, state);
-            }
+async fn register(ecs: &Ecs, socket: &Path, told: &mut BTreeMap<usize, &'static str>) {
+    for task in ecs.tasks() {
+        let before = told.get(&task.number).copied();
+        let state = match before {
+            _ if task.ended().is_some() => "maint",
+            _ if task.stopping().is_some() => "drain",
+            Some(state) => state,
+            None if task.health(Duration::ZERO) == Health::Healthy => "ready",
+            None => continue,
+        };
+        if before == Some(state) {
+            continue;
         }
-        tokio::time::sleep(timing::AIM).await;
+        let server = format!("set server tasks/t{}", task.number);
+        let order = format!(
+            "{server} addr {} port 6333; {server} state {state}",
+            task.address
+        );
+        // What it did not take it is told again.
+        if tell(socket, &order).await.is_ok() {
+            told.insert(task.number, state);
+        }
     }
 }
 
