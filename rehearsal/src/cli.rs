@@ -22,7 +22,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-writes` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-writes`, `bench-ordering` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -59,6 +59,9 @@ pub struct Args {
     /// How many faults `chaos` has
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub faults: u16,
+    /// `chaos` draws only faults with this in their name: `Deploy`, `Frozen`, `Leader`
+    #[arg(long = "fault", value_name = "TEXT")]
+    pub fault_filter: Option<String>,
     /// For how long `chaos` makes faults, instead of so many: `90s`, `10m`, `2h`
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
     pub lasting: Option<Duration>,
@@ -89,7 +92,7 @@ pub struct Args {
     /// Dimensions of each of them
     #[arg(long, default_value_t = 768, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub dim: u16,
-    /// Runs of `bench-form`, `bench-repair` and `bench-backup`, each with raw Qdrants and with ours
+    /// Runs of a benchmark, each with its baseline
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub runs: u16,
 }
@@ -132,6 +135,7 @@ pub async fn main(mut args: Args) -> Result<ExitCode> {
         keep: args.keep,
         times: args.times.map(usize::from),
         faults: args.faults.into(),
+        fault_filter: args.fault_filter.clone(),
         lasting: args.lasting,
         env: args.env.clone(),
         template,
@@ -145,6 +149,7 @@ pub async fn main(mut args: Args) -> Result<ExitCode> {
         "bench-form" => return bench::form::main(&plan, tasks, runs, json).await,
         "bench-repair" => return bench::repair::main(&plan, tasks, runs, json).await,
         "bench-writes" => return bench::writes::main(&plan, runs).await,
+        "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
         "bench-large" => return bench::backup::large::main(&plan, tasks, args.points).await,
         "bench-many" => {
             return bench::many::main(&plan, tasks, runs, plan.times.unwrap_or(300)).await;

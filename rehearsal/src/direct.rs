@@ -73,6 +73,16 @@ impl Direct {
         self.ask(self.client.get(url(host, path))).await
     }
 
+    /// The file at a path of `host`.
+    ///
+    /// # Errors
+    /// When it is refused.
+    pub async fn download(&self, host: &str, path: &str) -> Result<Vec<u8>> {
+        let request = self.client.get(url(host, path)).header("api-key", API_KEY);
+        let answer = request.send().await?.error_for_status()?;
+        Ok(answer.bytes().await?.into())
+    }
+
     /// What a POST at `host` gives.
     ///
     /// # Errors
@@ -201,10 +211,26 @@ impl Direct {
     /// # Errors
     /// When that is not what the answer says.
     pub async fn write(&self, host: &str, name: &str, id: u64, weight: Weight) -> Result<()> {
-        let path = format!("/collections/{name}/points?wait=true");
+        self.upsert(host, name, id..id + 1, weight, "wait=true")
+            .await
+    }
+
+    /// Writes points in one request, whose query must include `wait=true`.
+    ///
+    /// # Errors
+    /// When the answer does not say that they are applied.
+    pub async fn upsert(
+        &self,
+        host: &str,
+        name: &str,
+        ids: Range<u64>,
+        weight: Weight,
+        query: &str,
+    ) -> Result<()> {
+        let path = format!("/collections/{name}/points?{query}");
         let request = self.client.put(url(host, &path));
         let request = request.header("content-type", "application/json");
-        let result = self.ask(request.body(points(id..id + 1, weight))).await?;
+        let result = self.ask(request.body(points(ids, weight))).await?;
         match result.get("status").and_then(Value::as_str) {
             Some("completed") => Ok(()),
             _ => bail!("a write is not applied: {result}"),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::LocalBoxFuture;
 
 use crate::ecs::deployment::Percent;
 use crate::ecs::{Policy, agent, api};
@@ -29,7 +29,7 @@ pub struct Case {
     /// How its world differs from the usual one.
     pub setup: fn(&mut Setup),
     /// What happens in it. It ends well when nothing was broken.
-    pub run: for<'w> fn(&'w World) -> BoxFuture<'w, Result<(), Failure>>,
+    pub run: for<'w> fn(&'w World) -> LocalBoxFuture<'w, Result<(), Failure>>,
 }
 
 impl std::fmt::Debug for Case {
@@ -74,6 +74,8 @@ pub struct Setup {
     /// Whether repair is what it is about: copies are watched, and the controller's times are
     /// short.
     pub repairs: bool,
+    /// Whether waits go on after a violation, because the scenario reports all of them at its end.
+    pub collects_violations: bool,
     /// How ECS runs the service.
     pub policy: Policy,
     /// No case takes longer, whatever it waits for.
@@ -121,6 +123,7 @@ impl Setup {
             older: false,
             released: false,
             repairs: false,
+            collects_violations: false,
             policy: POLICY,
             longest: Duration::from_secs(300),
             env: Vec::new(),

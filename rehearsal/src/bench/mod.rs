@@ -4,7 +4,8 @@
 pub mod backup;
 pub mod form;
 pub mod many;
-mod raw;
+pub mod ordering;
+pub(crate) mod raw;
 pub mod repair;
 pub mod writes;
 

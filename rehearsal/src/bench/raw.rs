@@ -33,7 +33,7 @@ pub(super) struct Node {
 }
 
 /// Bare Qdrants.
-pub(super) struct Bench<'a> {
+pub(crate) struct Bench<'a> {
     qdrant: &'a Qdrant,
     folder: TempDir,
     network: Network,
@@ -89,7 +89,7 @@ pub async fn measure(qdrant: &Qdrant, size: usize, zones: usize) -> Result<Raw> 
 
 impl<'a> Bench<'a> {
     /// Nothing runs yet.
-    pub(super) fn new(qdrant: &'a Qdrant, zones: usize) -> Result<Self> {
+    pub(crate) fn new(qdrant: &'a Qdrant, zones: usize) -> Result<Self> {
         Ok(Self {
             qdrant,
             folder: tempfile::Builder::new()
@@ -106,7 +106,7 @@ impl<'a> Bench<'a> {
     }
 
     /// One cluster of so many voters; gives the first one's address.
-    pub(super) async fn form(&mut self, size: usize) -> Result<Ipv4Addr> {
+    pub(crate) async fn form(&mut self, size: usize) -> Result<Ipv4Addr> {
         self.start(None).await?;
         self.until("the first leads itself", async |bench| bench.leads(0).await)
             .await?;
@@ -120,7 +120,7 @@ impl<'a> Bench<'a> {
     }
 
     /// Kills all of them.
-    pub(super) async fn end(&self) {
+    pub(crate) async fn end(&self) {
         for node in &self.nodes {
             process::send(node.process.pid, nix::sys::signal::Signal::SIGKILL);
             node.process.wait().await;

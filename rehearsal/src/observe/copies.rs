@@ -185,7 +185,7 @@ async fn collections(
 
 /// The `result` of `/collections/{name}/cluster`; `None` when a part of it is missing, for a list
 /// that is absent must not read as a shard without copies.
-fn collection(result: &Value) -> Option<Collection> {
+pub(crate) fn collection(result: &Value) -> Option<Collection> {
     let mut collection = Collection::default();
     let me = result.get("peer_id")?.as_u64()?;
     for (list, own) in [("local_shards", true), ("remote_shards", false)] {

@@ -4,7 +4,7 @@
 //! A Qdrant without the patch `write-fence` loses some of that. There it is proved that it
 //! loses nothing else, and said how much it was.
 
-use futures::future::BoxFuture;
+use futures::future::LocalBoxFuture;
 
 use super::prelude::*;
 use super::repairing::{begin_under, end, setup_of_several};
@@ -64,7 +64,7 @@ pub(super) const EVENTS: [&str; 7] = [
     "store.*",
 ];
 
-type Run = for<'w> fn(&'w World) -> BoxFuture<'w, Result<(), Failure>>;
+type Run = for<'w> fn(&'w World) -> LocalBoxFuture<'w, Result<(), Failure>>;
 
 const fn case(name: &'static str, setup: fn(&mut Setup), run: Run) -> Case {
     Case { name, setup, run }

@@ -110,6 +110,11 @@ impl Judge {
         lock(&self.broken).clone()
     }
 
+    /// Removes and returns the failures so far, so that each invariant can fail again.
+    pub fn take(&self) -> Vec<Failure> {
+        std::mem::take(&mut lock(&self.broken))
+    }
+
     /// Allowed WARN and ERROR lines and how often they came.
     pub fn excused(&self) -> BTreeMap<String, usize> {
         lock(&self.excused).clone()

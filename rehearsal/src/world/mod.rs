@@ -66,6 +66,8 @@ pub struct Plan {
     pub times: Option<usize>,
     /// How many faults `chaos` has.
     pub faults: usize,
+    /// It draws only faults with this in their name.
+    pub fault_filter: Option<String>,
     /// For how long it makes them instead.
     pub lasting: Option<Duration>,
     /// Variables of every task, over those of the scenario.
@@ -101,6 +103,8 @@ pub struct World {
     pub times: Option<usize>,
     /// How many faults `chaos` has.
     pub faults: usize,
+    /// It draws only faults with this in their name.
+    pub fault_filter: Option<String>,
     /// For how long it makes them instead.
     pub lasting: Option<Duration>,
     /// Seed of everything random.
@@ -249,6 +253,7 @@ impl World {
             times: plan.times,
             breakable,
             faults: plan.faults,
+            fault_filter: plan.fault_filter.clone(),
             lasting: plan.lasting,
             seed: plan.seed,
             repairing,
@@ -414,11 +419,14 @@ impl World {
         }
     }
 
-    /// The first broken invariant, if any.
+    /// The first broken invariant, if any, unless the scenario collects them itself.
     ///
     /// # Errors
     /// That one.
     pub fn check(&self) -> Result<(), Failure> {
+        if self.setup.collects_violations {
+            return Ok(());
+        }
         self.judge.broken().into_iter().next().map_or(Ok(()), Err)
     }
 

@@ -108,6 +108,18 @@ impl Repairing {
         lock(&self.wanted).insert(name.into(), wanted);
     }
 
+    /// Waits for a repair no longer include this collection: its shards come and go.
+    pub fn forget(&self, name: &str) {
+        lock(&self.wanted).remove(name);
+    }
+
+    /// Exempts a collection from the watcher's invariants.
+    pub fn unpromised(&self, name: &str) {
+        if let Some(watcher) = &self.watcher {
+            watcher.unpromised(name);
+        }
+    }
+
     /// Keeps the figures of a rollout.
     pub fn rollout(&self, rollout: Rollout) {
         lock(&self.figures).rollouts.push(rollout);

@@ -35,7 +35,7 @@ pub enum RestError {
 }
 
 /// Where points are written and read: a collection, or one key of its shards.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
     /// The collection.
     pub collection: String,

@@ -1,0 +1,130 @@
+//! Finds Active replicas that were taken out of service on nodes that no fault touched.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::observe::copies::Look;
+
+pub(super) const HEALTHY: &str = "no healthy replica is marked Dead";
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ReplicaId {
+    pub(super) collection: String,
+    pub(super) shard: u32,
+    /// Qdrant reuses the shard numbers of a deleted shard key.
+    key: Option<String>,
+    pub(super) peer: u64,
+}
+
+/// Follows each node's view separately: one view never goes back, but two may be far apart.
+#[derive(Debug, Default)]
+pub(super) struct Deactivations {
+    tasks: BTreeMap<u64, usize>,
+    /// The Active replicas in the last view of each voter.
+    active: BTreeMap<usize, BTreeSet<ReplicaId>>,
+}
+
+impl Deactivations {
+    /// The replicas that left the state Active since the last call, each with a description. One that
+    /// is already recovering was Dead in between.
+    pub(super) fn observe(
+        &mut self,
+        look: &Look,
+        touched: &BTreeSet<usize>,
+    ) -> BTreeMap<ReplicaId, String> {
+        let peers = look
+            .holders
+            .iter()
+            .filter_map(|holder| Some((holder.peer()?, holder.task)));
+        self.tasks.extend(peers);
+        self.active
+            .retain(|task, _| look.live().any(|holder| holder.task == *task));
+        let mut found = BTreeMap::new();
+        for viewer in look.live() {
+            // A learner replays old states, and a view after a gap may show those of an earlier fault.
+            let before = self.active.remove(&viewer.task).unwrap_or_default();
+            let Some(collections) = viewer.collections.as_ref().filter(|_| viewer.votes()) else {
+                if !touched.contains(&viewer.task) && !before.is_empty() {
+                    self.active.insert(viewer.task, before);
+                }
+                continue;
+            };
+            let mut active = BTreeSet::new();
+            for (name, collection) in collections {
+                for (shard, replicas) in &collection.shards {
+                    for (peer, replica) in replicas {
+                        let id = ReplicaId {
+                            collection: name.clone(),
+                            shard: *shard,
+                            key: collection.keys.get(shard).cloned(),
+                            peer: *peer,
+                        };
+                        let host = self.tasks.get(peer).filter(|task| !touched.contains(task));
+                        if replica.active() {
+                            active.insert(id);
+                        } else if let Some(host) = host.filter(|_| before.contains(&id)) {
+                            let detail = format!(
+                                "{name}/{shard} on t{host} (peer {peer}) went from Active to {} at {:.2}, \
+                                 as t{} reports",
+                                replica.state, look.at, viewer.task
+                            );
+                            found.insert(id, detail);
+                        }
+                    }
+                }
+            }
+            self.active.insert(viewer.task, active);
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::layout::tests::collection;
+    use super::*;
+    use crate::observe::copies::Holder;
+    use crate::observe::sample::Raft;
+
+    /// Reports for successive states of the replica on t2.
+    fn reports(states: &[&str], touched: &[usize], is_voter: bool) -> Vec<String> {
+        let (mut deactivations, mut found) = (Deactivations::default(), Vec::new());
+        for state in states {
+            let holder = |task: usize| Holder {
+                task,
+                raft: Some(Raft {
+                    peer_id: task as u64,
+                    is_voter,
+                    ..Raft::default()
+                }),
+                collections: Some([("c".into(), collection(&["Active", state]))].into()),
+                ..Holder::default()
+            };
+            let look = Look {
+                at: 0.0,
+                holders: (1..=2).map(holder).collect(),
+            };
+            let touched = touched.iter().copied().collect();
+            found.extend(deactivations.observe(&look, &touched).into_values());
+        }
+        found
+    }
+
+    #[test]
+    fn a_deactivation_on_an_untouched_node_is_reported_once() {
+        for state in ["Dead", "Recovery"] {
+            let found = reports(&["Active", state, state, "Active"], &[1], true);
+            assert_eq!(found.len(), 1);
+            assert!(
+                found[0].starts_with("c/0 on t2 (peer 2) went from Active to"),
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn touched_nodes_aborted_transfers_and_replayed_states_are_not_reported() {
+        assert_eq!(reports(&["Active", "Dead"], &[2], true), [""; 0]);
+        assert_eq!(reports(&["Recovery", "Dead"], &[], true), [""; 0]);
+        assert_eq!(reports(&["Active", "Dead"], &[], false), [""; 0]);
+    }
+}

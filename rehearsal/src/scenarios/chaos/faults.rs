@@ -1,0 +1,191 @@
+//! The faults: which there are, how they are drawn, and how they begin and end.
+//!
+//! What would lose data by its nature is not drawn: at most two tasks are hit between two repairs.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use crate::dns::Mode;
+use crate::efs;
+use crate::lock;
+use crate::scenarios::prelude::*;
+use crate::scenarios::rolling::good;
+use crate::scenarios::victims::Who;
+use crate::world::absence::Away;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// SIGKILL; the tasks lose their disks.
+    Kill(Who),
+    /// ECS stops the tasks.
+    Stop(Who),
+    /// SIGKILL to Qdrant alone; its entrypoint and its disk stay.
+    Crash(Who),
+    /// The tasks are frozen or cut off, and return.
+    Away(Who, Away),
+    Deploy,
+    RollBack,
+    ScaleOut,
+    StoreHangs,
+    StoreSlow,
+    DnsEmpty,
+    DnsStale,
+}
+
+/// Every fault with its weight. A rolling update takes as long as many other faults.
+const ALL: [(Fault, usize); 22] = [
+    (Fault::Kill(Who::Follower), 6),
+    (Fault::Kill(Who::Leader), 6),
+    (Fault::Kill(Who::Zone), 4),
+    (Fault::Stop(Who::Follower), 6),
+    (Fault::Stop(Who::Leader), 6),
+    (Fault::Crash(Who::Follower), 8),
+    (Fault::Crash(Who::Leader), 8),
+    (Fault::Away(Who::Follower, Away::Frozen), 8),
+    (Fault::Away(Who::Leader, Away::Frozen), 8),
+    (Fault::Away(Who::Zone, Away::Frozen), 4),
+    (Fault::Away(Who::Follower, Away::CutOff), 6),
+    (Fault::Away(Who::Leader, Away::CutOff), 6),
+    (Fault::Away(Who::Zone, Away::CutOff), 4),
+    (Fault::Away(Who::Follower, Away::CutOffFromStore), 4),
+    (Fault::Away(Who::Zone, Away::CutOffFromStore), 2),
+    (Fault::Deploy, 1),
+    (Fault::RollBack, 1),
+    (Fault::ScaleOut, 3),
+    (Fault::StoreHangs, 3),
+    (Fault::StoreSlow, 3),
+    (Fault::DnsEmpty, 3),
+    (Fault::DnsStale, 3),
+];
+
+/// How long a lasting fault lasts, in milliseconds: around the write timeouts, an election and the
+/// dead timeout, and sometimes until the replicas are rebuilt elsewhere.
+const DURATIONS_MS: [u64; 8] = [500, 1000, 1500, 2500, 3000, 4000, 5000, 12_000];
+
+impl Fault {
+    /// Whether this machine can cause it.
+    fn possible(self, setup: &Setup) -> bool {
+        match self {
+            Self::Away(_, Away::CutOff) => setup.breakable_network,
+            Self::Away(_, Away::CutOffFromStore) => {
+                setup.breakable_network && setup.breakable_store
+            }
+            Self::StoreHangs | Self::StoreSlow => setup.breakable_store,
+            _ => true,
+        }
+    }
+
+    /// Whether it goes on until it is ended.
+    fn lasts(self) -> bool {
+        !matches!(
+            self,
+            Self::Kill(_) | Self::Stop(_) | Self::Crash(_) | Self::Deploy | Self::RollBack
+        )
+    }
+
+    /// Whether it ends a task without draining it first.
+    pub(super) fn removes_disks(self) -> bool {
+        matches!(self, Self::Kill(_) | Self::Stop(_))
+    }
+
+    fn victims(self) -> Option<Who> {
+        match self {
+            Self::Kill(who) | Self::Stop(who) | Self::Crash(who) | Self::Away(who, _) => Some(who),
+            _ => None,
+        }
+    }
+
+    /// How many tasks it hits.
+    fn hits(self) -> usize {
+        match self.victims() {
+            Some(Who::Zone) => 2,
+            Some(Who::Follower | Who::Leader) => 1,
+            None => 0,
+        }
+    }
+}
+
+/// One fault, or two at once, by the seed.
+pub(super) fn draw(world: &World) -> Result<Vec<Fault>, Failure> {
+    let filter = world.fault_filter.as_deref().unwrap_or_default();
+    let deck: Vec<Fault> = ALL
+        .into_iter()
+        .filter(|(fault, _)| fault.possible(&world.setup) && format!("{fault:?}").contains(filter))
+        .flat_map(|(fault, weight)| std::iter::repeat_n(fault, weight))
+        .collect();
+    let draw = || deck.get(world.draw(deck.len())).copied();
+    let first = draw().ok_or_else(|| {
+        anyhow::anyhow!("no fault that this machine can cause has `{filter}` in its name")
+    })?;
+    let second = draw().filter(|second| *second != first && first.hits() + second.hits() <= 2);
+    let second = second.filter(|_| world.draw(3) == 0);
+    Ok([first].into_iter().chain(second).collect())
+}
+
+/// Causes the faults and ends those that last. Adds each victim to `touched` before it is harmed, and
+/// returns the tasks that came back.
+pub(super) async fn cause(
+    world: &World,
+    faults: &[Fault],
+    touched: &Mutex<BTreeSet<usize>>,
+) -> Result<Vec<Arc<Task>>, Failure> {
+    let (mut hit, mut absences, mut returned) = (Vec::new(), Vec::new(), Vec::new());
+    for fault in faults {
+        let tasks = match fault.victims() {
+            Some(who) => who.choose(world, &hit)?,
+            None => Vec::new(),
+        };
+        lock(touched).extend(tasks.iter().map(|task| task.number));
+        match *fault {
+            Fault::Kill(_) => world.kill_all(&tasks, "a fault").await?,
+            Fault::Stop(_) => tasks.iter().for_each(|task| world.stop(task, "a fault")),
+            Fault::Crash(_) => tasks.iter().for_each(|task| crash(world, task)),
+            Fault::Away(_, how) => {
+                absences.push(world.send_away(&tasks, how)?);
+                returned.extend(tasks.clone());
+            }
+            Fault::Deploy => drop(world.ecs.deploy(good())),
+            Fault::RollBack => world.ecs.roll_out(1),
+            Fault::ScaleOut => world.ecs.scale(world.size() + 2),
+            Fault::StoreHangs => set_store(world, efs::Fault::Hang),
+            Fault::StoreSlow => set_store(world, efs::Fault::Slow(timing::CHECK)),
+            Fault::DnsEmpty => set_dns(world, Mode::Empty),
+            Fault::DnsStale => set_dns(world, Mode::Stale),
+        }
+        hit.extend(tasks);
+    }
+    if faults.iter().any(|fault| fault.lasts()) {
+        let duration = DURATIONS_MS.get(world.draw(DURATIONS_MS.len()));
+        tokio::time::sleep(Duration::from_millis(duration.copied().unwrap_or_default())).await;
+    }
+    if faults
+        .iter()
+        .any(|fault| fault.lasts() && fault.hits() == 0)
+    {
+        set_store(world, efs::Fault::None);
+        set_dns(world, Mode::Normal);
+        world.ecs.scale(world.size());
+    }
+    for absence in absences {
+        world.bring_back(absence);
+    }
+    Ok(returned)
+}
+
+fn crash(world: &World, task: &Arc<Task>) {
+    world.repairing.harm(task);
+    world.fault(&[task], "kill -9 of its Qdrant alone");
+    task.crash();
+}
+
+fn set_store(world: &World, fault: efs::Fault) {
+    if world.setup.breakable_store {
+        world.efs.set(fault);
+        world.fault(&[], format!("store: {fault:?}"));
+    }
+}
+
+fn set_dns(world: &World, mode: Mode) {
+    world.dns.change(|behaviour| behaviour.mode = mode);
+    world.fault(&[], format!("DNS: {mode:?}"));
+}

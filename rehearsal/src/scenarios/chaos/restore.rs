@@ -1,0 +1,125 @@
+//! Restores a collection from the newest backup under another name, and compares it with the writes
+//! that were acknowledged before that backup began.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::Context;
+use entrypoint::backup::restore_request::Ask;
+use planner::records::backup::ids::BackupId;
+use reqwest::Method;
+
+use super::checks::read_settled;
+use super::clients::Clients;
+use super::{client, content};
+use crate::scenarios::restore_beside::finished;
+use crate::verdict::Failure;
+use crate::world::points::rest::Target;
+use crate::world::{World, backups, restores};
+use crate::{lock, timing};
+
+pub(super) const RESTORES: &str = "the newest backup restores";
+const CONTINUE: &str = "backups continue";
+pub(super) const PREFIX: &str = "restored_";
+/// `ENTRYPOINT_BACKUP_INTERVAL`.
+pub(super) const INTERVAL: Duration = Duration::from_secs(15);
+/// A fault may cost some backups. After a longer gap the check waits for the next one.
+const MAX_AGE: Duration = Duration::from_secs(60);
+
+/// Returns the violations.
+pub(super) async fn check(clients: &Clients<'_>, target: &Target) -> Vec<Failure> {
+    let world = clients.world;
+    let backup = match newest(world, &target.collection).await {
+        Ok(backup) => backup,
+        Err(failure) => return vec![failure],
+    };
+    let name = clients.new_name(PREFIX);
+    world.repairing.unpromised(&name);
+    let compared = restore_and_compare(clients, target, backup, &name).await;
+    let mut failures = compared.unwrap_or_else(|failure| vec![failure]);
+    failures.extend(delete(clients, &name).await.err());
+    let explained =
+        |failure| Failure::new(RESTORES, format!("backup {backup} as {name}: {failure}"));
+    failures.into_iter().map(explained).collect()
+}
+
+/// The newest backup in which the collection is complete.
+pub(super) async fn newest(world: &World, collection: &str) -> Result<BackupId, Failure> {
+    let deadline = Instant::now() + world.patience(timing::REPAIRED);
+    loop {
+        let all = backups::all(world)?;
+        let complete = all.iter().rfind(|backup| {
+            let mut collections = backup
+                .manifest
+                .iter()
+                .flat_map(|manifest| &manifest.collections);
+            !backup.tombstone
+                && collections.any(|entry| entry.name.0 == collection && entry.complete)
+        });
+        match complete.map(|backup| backup.id) {
+            Some(id) if age(id) <= MAX_AGE => return Ok(id),
+            id if Instant::now() > deadline => {
+                let id = id.map_or("none".into(), |id| format!("{id}, {:.0?} old", age(id)));
+                let detail = format!("the newest complete backup of {collection} is {id}");
+                return Err(Failure::new(CONTINUE, detail));
+            }
+            _ => tokio::time::sleep(timing::STILL).await,
+        }
+    }
+}
+
+/// A backup's id is its scheduled time, so it began no earlier.
+fn age(backup: BackupId) -> Duration {
+    let scheduled = SystemTime::UNIX_EPOCH + Duration::from_secs(backup.time().unix());
+    scheduled.elapsed().unwrap_or_default()
+}
+
+async fn restore_and_compare(
+    clients: &Clients<'_>,
+    target: &Target,
+    backup: BackupId,
+    name: &str,
+) -> Result<Vec<Failure>, Failure> {
+    let world = clients.world;
+    let began = world.timeline.now() - age(backup).as_secs_f64();
+    let ask = Ask {
+        owner: "rehearsal".into(),
+        backup: Some(backup),
+        collection: Some(target.collection.as_str().into()),
+        new_name: Some(name.into()),
+        ..Ask::default()
+    };
+    let job = restores::ask(&*world.leader()?, &ask).await?;
+    finished(world, &job).await?;
+    let state = read_settled(clients, &|other| other == name).await?;
+    let restored = Target {
+        collection: name.into(),
+        key: target.key.clone(),
+    };
+    let replicas = state.repliccut_off_at(&restored);
+    if replicas.is_empty() {
+        return Err(Failure::new("it has no replica", restored.to_string()));
+    }
+    let history = lock(&clients.points)
+        .get(target)
+        .cloned()
+        .unwrap_or_default();
+    let promised = history.clone().cut_off_at(began);
+    let bad = content::judge(&replicas, &promised);
+    let failure = |point: &content::BadPoint| {
+        let mut failure = point.failure(target, &history);
+        failure.detail += &format!("\n  the backup was scheduled at {began:.3}");
+        failure
+    };
+    Ok(bad.iter().map(failure).collect())
+}
+
+async fn delete(clients: &Clients<'_>, name: &str) -> Result<(), Failure> {
+    let leader = clients.world.leader()?;
+    let request = clients
+        .client
+        .request(&leader, Method::DELETE, &format!("/collections/{name}"));
+    client::result(request)
+        .await
+        .context("delete the restored collection")?;
+    Ok(())
+}

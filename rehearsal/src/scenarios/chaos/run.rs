@@ -1,0 +1,230 @@
+//! One run: for each fault the clients work until the cluster is repaired, and pause for the checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use futures::future::{join, join4};
+use tokio_util::sync::CancellationToken;
+
+use super::checks::Checks;
+use super::clients::{Clients, POINTS, TENANTS, permanent};
+use super::deactivations::{Deactivations, HEALTHY, ReplicaId};
+use super::faults::{self, Fault};
+use super::layout::REPLICAS;
+use super::snapshots::Snapshots;
+use super::violations::Violations;
+use super::writers::Writers;
+use super::{restore, schema};
+use crate::lock;
+use crate::scenarios::prelude::*;
+use crate::scenarios::repairing::USUAL;
+
+pub(super) async fn run(world: &World) -> Result<(), Failure> {
+    let clients = Clients::new(world)?;
+    let run = Run {
+        world,
+        clients: &clients,
+        writers: Writers::new(&clients),
+        snapshots: Snapshots::new(&clients).await?,
+        touched: Mutex::default(),
+        deactivated: Mutex::default(),
+    };
+    prepare(world).await?;
+    tokio::select! {
+        result = run.all_faults() => result,
+        Err(failure) = run.watch_replicas() => Err(failure),
+    }
+}
+
+/// Forms the cluster and creates the permanent collections.
+async fn prepare(world: &World) -> Result<(), Failure> {
+    form(world).await?;
+    let (since, leader) = (world.timeline.now(), world.leader()?);
+    // The watcher would take the Initializing replicas of a new shard key for missing ones.
+    world.repairing.unpromised(TENANTS);
+    world.create(&leader, POINTS, USUAL).await?;
+    world.create_custom(&leader, TENANTS, REPLICAS).await?;
+    let [_, tenant] = permanent();
+    world.create_key(&leader, &tenant, 1, None).await?;
+    world.repairing.forget(TENANTS);
+    world
+        .repaired("the collections were created", since, world.size())
+        .await
+}
+
+struct Run<'c> {
+    world: &'c World,
+    clients: &'c Clients<'c>,
+    writers: Writers<'c>,
+    snapshots: Snapshots<'c>,
+    /// The victims of the current fault.
+    touched: Mutex<BTreeSet<usize>>,
+    /// Healthy replicas that were deactivated during it.
+    deactivated: Mutex<BTreeMap<ReplicaId, String>>,
+}
+
+impl Run<'_> {
+    async fn all_faults(&self) -> Result<(), Failure> {
+        let world = self.world;
+        let (mut checks, mut violations) = (Checks::default(), Violations::default());
+        let (began, mut number) = (Instant::now(), 0);
+        while world
+            .lasting
+            .map_or(number < world.faults, |time| began.elapsed() < time)
+        {
+            number += 1;
+            let result = self.one_fault(number, &mut checks).await;
+            // In a cluster that was not repaired, the next fault could lose data by its nature.
+            let repaired = result.is_ok();
+            let mut failures = result.unwrap_or_else(|failure| vec![failure]);
+            failures.extend(self.deactivation_failures());
+            for failure in failures {
+                violations.report(number, failure, &world.timeline);
+            }
+            for failure in world.judge.take() {
+                violations.record(number, failure);
+            }
+            if !repaired {
+                break;
+            }
+        }
+        for (name, tried) in world.repairing.tried() {
+            world.step(format!("{name}: {tried}"));
+        }
+        world.step(format!("{number} faults in {:.0?}", began.elapsed()));
+        violations.verdict()
+    }
+
+    /// Returns the violations, or fails if the cluster is not repaired.
+    async fn one_fault(&self, number: usize, checks: &mut Checks) -> Result<Vec<Failure>, Failure> {
+        let (world, clients) = (self.world, self.clients);
+        let faults = faults::draw(world)?;
+        let names: Vec<String> = faults.iter().map(|fault| format!("{fault:?}")).collect();
+        let name = names.join(" and ");
+        world.step(format!("fault {number}: {name}"));
+        lock(&self.touched).clear();
+        let (began, pause) = (world.timeline.now(), CancellationToken::new());
+        // An uploaded collection has a single replica at first.
+        let may_upload = !faults.iter().any(|fault| fault.removes_disks());
+        let (repair_s, upload, (), ()) = join4(
+            self.cause_and_repair(&faults, &name, &pause),
+            self.snapshots.run(may_upload, &pause),
+            self.writers.run(&pause),
+            schema::run(clients, &self.writers, &pause),
+        )
+        .await;
+        let repair_s = repair_s?;
+        let paused = world.timeline.now();
+        let (acknowledged, gap) = self.acknowledgements(began, paused);
+        // Qdrant abandons a recovery when its node stops or one of its Raft proposals times out.
+        let undisturbed = lock(&self.touched).is_empty();
+        if let Some(upload) =
+            upload.filter(|upload| undisturbed && upload.node.stopping().is_none())
+        {
+            self.snapshots.promise(&upload);
+        }
+        let [points, tenant] = permanent();
+        let restored = if number.is_multiple_of(2) {
+            tenant
+        } else {
+            points
+        };
+        let (mut findings, of_restore) = join(
+            checks.run(clients, &self.writers),
+            restore::check(clients, &restored),
+        )
+        .await;
+        findings.failures.extend(of_restore);
+        world.repairing.try_one(&name, |tried| {
+            tried.add(acknowledged, repair_s, gap, &findings.difference)
+        });
+        world.step(format!(
+            "fault {number}: {acknowledged} writes acknowledged in {:.1} s, checked in {:.1} s",
+            paused - began,
+            world.timeline.now() - paused,
+        ));
+        Ok(findings.failures)
+    }
+
+    /// Returns the seconds from the end of the faults until the cluster was repaired.
+    async fn cause_and_repair(
+        &self,
+        faults: &[Fault],
+        name: &str,
+        pause: &CancellationToken,
+    ) -> Result<f64, Failure> {
+        let (world, _pauses_clients) = (self.world, pause.clone().drop_guard());
+        // The fault meets requests that are under way.
+        tokio::time::sleep(Duration::from_millis(300 + world.draw(500) as u64)).await;
+        let returned = faults::cause(world, faults, &self.touched).await?;
+        let (ended, begun) = (world.timeline.now(), world.rolls(name)?);
+        self.writers.through_returned(&returned).await;
+        world.rolled(begun, world.size()).await?;
+        Ok(world.timeline.now() - ended)
+    }
+
+    /// The number of acknowledged writes in a period, and the longest gap between them.
+    fn acknowledgements(&self, from: f64, to: f64) -> (u64, Duration) {
+        let points = lock(&self.clients.points);
+        let mut times: Vec<f64> = points
+            .values()
+            .flat_map(|history| history.acknowledgements(from))
+            .collect();
+        let count = times.len() as u64;
+        times.extend([from, to]);
+        times.sort_by(f64::total_cmp);
+        let gaps = times
+            .iter()
+            .zip(times.iter().skip(1))
+            .map(|(earlier, later)| later - earlier);
+        (count, Duration::from_secs_f64(gaps.fold(0.0, f64::max)))
+    }
+
+    async fn watch_replicas(&self) -> Result<Infallible, Failure> {
+        let mut looks = self.world.watcher()?.looks();
+        let mut deactivations = Deactivations::default();
+        loop {
+            looks.changed().await.map_err(anyhow::Error::from)?;
+            let look = looks.borrow_and_update().clone();
+            let mut touched = lock(&self.touched).clone();
+            let stopped = self
+                .world
+                .ecs
+                .tasks()
+                .into_iter()
+                .filter(|task| task.stopping().is_some());
+            touched.extend(stopped.map(|task| task.number));
+            for (replica, detail) in deactivations.observe(&look, &touched) {
+                // The recovery of a snapshot deactivates replicas by design.
+                let recovered = [super::snapshots::PREFIX, restore::PREFIX];
+                if !recovered
+                    .iter()
+                    .any(|prefix| replica.collection.starts_with(prefix))
+                {
+                    lock(&self.deactivated).entry(replica).or_insert(detail);
+                }
+            }
+        }
+    }
+
+    /// Each with the last reason that every running node has logged for that replica.
+    fn deactivation_failures(&self) -> Vec<Failure> {
+        let deactivated = std::mem::take(&mut *lock(&self.deactivated));
+        let failure = |(replica, mut detail): (ReplicaId, String)| {
+            let subject = format!(
+                "{}:{} on peer {}",
+                replica.collection, replica.shard, replica.peer
+            );
+            for task in self.world.ecs.running() {
+                let log = std::fs::read_to_string(&task.log).unwrap_or_default();
+                if let Some(line) = log.lines().rfind(|line| line.contains(&subject)) {
+                    detail += &format!("\n  {} logged: {line:.600}", task.name());
+                }
+            }
+            Failure::new(HEALTHY, detail)
+        };
+        deactivated.into_iter().map(failure).collect()
+    }
+}

@@ -1,0 +1,182 @@
+//! The clients that write points.
+//!
+//! A later write repairs a point that an earlier one left different on two replicas. So contention
+//! moves on to new points all the time, and every moment of a fault leaves final values to check.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::future::{join, join_all, join3};
+use rand::seq::IndexedRandom;
+use tokio_util::sync::CancellationToken;
+
+use super::client::nodes;
+use super::clients::{Clients, POINTS, PointWrite, pace, permanent};
+use super::history::Op;
+use crate::ecs::task::Task;
+use crate::timing;
+use crate::world::points::rest::Target;
+
+/// Points of a large batch.
+const BATCH: u64 = 400;
+/// Batches overwrite this many ranges of ids in turn.
+const BATCH_RANGES: u64 = 4;
+/// The ids below this belong to the batches.
+const FIRST_ID: u64 = BATCH * BATCH_RANGES;
+/// Older single points are deleted, so that a check costs the same throughout a run.
+const KEPT_POINTS: u64 = 300;
+/// Clients that each send bursts.
+const CONTENDERS: usize = 3;
+/// Simultaneous writes of one point, through different nodes.
+const BURST: usize = 3;
+const BURST_INTERVAL: Duration = Duration::from_millis(300);
+const OPS: [Op; 6] = [
+    Op::Upsert,
+    Op::Upsert,
+    Op::Upsert,
+    Op::SetPayload,
+    Op::SetPayload,
+    Op::Delete,
+];
+/// The shortest expires under ordinary load, the longest outlasts a failover.
+const TIMEOUTS_MS: [u64; 4] = [40, 250, 1000, 3000];
+/// How long a node that returns is written to directly.
+const RETURNED: Duration = Duration::from_millis(1500);
+
+pub(super) struct Writers<'c> {
+    clients: &'c Clients<'c>,
+    next_id: AtomicU64,
+    /// The single points below this id are deleted.
+    expired: AtomicU64,
+    batches: AtomicU64,
+}
+
+impl<'c> Writers<'c> {
+    pub(super) fn new(clients: &'c Clients<'c>) -> Self {
+        Self {
+            clients,
+            next_id: AtomicU64::new(FIRST_ID),
+            expired: AtomicU64::new(FIRST_ID),
+            batches: AtomicU64::new(0),
+        }
+    }
+
+    /// One id that no client has written.
+    pub(super) fn new_id(&self) -> Range<u64> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        id..id + 1
+    }
+
+    /// Writes until `pause`, and then waits for the open requests.
+    pub(super) async fn run(&self, pause: &CancellationToken) {
+        let contenders = (0..CONTENDERS).map(|_| self.contend(pause));
+        join3(self.expire(), join_all(contenders), self.batches(pause)).await;
+    }
+
+    /// Writes new points through nodes that have just returned with an old view of the cluster.
+    pub(super) async fn through_returned(&self, tasks: &[Arc<Task>]) {
+        join_all(tasks.iter().map(|task| self.through(task))).await;
+    }
+
+    async fn through(&self, task: &Task) {
+        let (began, [points, tenant]) = (Instant::now(), permanent());
+        while let Some(timeout) = RETURNED.checked_sub(began.elapsed()) {
+            let ids = self.new_id();
+            let [first, second] = [&points, &tenant].map(|target| PointWrite {
+                timeout,
+                ..PointWrite::new(target, ids.clone(), Op::Upsert)
+            });
+            let clients = self.clients;
+            // The history records the answers.
+            let _ = join(
+                clients.write_via(task, &first),
+                clients.write_via(task, &second),
+            )
+            .await;
+            tokio::time::sleep(timing::LOOK).await;
+        }
+    }
+
+    async fn contend(&self, pause: &CancellationToken) {
+        let [points, tenant] = permanent();
+        while pace(pause, BURST_INTERVAL).await {
+            // Half of the bursts go to the newest point, which other clients are still writing.
+            let newest = self.next_id.load(Ordering::Relaxed);
+            let ids = match newest > FIRST_ID && rand::random() {
+                true => newest - 1..newest,
+                false => self.new_id(),
+            };
+            let target = if ids.start.is_multiple_of(3) {
+                &tenant
+            } else {
+                &points
+            };
+            let mut nodes = nodes(self.clients.world);
+            let mut burst = Vec::new();
+            for _ in 0..BURST.min(nodes.len()) {
+                nodes.rotate_left(1);
+                let (nodes, write) = (nodes.clone(), random_write(target, ids.clone()));
+                burst.push(async move { self.clients.write(&nodes, &write).await });
+            }
+            join_all(burst).await;
+        }
+    }
+
+    /// Sends one large batch at the start, and one whenever a transfer of the collection begins.
+    async fn batches(&self, pause: &CancellationToken) {
+        let world = self.clients.world;
+        let mut known = BTreeSet::new();
+        self.batch().await;
+        while pace(pause, timing::LOOK).await {
+            let Ok(look) = world.watcher().map(|watcher| watcher.latest()) else {
+                return;
+            };
+            let transfers = look.transfers().into_iter();
+            let transfers = transfers.filter(|(collection, _)| *collection == POINTS);
+            let running: BTreeSet<_> = transfers.map(|(_, transfer)| transfer.clone()).collect();
+            if !running.is_subset(&known) {
+                self.batch().await;
+            }
+            known = running;
+        }
+    }
+
+    async fn batch(&self) {
+        let first = self.batches.fetch_add(1, Ordering::Relaxed) % BATCH_RANGES * BATCH;
+        let write = PointWrite {
+            wait: rand::random(),
+            ..PointWrite::new(&POINTS.into(), first..first + BATCH, Op::Upsert)
+        };
+        self.clients.write(&nodes(self.clients.world), &write).await;
+    }
+
+    /// Deletes old single points. An earlier check has seen each of them.
+    async fn expire(&self) {
+        let end = self
+            .next_id
+            .load(Ordering::Relaxed)
+            .saturating_sub(KEPT_POINTS);
+        let ids = self.expired.fetch_max(end, Ordering::Relaxed)..end;
+        if ids.is_empty() {
+            return;
+        }
+        for target in permanent() {
+            let write = PointWrite::new(&target, ids.clone(), Op::Delete);
+            self.clients.write(&nodes(self.clients.world), &write).await;
+        }
+    }
+}
+
+fn random_write(target: &Target, ids: Range<u64>) -> PointWrite {
+    let mut rng = rand::rng();
+    let op = OPS.choose(&mut rng).copied().unwrap_or(Op::Upsert);
+    let timeout = TIMEOUTS_MS.choose(&mut rng).copied().unwrap_or_default();
+    PointWrite {
+        wait: rand::random_ratio(2, 3),
+        timeout: Duration::from_millis(timeout),
+        ..PointWrite::new(target, ids, op)
+    }
+}
