@@ -306,12 +306,9 @@ impl Inner {
                 self.stopped = Some(Stopped::Panicked);
                 break;
             }
-            // Whoever went away waits no more, although upstream keeps his place: the next who proposes
-            // the same joins it in vain.
-            let mut waiters = self.waiters.values().flat_map(|waiting| &waiting.waiters);
-            let waited_for = waiters.any(|waiter| !waiter.is_closed());
-            let promoted = self.raft.promotable_learner().filter(|_| !waited_for);
-            let Some(id) = promoted else { break };
+            let Some(id) = self.raft.promotable_learner() else {
+                break;
+            };
             log("INFO", &format!("Promoting learner {id} to voter"));
             self.raft
                 .propose(Payload::Conf(ConfChange::AddVoter { id, uri: None }));

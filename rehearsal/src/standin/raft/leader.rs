@@ -57,13 +57,7 @@ impl Raft {
         self.pending_conf = last;
         self.progress.clear();
         for id in self.conf.voters.iter().chain(&self.conf.learners) {
-            self.progress.insert(
-                *id,
-                Progress {
-                    matched: 0,
-                    next: last + 1,
-                },
-            );
+            self.progress.insert(*id, Progress::probing(last + 1));
         }
         self.append_own(Payload::Empty);
         self.broadcast_append();
@@ -77,10 +71,7 @@ impl Raft {
             payload,
         });
         if let Some(own) = self.progress.get_mut(&self.id) {
-            *own = Progress {
-                matched: index,
-                next: index + 1,
-            };
+            own.accepted(index);
         }
         self.maybe_commit();
     }
@@ -115,14 +106,16 @@ impl Raft {
         // A member that is listed again keeps its progress: an id that comes back with an empty
         // disk never catches up (raft-rs tracker/progress.rs:166-176).
         for id in &members {
-            self.progress.entry(*id).or_insert(Progress {
-                matched: 0,
-                next: last + 1,
-            });
+            self.progress.entry(*id).or_insert(Progress::probing(last));
         }
-        if self.is_voter() {
-            self.maybe_commit();
-            self.broadcast_append();
+        if !self.is_voter() {
+            return;
+        }
+        let committed = self.maybe_commit();
+        for (id, _) in self.others() {
+            if committed || self.progress.get(&id).is_some_and(|p| p.next <= last) {
+                self.send_append(id);
+            }
         }
     }
 
@@ -136,15 +129,17 @@ impl Raft {
             return;
         };
         if reject {
-            if index > progress.matched {
-                progress.next = index.min(hint + 1).max(progress.matched + 1);
+            if progress.rejected(index, hint) {
                 self.send_append(from);
             }
             return;
         }
-        progress.matched = progress.matched.max(index);
-        progress.next = progress.next.max(index + 1);
-        let behind = progress.next <= last;
+        // A paused peer may have missed the commit index.
+        let was_paused = progress.is_paused();
+        if !progress.accepted(index) {
+            return;
+        }
+        let behind = was_paused || progress.next <= last;
         if self.maybe_commit() {
             self.broadcast_append();
         } else if behind {
@@ -161,11 +156,8 @@ impl Raft {
         else {
             return;
         };
+        progress.resume();
         if progress.matched < last {
-            progress.next = progress.next.min(last).max(progress.matched + 1);
-            if progress.matched > 0 {
-                progress.next = progress.matched + 1;
-            }
             self.send_append(from);
         }
     }
@@ -194,7 +186,7 @@ impl Raft {
 
     fn send_append(&mut self, to: u64) {
         let last = self.last_index();
-        let Some(progress) = self.progress.get_mut(&to) else {
+        let Some(progress) = self.progress.get_mut(&to).filter(|p| !p.is_paused()) else {
             return;
         };
         let prev_index = progress.next.saturating_sub(1).min(last);
@@ -205,8 +197,9 @@ impl Raft {
             .take(MAX_ENTRIES)
             .cloned()
             .collect();
-        // Sent is taken as arrived; a heartbeat reply repairs what was lost.
-        progress.next = prev_index + 1 + entries.len() as u64;
+        if let Some(entry) = entries.last() {
+            progress.sent(entry.index);
+        }
         let prev_term = self.term_at(prev_index).unwrap_or(0);
         let commit = self.commit;
         self.send(

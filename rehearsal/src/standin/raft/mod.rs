@@ -7,12 +7,14 @@
 
 mod leader;
 pub mod message;
+mod progress;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use message::{Body, ConfChange, Entry, Message};
+use progress::Progress;
 use serde::{Deserialize, Serialize};
 
 const ELECTION_TICKS: std::ops::Range<u64> = 20..40;
@@ -37,12 +39,6 @@ pub struct Conf {
     pub voters: BTreeSet<u64>,
     /// Peers without one.
     pub learners: BTreeSet<u64>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Progress {
-    matched: u64,
-    next: u64,
 }
 
 /// One peer's consensus state.

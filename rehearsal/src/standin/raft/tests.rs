@@ -130,3 +130,32 @@ fn a_second_configuration_change_is_silently_emptied() {
         "{conf:?}"
     );
 }
+
+#[test]
+fn a_learner_that_missed_its_probe_gets_the_log_only_after_a_heartbeat() {
+    let mut net = Net::new(1);
+    net.peers.get_mut(&1).unwrap().campaign();
+    net.settle();
+    let join = |net: &mut Net, id: u64| {
+        let uri = id.to_string();
+        let leader = net.peers.get_mut(&1).unwrap();
+        leader.propose(Payload::Conf(ConfChange::AddLearner { id, uri }));
+        net.settle();
+        // It listens only once its join is answered.
+        let conf = Conf {
+            voters: [1].into(),
+            ..Conf::default()
+        };
+        net.peers
+            .insert(id, Raft::new(id, 0, 0, 0, conf, Vec::new()));
+    };
+    for id in 2..=4 {
+        join(&mut net, id);
+        assert_eq!(net.peers[&1].promotable_learner(), None, "after {id}");
+    }
+    net.ticks(2);
+    assert_eq!(net.peers[&1].promotable_learner(), Some(2));
+    for raft in net.peers.values() {
+        assert_eq!(raft.conf.learners, [2, 3, 4].into(), "{raft:?}");
+    }
+}

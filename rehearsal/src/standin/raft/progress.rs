@@ -1,0 +1,79 @@
+//! What a leader knows about one peer's log, and whether it may send to it (raft-rs tracker/progress.rs).
+//!
+//! Until a peer has accepted an append, the leader probes: it sends one append and waits for a reply to it or
+//! to a heartbeat. A newcomer does not listen yet when its first probe arrives, so it gets the log, and its
+//! promotion, only after the next heartbeat.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flow {
+    /// The end of the common log is unknown; one append may be sent.
+    Probe,
+    /// That append was sent.
+    Paused,
+    /// Entries are sent without waiting for replies.
+    Replicate,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Progress {
+    /// The highest index that the peer has acknowledged.
+    pub(super) matched: u64,
+    /// The first index of the next append.
+    pub(super) next: u64,
+    flow: Flow,
+}
+
+impl Progress {
+    pub(super) fn probing(next: u64) -> Self {
+        Self {
+            matched: 0,
+            next,
+            flow: Flow::Probe,
+        }
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.flow == Flow::Paused
+    }
+
+    /// Entries up to `last` were sent.
+    pub(super) fn sent(&mut self, last: u64) {
+        match self.flow {
+            Flow::Replicate => self.next = last + 1,
+            Flow::Probe | Flow::Paused => self.flow = Flow::Paused,
+        }
+    }
+
+    pub(super) fn resume(&mut self) {
+        if self.is_paused() {
+            self.flow = Flow::Probe;
+        }
+    }
+
+    /// The peer has the log up to `index`. False for a stale reply.
+    pub(super) fn accepted(&mut self, index: u64) -> bool {
+        if index <= self.matched {
+            return false;
+        }
+        self.matched = index;
+        self.next = match self.flow {
+            Flow::Replicate => self.next.max(index + 1),
+            Flow::Probe | Flow::Paused => index + 1,
+        };
+        self.flow = Flow::Replicate;
+        true
+    }
+
+    /// The peer does not have the entry at `index`, and none after `hint`. False for a stale reply.
+    pub(super) fn rejected(&mut self, index: u64, hint: u64) -> bool {
+        self.next = match self.flow {
+            Flow::Replicate if index > self.matched => self.matched + 1,
+            Flow::Probe | Flow::Paused if index + 1 == self.next => {
+                index.min(hint + 1).max(self.matched + 1)
+            }
+            _ => return false,
+        };
+        self.flow = Flow::Probe;
+        true
+    }
+}
