@@ -272,6 +272,33 @@ fn it_is_done_when_the_cluster_does_not_list_it() {
 }
 
 #[test]
+fn a_leader_that_removed_itself_is_done_although_its_qdrant_is_suspended() {
+    let removed = || {
+        let mut scene = Scene::new();
+        scene.seen.child = Child::Running(Observed::Unknown("it is suspended".to_owned()));
+        for n in [2, 3] {
+            scene.hear(n, |report| {
+                (report.leads, report.peers) = (false, peers([2, 3]))
+            });
+        }
+        scene
+    };
+    assert_eq!(removed().look(), HandOverDecision::Done { quiet: false });
+
+    let mut minority = removed();
+    minority.hear(3, |_| ());
+    assert_eq!(minority.look(), HandOverDecision::Wait);
+
+    // The followers' reports are older than our join.
+    let mut listed_by_leader = removed();
+    listed_by_leader.hear(4, |report| report.leads = true);
+    assert_eq!(listed_by_leader.look(), HandOverDecision::Wait);
+    let mut answering = removed();
+    answering.seen.child = Scene::new().seen.child;
+    assert_eq!(answering.look(), HandOverDecision::Wait);
+}
+
+#[test]
 fn who_is_no_member_waits_for_nobody() {
     let mut scene = Scene::new();
     scene.seen.child = Child::Stopped;

@@ -71,9 +71,10 @@ pub async fn carry_out(
             let client = client.with_timeout(COMMIT_TIMEOUT);
             client.put_metadata_key(LOSSES_KEY, &value, true).await
         }
-        RepairAction::RemovePeer { peer }
-        | RepairAction::RemoveLearner { peer }
-        | RepairAction::RemoveStoppingPeer { peer } => {
+        RepairAction::RemoveStoppingPeer { peer } => {
+            super::remove_stopping_peer::remove(client, *peer, APPLY_SECS).await
+        }
+        RepairAction::RemovePeer { peer } | RepairAction::RemoveLearner { peer } => {
             client.remove_peer(peer.0, false, APPLY_SECS).await
         }
         // Each copy on it is lost for good and on record, or lives elsewhere; Qdrant has no other way.

@@ -18,6 +18,7 @@ pub mod pause;
 pub mod peer_liveness;
 mod recheck;
 mod remembered_lists;
+mod remove_stopping_peer;
 pub mod service_view;
 mod settled_collections;
 mod shard_sizes;

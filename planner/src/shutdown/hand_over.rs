@@ -12,6 +12,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::PeerId;
+use crate::membership::own_removal::listing_reports;
 use crate::names::{CollectionName, ShardRef};
 use crate::observation::{Child, Observation, Probe, Qdrant};
 use crate::observed::Observed;
@@ -236,8 +237,9 @@ pub fn is_missed(verdict: Option<&HandOverDecision>, seen: &Observation) -> bool
     }
 }
 
-/// Whether our peer is out: our own Qdrant has read it, or the one that leads lists us no more. A
-/// removed peer does not always learn of it (docs/qdrant.md).
+/// Whether our peer is out: our own Qdrant has read it, or the leader lists us no more. A removed
+/// peer does not always learn of it (docs/qdrant.md). After a leader has removed itself there is no
+/// leader for seconds, and its Qdrant may be suspended (R9); then a majority of the members decides.
 pub(crate) fn is_out_of_cluster(settings: &Settings, seen: &Observation, us: PeerId) -> bool {
     let unlisted = |report: &NodeReport| !report.peers.is_empty() && !report.peers.contains(&us);
     let others = || other_members(settings, seen);
@@ -248,7 +250,16 @@ pub(crate) fn is_out_of_cluster(settings: &Settings, seen: &Observation, us: Pee
         }
         _ => false,
     };
-    (forgot && others().next().is_some()) || others().any(|report| report.leads && unlisted(report))
+    let majority = || {
+        let unanswered = matches!(seen.child, Child::Running(Observed::Unknown(_)));
+        let mut label = seen.disk.label.iter();
+        unanswered
+            && !others().any(|report| report.leads)
+            && label.any(|label| listing_reports(settings, seen, label, us).go_on_without_us())
+    };
+    (forgot && others().next().is_some())
+        || others().any(|report| report.leads && unlisted(report))
+        || majority()
 }
 
 /// It lists nobody but itself and leads on: all others were taken out, and it has what they had.
