@@ -47,11 +47,12 @@ mod tests {
     use planner::records::NodeDetails;
     use planner::repair::cluster_view::Peer;
     use planner::repair::liveness::{Liveness, UnsureReason};
+    use planner::time::Utc;
 
     use super::*;
     use crate::canary::{Outcome, Step, StepName};
     use crate::http::control_port::tests::board;
-    use crate::http::status::Repair;
+    use crate::http::status::{BackupSummary, Repair};
 
     const PATIENCE: Duration = Duration::from_secs(5);
     const MINUTE: Duration = Duration::from_secs(60);
@@ -124,6 +125,35 @@ mod tests {
         assert!(said[0].text.contains("fails to read:"), "{}", said[0].text);
         status.seen.rest();
         assert_eq!(names(&status, Timestamp::now()), [], "another task's now");
+    }
+
+    #[test]
+    fn a_backup_is_overdue_by_its_own_age_and_the_age_of_the_data() {
+        const NOW: u64 = 1_800_000_000;
+        let now = Timestamp::from_second(NOW.cast_signed()).unwrap();
+        let aged = |seconds: u64| BackupSummary {
+            newest: Some(BackupId::at(Utc::from_unix(NOW - seconds).unwrap())),
+            ..BackupSummary::default()
+        };
+        // The limit is two intervals and ten minutes: 720 s.
+        for (case, minutes_filled, kept, overdue) in [
+            ("no data", None, Some(aged(3600)), false),
+            ("new data", Some(1), Some(aged(3600)), false),
+            ("old backup", Some(20), Some(aged(721)), true),
+            ("recent backup", Some(20), Some(aged(720)), false),
+            ("no backup", Some(20), Some(BackupSummary::default()), true),
+            ("backup list unknown", Some(20), None, false),
+        ] {
+            let mut status = board().status;
+            status.seen.filled = minutes_filled.map(|minutes| Instant::now() - MINUTE * minutes);
+            status.kept = kept;
+            let expected = Vec::from_iter(overdue.then_some(AlarmName::BackupOverdue));
+            assert_eq!(names(&status, now), expected, "{case}");
+            assert!(
+                standing(&status, None, now).is_empty(),
+                "{case}, backups off"
+            );
+        }
     }
 
     #[test]

@@ -474,6 +474,24 @@ mod tests {
     }
 
     #[test]
+    fn each_refusal_keeps_its_status_code_and_its_reason() {
+        let why = || "the reason".to_owned();
+        for (refusal, code) in [
+            (Refusal::Bad(why()), StatusCode::BAD_REQUEST),
+            (Refusal::NotFound(why()), StatusCode::NOT_FOUND),
+            (Refusal::InTheWay(why()), StatusCode::CONFLICT),
+            (Refusal::Unread(why()), StatusCode::SERVICE_UNAVAILABLE),
+        ] {
+            let error = NotTaken::from(refusal.clone());
+            assert_eq!(
+                (error.code(), error.to_string()),
+                (code, why()),
+                "{refusal:?}"
+            );
+        }
+    }
+
+    #[test]
     fn a_record_that_is_newer_or_broken_is_refused_and_stays() {
         assert_eq!(believed(None), Ok(None));
         assert_eq!(believed(Some(json!(null))), Ok(None));

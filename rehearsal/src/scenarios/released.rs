@@ -90,6 +90,7 @@ async fn pruned(world: &World) -> Result<(), Failure> {
     let id = pinned.id.to_string();
     command(
         world,
+        OLD_NAMES,
         &["pin", &id, "--reason", "to stay", "--owner", "rehearsal"],
     )
     .await?;
@@ -107,27 +108,47 @@ async fn pruned(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// This version's commands read what the released one has written.
+/// This version's commands read what the released one has written, by their new names and by the old ones.
 async fn listed_and_verified(world: &World, backup: &Backup) -> Result<(), Failure> {
-    for verb in ["list", "verify"] {
-        let said = command(world, &[verb]).await?;
-        if !said.contains(&backup.id.to_string()) {
-            return Err(Failure::new(
-                "an old backup is read",
-                format!("{verb}: {said}"),
-            ));
+    for names in [NEW_NAMES, OLD_NAMES] {
+        for verb in ["list", "verify"] {
+            let said = command(world, names, &[verb]).await?;
+            if !said.contains(&backup.id.to_string()) {
+                return Err(Failure::new(
+                    "an old backup is read",
+                    format!("{} {verb}: {said}", names.command),
+                ));
+            }
         }
     }
     Ok(())
 }
 
-/// What `entrypoint backup …` of the leader's version prints, asked in the words that both versions know.
-async fn command(world: &World, arguments: &[&str]) -> Result<String, Failure> {
+/// What a version calls the backup command and the variable of the backup interval.
+#[derive(Clone, Copy)]
+struct Names {
+    command: &'static str,
+    interval: &'static str,
+}
+
+const NEW_NAMES: Names = Names {
+    command: "backup",
+    interval: "ENTRYPOINT_BACKUP_INTERVAL",
+};
+
+/// Both versions know these.
+const OLD_NAMES: Names = Names {
+    command: "snapshots",
+    interval: "ENTRYPOINT_SETS",
+};
+
+/// What the backup command of the leader's version prints.
+async fn command(world: &World, names: Names, arguments: &[&str]) -> Result<String, Failure> {
     let (program, store) = (&world.leader()?.program, world.efs.records());
     let mut command = tokio::process::Command::new(program);
-    command.arg("snapshots").args(arguments).env_clear();
+    command.arg(names.command).args(arguments).env_clear();
     command.env("ENTRYPOINT_STORE", format!("file://{}", store.display()));
-    command.env("ENTRYPOINT_SETS", "24h");
+    command.env(names.interval, "24h");
     command.env("ENTRYPOINT_QDRANT_BIN", &world.qdrant.program);
     let said = command.output().await.context("run the entrypoint")?;
     match said.status.success() {

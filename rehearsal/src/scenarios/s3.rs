@@ -3,6 +3,7 @@
 //! is lost.
 
 use anyhow::Context;
+use planner::alarms::AlarmName;
 
 use super::lose_everything::{lose, newest, one_more, restored};
 use super::prelude::*;
@@ -26,8 +27,8 @@ pub const SCENARIO: Scenario = Scenario {
             name: "unreachable",
             setup: |out| {
                 setup(out);
-                // Backups fail meanwhile, and a person is told.
-                out.allowed.events.push("alarm");
+                // Backups fail meanwhile, and the operator is told.
+                out.allowed.alarms.push(AlarmName::BackupsNeedAttention);
             },
             run: |world| Box::pin(unreachable(world)),
         },

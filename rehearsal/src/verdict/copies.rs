@@ -156,8 +156,10 @@ impl Watch {
                         let moved = moves.keys().find(|moved| moved.from == *peer);
                         // Qdrant reads its own copy's state first: an answer can show a move's end but for that.
                         let own = self.peers.get(&task).copied();
-                        let arrives =
-                            |own: &u64| copies.get(own).is_some_and(|copy| !copy.active());
+                        let arrives = |own: &u64| {
+                            let state = copies.get(own).map(|copy| copy.state.as_str());
+                            matches!(state, Some("Partial" | "Recovery"))
+                        };
                         match moved.map(|moved| moved.to).or(own.filter(arrives)) {
                             Some(to) => drop(self.owed.insert((place.clone(), to), (*peer, at))),
                             None => failures.push(taken(peer, "dropped")),
@@ -375,9 +377,13 @@ mod tests {
     #[test]
     fn the_target_of_a_move_may_show_its_own_copy_a_moment_late() {
         let before = look(&[(2, A), (3, A)], &[]);
-        let torn = look(&[(1, "Partial"), (3, A)], &[]);
         let after = look(&[(1, A), (3, A)], &[]);
-        assert_eq!(judge(&[before.clone(), torn.clone(), after], &[]), [""; 0]);
+        for (own, failures) in [("Partial", &[][..]), ("Recovery", &[]), ("Dead", &[TAKEN])] {
+            let torn = look(&[(1, own), (3, A)], &[]);
+            let looks = [before.clone(), torn, after.clone()];
+            assert_eq!(judge(&looks, &[]), failures, "{own}");
+        }
+        let torn = look(&[(1, "Partial"), (3, A)], &[]);
         let late = Look {
             at: 7.0,
             ..torn.clone()

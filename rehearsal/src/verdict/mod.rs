@@ -11,6 +11,7 @@ pub mod visible;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use planner::alarms::AlarmName;
 use serde::Serialize;
 
 use crate::lock;
@@ -66,6 +67,8 @@ pub struct Allowed {
     pub blocked: Vec<&'static str>,
     /// Events that may be logged at WARN or ERROR; a trailing `*` stands for any ending.
     pub events: Vec<&'static str>,
+    /// Critical alarms that may be raised, where `events` does not allow all of them.
+    pub alarms: Vec<AlarmName>,
     /// For so many seconds somebody who wakes may still call itself a member of a generation that
     /// has ended.
     pub overlap: f64,
@@ -168,6 +171,14 @@ impl Judge {
         }
     }
 
+    fn allows_alarm(&self, line: &Line) -> bool {
+        let named = |name: &AlarmName| {
+            let fields = serde_json::from_str::<serde_json::Value>(&line.text);
+            fields.is_ok_and(|fields| fields.get("name") == Some(&name.to_string().into()))
+        };
+        line.event == "alarm" && self.allowed.alarms.iter().any(named)
+    }
+
     /// What must hold for log lines.
     pub fn lines(&self, lines: &[Line], timeline: &Timeline) {
         for line in lines
@@ -181,7 +192,7 @@ impl Judge {
                     Some(start) => line.event.starts_with(start),
                     None => line.event == *pattern,
                 });
-            if listed || line.text.contains(ADRIFT) {
+            if listed || self.allows_alarm(line) || line.text.contains(ADRIFT) {
                 *lock(&self.excused).entry(line.event.clone()).or_default() += 1;
                 continue;
             }
@@ -389,6 +400,25 @@ mod tests {
         assert!(other.contains("2 sets of peers"), "{other}");
         let key = spoil(|view| view.formed.as_mut().unwrap().token = "x".into());
         assert!(key.contains("another generation"), "{key}");
+    }
+
+    #[test]
+    fn an_allowed_alarm_excuses_no_other() {
+        for (name, failures) in [("backups_need_attention", 0), ("store_fails", 1)] {
+            let judge = Judge::new(Allowed {
+                alarms: vec![AlarmName::BackupsNeedAttention],
+                ..Allowed::default()
+            });
+            let line = Line {
+                task: 1,
+                level: "ERROR".into(),
+                event: "alarm".into(),
+                timestamp: String::new(),
+                text: serde_json::json!({"event": "alarm", "name": name}).to_string(),
+            };
+            judge.lines(&[line], &Timeline::new(true));
+            assert_eq!(judge.broken().len(), failures, "{name}");
+        }
     }
 
     #[test]
