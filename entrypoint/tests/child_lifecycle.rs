@@ -196,7 +196,12 @@ async fn what_cannot_be_started_is_one_clear_line() {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str, mode| {
         let path = dir.path().join(name);
-        fs::write(&path, text).unwrap();
+        // Written by a child: a fork in another test would inherit our descriptor and make the file busy.
+        let mut write = std::process::Command::new("sh");
+        write
+            .args(["-c", r#"printf %s "$0" > "$1""#, text])
+            .arg(&path);
+        assert!(write.status().unwrap().success());
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
         path
     };

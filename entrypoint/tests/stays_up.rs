@@ -10,7 +10,7 @@
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 struct Task {
     process: Child,
     control: SocketAddr,
+    /// Exists once its Qdrant handles signals.
+    trapped: PathBuf,
 }
 
 impl Drop for Task {
@@ -40,7 +42,7 @@ impl Task {
         if !sleeper.exists() {
             fs::write(
                 &sleeper,
-                "#!/bin/sh\ntrap 'exit 7' TERM INT\nwhile :; do sleep 0.01; done\n",
+                "#!/bin/sh\ntrap 'exit 7' TERM INT\n: > \"$0.trapped\"\nwhile :; do sleep 0.01; done\n",
             )
             .unwrap();
             fs::set_permissions(
@@ -73,13 +75,14 @@ impl Task {
         Self {
             process,
             control: SocketAddr::new(address.into(), 6336),
+            trapped: sleeper.with_extension("trapped"),
         }
     }
 
     /// Code and body of one question.
     fn get(&self, path: &str) -> std::io::Result<(u16, String)> {
-        let mut stream = TcpStream::connect_timeout(&self.control, Duration::from_secs(2))?;
-        stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+        let mut stream = TcpStream::connect_timeout(&self.control, PATIENCE)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nHost: task\r\nConnection: close\r\n\r\n"
@@ -105,6 +108,8 @@ impl Task {
     }
 
     fn stop(mut self) -> Option<i32> {
+        let trapped = self.trapped.clone();
+        self.until("the signal handler of its Qdrant", |_| trapped.exists());
         let pid = Pid::from_raw(self.process.id().cast_signed());
         kill(pid, Signal::SIGTERM).unwrap();
         let began = Instant::now();
@@ -125,7 +130,7 @@ fn a_disk_that_cannot_be_read_is_an_alarm_and_not_the_end() {
     fs::create_dir_all(&ours).unwrap();
     fs::create_dir_all(dir.path().join("storage/collections/c")).unwrap();
     fs::write(ours.join("stamp.json"), "{\"format\":1,").unwrap();
-    let mut task = Task::start(dir.path(), Ipv4Addr::new(127, 77, 0, 1), Stdio::null());
+    let mut task = Task::start(dir.path(), Ipv4Addr::new(127, 76, 0, 1), Stdio::null());
     task.until("the alarm", |body| {
         body.contains("stamp.json") && body.contains("nothing with this disk")
     });
@@ -152,7 +157,7 @@ fn a_log_that_nobody_takes_stops_nothing() {
     };
     assert_eq!(full.kind(), ErrorKind::WouldBlock);
     fcntl(&writer, FcntlArg::F_SETFL(OFlag::empty())).unwrap();
-    let mut task = Task::start(dir.path(), Ipv4Addr::new(127, 77, 0, 2), writer.into());
+    let mut task = Task::start(dir.path(), Ipv4Addr::new(127, 76, 0, 2), writer.into());
     task.until("its Qdrant", |body| body.contains("\"state\":\"running\""));
     assert_eq!(task.get("/livez").unwrap().0, 200);
     assert_eq!(task.stop(), Some(7), "Qdrant's own exit code");

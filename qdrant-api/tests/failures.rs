@@ -7,7 +7,7 @@
 
 mod fake;
 
-use std::net::{SocketAddr, TcpListener as StdListener};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
@@ -15,7 +15,7 @@ use fake::{PATIENCE, call, client, fake, fake_result, fake_with_headers};
 use qdrant_api::{Error, ErrorKind};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 /// A server that accepts connections and does with each what `act` says.
 async fn raw<F, A>(act: F) -> SocketAddr
@@ -150,9 +150,10 @@ async fn bodies_are_bounded() {
 
 #[tokio::test]
 async fn a_closed_port_is_refused_and_not_a_timeout() {
-    let listener = StdListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    drop(listener);
+    // Bound and not listening: a released port could go to another test.
+    let closed = TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = closed.local_addr().unwrap();
     let error = client(address, PATIENCE).cluster().await.unwrap_err();
     assert!(error.is_connect_refused(), "{:?}", chain(&error));
     assert!(!error.is_timeout() && !error.is_somebody_alive());
@@ -188,7 +189,7 @@ async fn a_body_that_stalls_is_a_timeout_of_somebody() {
         std::future::pending::<()>().await;
     })
     .await;
-    let error = client(address, Duration::from_millis(500))
+    let error = client(address, Duration::from_secs(2))
         .cluster()
         .await
         .unwrap_err();
@@ -218,6 +219,9 @@ async fn a_removal_may_take_its_own_timeout_on_top() {
     let address = raw(|mut stream| async move {
         let mut request = [0; 1024];
         let _ = stream.read(&mut request).await;
+        if !request.starts_with(b"DELETE") {
+            std::future::pending::<()>().await;
+        }
         // Later than the client's own timeout, well within that of the removal.
         tokio::time::sleep(Duration::from_millis(600)).await;
         let body = r#"{"result":true,"status":"ok","time":0.1}"#;

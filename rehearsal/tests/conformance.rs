@@ -3,6 +3,10 @@
 //! two differ, the real one is right.
 //!
 //! Every test of `real::` prints `skipped:` on stderr when there is no real binary.
+//!
+//! A test must pass on a busy machine. It waits only for a state that lasts, and holds one that would pass
+//! (`Spec::without_recovery`, a stopped peer). It calls `Node::catch_up` before it asserts on a change that
+//! another node made, and checks a duration with `assert_took`.
 
 #![allow(
     clippy::expect_used,

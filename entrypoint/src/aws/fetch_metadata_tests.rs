@@ -147,7 +147,10 @@ async fn an_endpoint_that_never_answers_costs_only_the_limit() {
     let line = ask_at(&format!("http://{address}/v4/id"), SHORT).await;
     let line = line.unwrap_err().to_string();
     assert!(line.contains("no answer in time"), "{line}");
-    drop(listener);
+    // Bound and not listening: a released port could go to another test.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = closed.local_addr().unwrap();
     let line = ask_at(&format!("http://{address}/v4/id"), SHORT).await;
     let line = line.unwrap_err().to_string();
     assert!(line.contains("refused"), "{line}");

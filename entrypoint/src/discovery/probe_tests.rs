@@ -42,10 +42,16 @@ fn http(status: &str, body: &str) -> Vec<u8> {
     format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{body}").into_bytes()
 }
 
-/// A port on which nobody listens.
+/// A port without a listener. It stays bound until the test ends, so that no other test gets it.
 async fn closed() -> u16 {
-    let listener = TcpListener::bind((HOST, 0)).await.unwrap();
-    listener.local_addr().unwrap().port()
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(SocketAddr::new(HOST, 0)).unwrap();
+    let port = socket.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        std::future::pending::<()>().await;
+        drop(socket);
+    });
+    port
 }
 
 /// A listener that nobody accepts from: connections wait in its queue for ever.

@@ -254,11 +254,19 @@ mod tests {
     use super::*;
 
     fn resolver(name: &str, server: SocketAddr) -> Result<Resolver, DiscoveryError> {
+        with_timeout(name, server, Duration::from_secs(10))
+    }
+
+    fn with_timeout(
+        name: &str,
+        server: SocketAddr,
+        timeout: Duration,
+    ) -> Result<Resolver, DiscoveryError> {
         Resolver::new(ResolverConfig {
             name: name.to_owned(),
             kind: RecordKind::A,
             server: Some(server),
-            timeout: Duration::from_millis(300),
+            timeout,
         })
     }
 
@@ -309,7 +317,12 @@ mod tests {
     #[tokio::test]
     async fn a_silent_server_is_a_time_out() {
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let resolver = resolver("qdrant", socket.local_addr().unwrap()).unwrap();
+        let resolver = with_timeout(
+            "qdrant",
+            socket.local_addr().unwrap(),
+            Duration::from_millis(300),
+        )
+        .unwrap();
         assert_eq!(resolver.lookup().await, Answer::Timeout);
         assert!(
             socket.try_recv(&mut [0; 512]).is_ok(),

@@ -221,7 +221,8 @@ async fn two_tasks_never_run_on_one_disk() {
         "{why}"
     );
     drop(first);
-    disk.hold("two", Duration::ZERO).await.unwrap();
+    // A child that another test has just forked shares the lock until it executes its program.
+    disk.hold("two", Duration::from_secs(30)).await.unwrap();
     assert_eq!(disk.look().unwrap(), View::EMPTY);
 }
 

@@ -83,12 +83,19 @@ mod tests {
     #[tokio::test]
     async fn a_wait_is_no_sleep_and_a_blocked_thread_is_one() {
         let watch = Wakefulness::watch(Duration::MAX, || {}).unwrap();
-        tokio::time::sleep(TICK * 3).await;
-        let waited = watch.longest_sleep();
+        // A busy machine can stall any one wait, but not all of them.
+        let mut waited = Duration::MAX;
+        for _ in 0..20 {
+            tokio::time::sleep(TICK * 3).await;
+            waited = watch.longest_sleep();
+            if waited < TICK {
+                break;
+            }
+        }
+        assert!(waited < TICK, "{waited:?}");
         std::thread::sleep(TICK * 4);
         tokio::time::sleep(TICK * 2).await;
         let slept = watch.longest_sleep();
         assert!(slept >= TICK * 2, "{slept:?}");
-        assert!(waited < slept, "{waited:?} {slept:?}");
     }
 }

@@ -118,7 +118,16 @@ mod tests {
             (Place::Storage, folder.path().to_owned()),
             (Place::Temporary, folder.path().join("not/yet")),
         ]);
-        let found = disks.look().await;
+        // A look leaves out a disk that answers late; a later one has it.
+        let both = async {
+            loop {
+                match disks.look().await {
+                    found if found.len() >= 2 => break found,
+                    _ => tokio::task::yield_now().await,
+                }
+            }
+        };
+        let found = tokio::time::timeout(PATIENCE * 60, both).await.unwrap();
         let size = |place| found.get(&place).unwrap().size;
         assert!(size(Place::Storage) > 0);
         assert_eq!(size(Place::Storage), size(Place::Temporary));

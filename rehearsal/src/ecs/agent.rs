@@ -255,9 +255,11 @@ mod tests {
     const ARN: &str = "arn:aws:ecs:eu-central-1:111122223333:task/rehearsal/0";
 
     async fn agent(mode: Mode) -> (Agent, String) {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        drop(listener);
+        // Keeps the port from other tests; a listener with SO_REUSEADDR can still bind it.
+        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let at = reserved.local_addr().unwrap();
         let agent = Agent::start(at, mode).await.unwrap();
         let uri = agent.publish("c", ARN).unwrap();
         (agent, format!("{uri}/task-protection/v1/state"))

@@ -290,9 +290,11 @@ mod tests {
     }
 
     async fn start(mode: Mode) -> (Api, String) {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let at = listener.local_addr().unwrap();
-        drop(listener);
+        // Keeps the port from other tests; a listener with SO_REUSEADDR can still bind it.
+        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let at = reserved.local_addr().unwrap();
         let api = Api::start(at, mode).unwrap();
         api.describe(description());
         (api, format!("http://{at}/"))

@@ -130,20 +130,24 @@ mod tests {
         let who = [1, 2, 3].map(|n| (at(n), GROUPS.start + u32::from(n)));
         let listen = |(at, _): (Ipv4Addr, u32)| TcpListener::bind((at, 0)).unwrap();
         let servers = who.map(listen);
-        let asks = |from: usize, to: usize| {
+        let connects = |from: usize, to: usize, seconds: f32| {
             let to = servers[to].local_addr().unwrap();
             let (ip, port) = (to.ip(), to.port());
-            let script = format!("timeout 0.5 bash -c 'exec 3<>/dev/tcp/{ip}/{port}'");
+            let script = format!("timeout {seconds} bash -c 'exec 3<>/dev/tcp/{ip}/{port}'");
             runs(who[from].1, &script)
         };
+        let asks = |from, to| connects(from, to, 20.0);
+        let blocked = |from, to| !connects(from, to, 0.5);
         assert!(asks(0, 2) && asks(2, 0));
         // What it has begun to say before it was cut off, and gives up: nobody hears the rest.
         let to = servers[2].local_addr().unwrap();
         let (ip, port) = (to.ip(), to.port());
         let script = format!(
-            "exec 3<>/dev/tcp/{ip}/{port}; echo begun >&3; sleep 1; echo late >&3; exec 3>&-"
+            "exec 3<>/dev/tcp/{ip}/{port}; echo begun >&3; read -r; echo late >&3; exec 3>&-"
         );
-        let speaker = std::thread::spawn(move || runs(GROUPS.start + 1, &script));
+        let mut speaker = Command::new("bash");
+        speaker.args(["-c", &script]).gid(GROUPS.start + 1);
+        let mut speaker = speaker.stdin(Stdio::piped()).spawn().unwrap();
         let mut heard = loop {
             let (mut stream, _) = servers[2].accept().unwrap();
             let mut begun = [0; 6];
@@ -152,12 +156,13 @@ mod tests {
             }
         };
         let cut = Cut::between(&who[..2], at(9).into()).unwrap();
-        assert!(speaker.join().unwrap());
+        // Waiting closes its input, and only then it goes on.
+        assert!(speaker.wait().unwrap().success());
         heard
             .set_read_timeout(Some(Duration::from_secs(1)))
             .unwrap();
         assert!(heard.read(&mut [0; 6]).is_err(), "it was heard after all");
-        assert!(!asks(0, 2) && !asks(2, 0) && asks(0, 1) && asks(0, 0));
+        assert!(blocked(0, 2) && blocked(2, 0) && asks(0, 1) && asks(0, 0));
         drop(cut);
         assert!(asks(0, 2) && asks(2, 0));
         let mut late = [0; 5];

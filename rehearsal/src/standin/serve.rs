@@ -18,7 +18,6 @@ use super::raft::message::{ConfChange, Payload};
 use super::settings::Settings;
 use super::{client, data, join, log, p2p, reinit, rest};
 
-const TICK: Duration = Duration::from_millis(100);
 /// `cluster.connection_timeout_ms`.
 const CONNECT: Duration = Duration::from_secs(2);
 /// What a graceful stop may take; actix's default.
@@ -158,7 +157,7 @@ fn lead_alone(node: &Arc<Node>) {
 
 async fn tick(node: Arc<Node>) {
     data::abort_own_transfers(&node);
-    let mut interval = tokio::time::interval(TICK);
+    let mut interval = tokio::time::interval(node.settings.tick);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         interval.tick().await;

@@ -40,6 +40,8 @@ pub struct Settings {
     pub temporary: Vec<PathBuf>,
     /// Where snapshots are recovered from by name.
     pub snapshots: PathBuf,
+    /// `cluster.consensus.tick_period_ms`.
+    pub tick: Duration,
     /// How long the copying of a shard takes.
     pub transfer: Duration,
     /// It asks for a copy of what is Dead here, unless its limit of incoming transfers is 0.
@@ -144,6 +146,7 @@ pub fn parse(
     }
     let storage = get("QDRANT__STORAGE__STORAGE_PATH").unwrap_or("./storage");
     let snapshots = get("QDRANT__STORAGE__SNAPSHOTS_PATH").unwrap_or("./snapshots");
+    let tick = read(env, "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS", 100)?;
     let own = bootstrap.is_some() && bootstrap == uri;
     if own {
         super::log(
@@ -179,6 +182,7 @@ pub fn parse(
         .map(|directory| PathBuf::from(directory).join("tmp"))
         .collect(),
         snapshots: snapshots.into(),
+        tick: Duration::from_millis(tick.max(1)),
         transfer: Duration::from_millis(read(env, "STANDIN_TRANSFER_MS", 200)?),
         recovers: read(
             env,

@@ -1,6 +1,6 @@
 //! API keys on REST and between peers (trap T4's remedy).
 
-use crate::subject::{Lab, s};
+use crate::subject::{Lab, assert_took, s, until};
 
 /// Everything but the four open paths answers 401 without the right key.
 async fn rest_asks_for_the_key(lab: Lab) {
@@ -10,6 +10,11 @@ async fn rest_asks_for_the_key(lab: Lab) {
         .env("QDRANT__SERVICE__ALT_API_KEY", "other")
         .start();
     node.leads_itself().await;
+    until("ready", s(20), async || match node.get("/readyz").await {
+        answer if answer.status == 200 => Ok(()),
+        answer => Err(format!("{answer:?}")),
+    })
+    .await;
     for path in ["/", "/healthz", "/livez", "/readyz"] {
         let answer = node.call_with(None, "GET", path, None).await.unwrap();
         assert_eq!(answer.status, 200, "{path}: {answer:?}");
@@ -56,11 +61,7 @@ async fn peers_ask_for_the_key(lab: Lab) {
             .fold(spec, |spec, key| spec.key(key))
             .start();
         assert_eq!(node.exit(s(10)).await.code(), Some(101), "{key:?}");
-        assert!(
-            node.started.elapsed() < s(5),
-            "{key:?} took {:?}",
-            node.started.elapsed()
-        );
+        assert_took(node.started, 0);
     }
     assert_eq!(first.view().await.peers.len(), 1);
     let second = enforce(lab.node(4).key("right").join(&lab.uri(1)))

@@ -1,6 +1,7 @@
 //! Reading `/cluster` and `/collections/{c}/cluster`, and waiting for what they should say.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::{Value, json};
 
@@ -89,6 +90,22 @@ impl Node {
             v.leader == Some(v.id) && v.commit >= 2 && v.peers.contains_key(&v.id) && v.is_voter
         };
         self.until_view("leads itself", 20, wanted).await
+    }
+
+    /// Wait until this node has applied and persisted every entry that is committed now. It commits an entry
+    /// that changes nothing, so it needs a quorum.
+    pub async fn catch_up(&self) {
+        // Qdrant joins a proposal to an equal pending one, which an election may have lost.
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        until("a commit", s(60), async || {
+            let n = NEXT.fetch_add(1, Ordering::Relaxed);
+            let path = format!("/cluster/metadata/keys/absent-{n}?wait=true");
+            match self.call("DELETE", &path, None).await? {
+                answer if answer.status == 200 => Ok(()),
+                answer => Err(format!("{answer:?}")),
+            }
+        })
+        .await;
     }
 
     /// A collection `c` with one-dimensional vectors.
@@ -183,6 +200,21 @@ impl Node {
         })
         .await;
     }
+}
+
+/// Move the leader to the front.
+pub async fn leader_first(nodes: &mut [Node]) {
+    let at = until("a leader", s(30), async || {
+        for (at, node) in nodes.iter().enumerate() {
+            let view = node.cluster().await?;
+            if view.leader == Some(view.id) {
+                return Ok(at);
+            }
+        }
+        Err(format!("none among {} nodes", nodes.len()))
+    })
+    .await;
+    nodes.swap(0, at);
 }
 
 /// A write request for these ids.

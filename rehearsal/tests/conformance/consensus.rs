@@ -4,18 +4,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::subject::{Lab, Node, holds, s};
-
-async fn leader_first(nodes: &mut [Node]) {
-    for at in 0..nodes.len() {
-        let view = nodes[at].view().await;
-        if view.leader == Some(view.id) {
-            nodes.swap(0, at);
-            return;
-        }
-    }
-    panic!("no leader among {} nodes", nodes.len());
-}
+use crate::cluster::leader_first;
+use crate::subject::{Lab, SLACK, assert_took, holds, s};
 
 /// A leader that hears of nobody keeps its role; what it is asked to decide fails after 10 s.
 async fn isolated_leader_keeps_its_role(lab: Lab) {
@@ -27,13 +17,12 @@ async fn isolated_leader_keeps_its_role(lab: Lab) {
     let answer = nodes[0]
         .put("/cluster/metadata/keys/k?wait=true", json!(1))
         .await;
-    let took = start.elapsed();
+    assert_took(start, 10);
     assert_eq!(answer.status, 500, "{answer:?}");
     assert!(
         answer.error().contains("Timeout set at: 10 seconds"),
         "{answer:?}"
     );
-    assert!((s(9)..s(13)).contains(&took), "took {took:?}");
     let view = nodes[0].view().await;
     assert_eq!(view.role.as_deref(), Some("Leader"), "{view:?}");
     assert_eq!(view.leader, Some(view.id));
@@ -46,7 +35,7 @@ async fn no_leader_no_proposal(lab: Lab) {
     nodes[0].kill();
     nodes[2].kill();
     nodes[1]
-        .until_view("no leader", 15, |v| v.leader == Some(0))
+        .until_view("no leader", 30, |v| v.leader == Some(0))
         .await;
     let start = Instant::now();
     let answer = nodes[1].delete("/cluster/peer/5?timeout=3").await;
@@ -57,53 +46,59 @@ async fn no_leader_no_proposal(lab: Lab) {
             .contains("leader is not established within 3s"),
         "{answer:?}"
     );
-    assert!(
-        (s(2)..s(6)).contains(&start.elapsed()),
-        "took {:?}",
-        start.elapsed()
-    );
+    assert_took(start, 3);
 }
 
-/// The leader is killed: another one within 2 to 6 s, and it decides.
+/// The leader is killed: another one after an election timeout of 2 to 4 s, and it decides.
 async fn killed_leader_is_replaced(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     leader_first(&mut nodes).await;
-    let old = nodes[0].view().await.id;
-    nodes[0].kill();
+    let old = nodes[0].view().await;
     let start = Instant::now();
-    let new = |v: &crate::cluster::View| v.leader.is_some_and(|l| l != 0 && l != old);
-    nodes[1].until_view("another leader", 15, new).await;
+    // Both election timers restart after `start`.
+    for follower in &nodes[1..] {
+        follower.catch_up().await;
+    }
+    nodes[0].kill();
+    let new = |v: &crate::cluster::View| v.leader.is_some_and(|l| l != 0 && l != old.id);
+    let elected = nodes[1].until_view("another leader", 30, new).await;
     let took = start.elapsed();
+    // Each split vote costs a term and another election timeout.
+    let longest = s(4 * (elected.term - old.term)) + SLACK;
     assert!(
-        (Duration::from_millis(1500)..s(9)).contains(&took),
+        (Duration::from_millis(1500)..longest).contains(&took),
         "took {took:?}"
     );
-    nodes[2].until_view("another leader", 5, new).await;
+    nodes[2].until_view("another leader", 30, new).await;
     nodes[2]
         .put("/cluster/metadata/keys/k?wait=true", json!(1))
         .await
         .result();
 }
 
-/// Two changes of membership at once: the second is dropped, its caller hears so after 10 s.
+/// A change of membership while another is uncommitted is dropped, and its caller only gets a timeout.
 async fn second_change_is_dropped(lab: Lab) {
-    let mut nodes = lab.cluster(3).await;
+    let mut nodes = lab.cluster(5).await;
     leader_first(&mut nodes).await;
-    // Nothing can commit, so both are unapplied at once.
-    nodes[1].pause();
+    let (first, second) = (nodes[3].view().await.id, nodes[4].view().await.id);
+    // Nothing commits without the paused node, and no leader is elected without a node that has the first change.
+    nodes[3..].iter_mut().for_each(|node| node.kill());
     nodes[2].pause();
-    let (a, b, ()) = tokio::join!(
-        nodes[0].delete("/cluster/peer/11?timeout=12"),
-        nodes[0].delete("/cluster/peer/12?timeout=12"),
-        async {
-            tokio::time::sleep(s(2)).await;
-            nodes[1].resume();
-            nodes[2].resume();
-        }
-    );
-    let mut statuses = [a.status, b.status];
-    statuses.sort_unstable();
-    assert_eq!(statuses, [200, 500], "{a:?} {b:?}");
+    for peer in [first, second] {
+        let path = format!("/cluster/peer/{peer}?timeout=1");
+        let answer = nodes[0].delete(&path).await;
+        assert_eq!(answer.status, 500, "{answer:?}");
+        assert!(answer.error().contains("Timeout set at"), "{answer:?}");
+    }
+    nodes[2].resume();
+    nodes[0].catch_up().await;
+    let peers = nodes[0].view().await.peers;
+    let listed = [first, second].map(|peer| peers.contains_key(&peer));
+    assert_eq!(listed, [false, true], "{peers:?}");
+    // After its timeout the same request is a new proposal.
+    let retried = nodes[0].delete(&format!("/cluster/peer/{second}")).await;
+    assert_eq!(retried.result(), json!(true));
+    assert!(!nodes[0].view().await.peers.contains_key(&second));
 }
 
 /// A peer that never heard of its removal disturbs the others with elections, unless our patch makes it ask first.

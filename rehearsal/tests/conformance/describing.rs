@@ -140,6 +140,7 @@ async fn a_described_collection_is_made_again_equal(lab: Lab) {
     ] {
         nodes[1].index("c", field, &schema).await;
     }
+    nodes[0].catch_up().await;
     let (described, differences) = again(&nodes[0]).await;
     assert_eq!(differences, [""; 0]);
     assert_eq!(described.indexes.len(), 4, "{described:?}");
@@ -160,6 +161,7 @@ async fn a_described_collection_is_made_again_equal(lab: Lab) {
     ] {
         assert_eq!(config.pointer(path), Some(&wanted), "{path} in {config}");
     }
+    nodes[1].catch_up().await;
     let there = nodes[1].api().describe_collection("d").await.unwrap();
     assert_eq!(described.differences(&there), [""; 0]);
 }

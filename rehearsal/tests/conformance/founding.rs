@@ -1,15 +1,12 @@
 //! The first peer.
 
-use std::time::Instant;
-
-use crate::subject::{Lab, s};
+use crate::subject::{Lab, assert_took, s};
 
 /// It leads itself at once, with two entries committed, and prints addresses with a slash.
 async fn first_peer_leads_itself(lab: Lab) {
     let node = lab.node(1).start();
     let view = node.leads_itself().await;
-    let took = node.started.elapsed();
-    assert!(took < s(3), "took {took:?}");
+    assert_took(node.started, 0);
     assert_eq!(view.role.as_deref(), Some("Leader"));
     assert_eq!(view.peers[&view.id], format!("{}/", lab.uri(1)));
     assert!(view.thread.contains("working"), "{view:?}");
@@ -98,11 +95,10 @@ async fn two_founders_stay_two_clusters(lab: Lab) {
 
 /// `--version` names itself and ends.
 async fn version_is_printed(lab: Lab) {
-    let start = Instant::now();
     let mut node = lab.node(1).without_uri().arg("--version").start();
-    assert_eq!(node.exit(s(5)).await.code(), Some(0));
+    assert_eq!(node.exit(s(10)).await.code(), Some(0));
     assert!(node.log().starts_with("qdrant 1."), "{}", node.tail());
-    assert!(start.elapsed() < s(2));
+    assert_took(node.started, 0);
 }
 
 crate::behaviours!(

@@ -5,7 +5,7 @@ use std::time::Instant;
 use futures::future::join_all;
 use serde_json::json;
 
-use crate::subject::{Lab, Node, s, until};
+use crate::subject::{Lab, Node, assert_took, s, until};
 
 /// Three nodes that ask for it, with a copy of ten points each; none without the patch.
 async fn fresh(lab: &Lab) -> Option<[Node; 3]> {
@@ -57,7 +57,7 @@ async fn without_a_majority_reads_are_refused(lab: Lab) {
     let own = "/collections/c/shards/0/points/count";
     let own = first.post(own, json!({"exact": true})).await.result();
     assert_eq!(own["count"], 10);
-    assert!(start.elapsed() < s(5), "took {:?}", start.elapsed());
+    assert_took(start, 0);
     let refused = first.get("/collections/c/points/1").await;
     assert_eq!(refused.status, 503, "{refused:?}");
     assert!(refused.error().contains("up to date"), "{refused:?}");

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 
-use crate::subject::{Lab, holds, s, until};
+use crate::subject::{Lab, assert_took, holds, s, until};
 
 /// A second peer joins as a learner and is made a voter.
 async fn second_joins_and_becomes_voter(lab: Lab) {
@@ -39,8 +39,7 @@ async fn failed_join_keeps_id_and_can_be_repeated(lab: Lab) {
     let spec = lab.node(2).join(&lab.uri(1));
     let mut node = spec.start();
     assert_eq!(node.exit(s(10)).await.code(), Some(101));
-    let took = node.started.elapsed();
-    assert!(took < s(3), "took {took:?}");
+    assert_took(node.started, 0);
     assert!(
         node.log().contains("Failed to create timeout channel"),
         "{}",
@@ -83,8 +82,7 @@ async fn join_into_a_black_hole_ends_after_15_s(lab: Lab) {
     first.pause();
     let mut second = lab.node(2).join(&lab.uri(1)).start();
     assert_eq!(second.exit(s(25)).await.code(), Some(101));
-    let took = second.started.elapsed();
-    assert!((s(14)..s(18)).contains(&took), "took {took:?}");
+    assert_took(second.started, 15);
 }
 
 /// The member that is asked knows no leader: 101 after 10 s.
@@ -92,12 +90,11 @@ async fn join_without_a_leader_ends_after_10_s(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].kill();
     nodes[1]
-        .until_view("no leader", 15, |v| v.leader == Some(0))
+        .until_view("no leader", 30, |v| v.leader == Some(0))
         .await;
     let mut third = lab.node(3).join(&lab.uri(2)).start();
     assert_eq!(third.exit(s(25)).await.code(), Some(101));
-    let took = third.started.elapsed();
-    assert!((s(9)..s(14)).contains(&took), "took {took:?}");
+    assert_took(third.started, 10);
     assert!(
         third.log().contains("leader is not established within 10s"),
         "{}",
@@ -123,11 +120,7 @@ async fn reused_address_of_a_holder_is_refused(lab: Lab) {
     nodes[2].kill();
     let mut new = lab.node(3).join(&lab.uri(1)).empty_disk("new").start();
     assert_eq!(new.exit(s(10)).await.code(), Some(101));
-    assert!(
-        new.started.elapsed() < s(4),
-        "took {:?}",
-        new.started.elapsed()
-    );
+    assert_took(new.started, 0);
     assert!(new.log().contains("still has shards"), "{}", new.tail());
 }
 
@@ -138,6 +131,8 @@ async fn join_after_the_first_peer_was_removed(lab: Lab) {
     nodes[0].kill();
     let elected = |v: &crate::cluster::View| v.leader.is_some_and(|l| l != 0 && l != first);
     nodes[1].until_view("a new leader", 20, elected).await;
+    // A new leader drops a change of membership until it has applied its whole log.
+    nodes[1].catch_up().await;
     assert_eq!(
         nodes[1]
             .delete(&format!("/cluster/peer/{first}"))
@@ -169,13 +164,7 @@ async fn reused_id_with_an_empty_disk_never_catches_up(lab: Lab) {
         .join(&lab.uri(1));
     nodes.push(third.start_joined().await);
     assert_eq!(nodes[2].is_voter_among(3).await.id, 777);
-    nodes[0]
-        .put("/cluster/metadata/keys/k?wait=true", serde_json::json!(1))
-        .await
-        .result();
-    nodes[2]
-        .until_view("has the key", 5, |v| v.commit > 0)
-        .await;
+    nodes[2].catch_up().await;
     nodes[2].kill();
     let again = third.empty_disk("new").start_joined().await;
     holds("never a voter again", s(8), async || {

@@ -4,21 +4,26 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use crate::subject::{Lab, s, until};
+use crate::cluster::leader_first;
+use crate::subject::{Lab, assert_took, s, until};
 
 /// A restarted member that is alone shows `null` first and 0 once it has asked for votes in vain.
 async fn leader_is_null_then_zero(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes.iter_mut().for_each(|node| node.kill());
-    let again = lab.node(2).start();
+    // With this tick its first election is minutes away.
+    let tick = "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS";
+    let mut again = lab.node(2).env(tick, "10000").start();
     let first = until("REST", s(20), async || again.cluster().await).await;
     assert_eq!(
         (first.leader, first.role.clone()),
         (None, None),
         "{first:?}"
     );
+    again.kill();
+    let again = lab.node(2).start();
     let later = again
-        .until_view("leader 0", 15, |v| v.leader.is_some())
+        .until_view("leader 0", 30, |v| v.leader.is_some())
         .await;
     assert_eq!(later.leader, Some(0), "{later:?}");
     assert_eq!(later.role.as_deref(), Some("Candidate"), "{later:?}");
@@ -40,7 +45,7 @@ async fn metadata_keys(lab: Lab) {
         json!(["generation"])
     );
     for node in &nodes {
-        until("the key elsewhere", s(5), async || {
+        until("the key elsewhere", s(20), async || {
             let read = node.get(path).await.result();
             if read == value {
                 Ok(())
@@ -80,7 +85,7 @@ async fn readyz_is_a_latch(lab: Lab) {
     until("ready", s(20), ready).await;
     nodes[0].kill();
     nodes[1]
-        .until_view("no leader", 15, |v| v.leader == Some(0))
+        .until_view("no leader", 30, |v| v.leader == Some(0))
         .await;
     for path in ["/readyz", "/healthz", "/livez"] {
         assert_eq!(nodes[1].get(path).await.status, 200, "{path}");
@@ -90,13 +95,12 @@ async fn readyz_is_a_latch(lab: Lab) {
 /// Failed deliveries are kept by address, also after the peer was removed.
 async fn failures_outlive_the_peer(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
-    let leader = nodes[0].view().await.leader.unwrap();
-    assert_eq!(leader, nodes[0].view().await.id, "the first peer leads");
+    leader_first(&mut nodes).await;
     let gone = nodes[2].view().await.id;
     nodes[2].kill();
-    let uri = format!("{}/", lab.uri(3));
+    let uri = nodes[0].view().await.peers[&gone].clone();
     nodes[0]
-        .until_view("a failure", 15, |v| v.failures.get(&uri).is_some())
+        .until_view("a failure", 30, |v| v.failures.get(&uri).is_some())
         .await;
     assert_eq!(
         nodes[0]
@@ -124,8 +128,7 @@ async fn parameters_are_told_beside_holders_that_hang(lab: Lab) {
     }
     let began = Instant::now();
     let told = nodes[0].get("/telemetry?details_level=2").await.result();
-    let took = began.elapsed();
-    assert!(took < s(1), "{took:?}");
+    assert_took(began, 0);
     assert!(told["app"]["version"].is_string(), "{told}");
     let all = &told["collections"]["collections"];
     assert_eq!(all.as_array().map(Vec::len), Some(1), "{told}");

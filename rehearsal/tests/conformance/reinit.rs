@@ -16,6 +16,7 @@ async fn wreck(lab: &Lab, shards: u64, factor: u64) -> Vec<View> {
         .result();
     let mut views = Vec::new();
     for node in &nodes {
+        node.catch_up().await;
         holds_key(node).await;
         views.push(node.view().await);
     }
@@ -202,8 +203,7 @@ async fn a_stale_copy_is_called_active(lab: Lab) {
     first.leads_itself().await;
     assert_eq!(first.replicas().await.unwrap()[&(0, id)], "Dead");
     // Its own recovery, which begins if it sees the copy Dead first, would race with what is tested.
-    let limit = "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT";
-    let third = joining(&lab, 3, 1).env(limit, "0").start();
+    let third = joining(&lab, 3, 1).without_recovery().start();
     third.is_voter_among(2).await;
     third.until_replica(0, id, "Active", 60).await;
     first.until_replica(0, id, "Active", 10).await;
@@ -226,9 +226,10 @@ async fn a_stale_copy_of_the_first_stays_dead(lab: Lab) {
     nodes[0].write(10..20).await;
     nodes[0].until_replica(0, id, "Dead", 10).await;
     nodes[1].kill();
-    // It hears that it is Dead, but not yet from a copy: the only others are down.
-    let third = nodes[2].spec.start();
-    third.until_replica(0, id, "Dead", 20).await;
+    // It learns from the first node that its replica is Dead, and must not recover it from there.
+    let third = lab.node(3).without_recovery().start();
+    third.catch_up().await;
+    assert_eq!(third.replicas().await.unwrap()[&(0, id)], "Dead");
     drop(third);
     nodes[0].kill();
     let third = alone(lab.node(3)).start();
@@ -312,16 +313,16 @@ async fn a_survivor_that_lags_shows_a_lower_commit(lab: Lab) {
     }
     let ahead = nodes[0].view().await;
     nodes.iter_mut().for_each(Node::kill);
-    let (first, third) = (lab.node(1).start(), lab.node(3).start());
-    let (mut behind, mut same) = (None, None);
-    until("both answer", s(20), async || {
-        behind = Some(third.cluster().await?.commit);
-        same = Some(first.cluster().await?.commit);
-        Ok(())
-    })
-    .await;
-    assert!(behind.unwrap() < same.unwrap(), "{behind:?} {same:?}");
-    assert!(same.unwrap() >= ahead.commit, "{same:?} {ahead:?}");
+    // One at a time: together they are a quorum, and the third would catch up.
+    let commit_alone = async |n| {
+        let node = lab.node(n).start();
+        until("REST", s(20), async || node.cluster().await)
+            .await
+            .commit
+    };
+    let (behind, same) = (commit_alone(3).await, commit_alone(1).await);
+    assert!(behind < same, "{behind} {same}");
+    assert!(same >= ahead.commit, "{same} {ahead:?}");
 }
 
 crate::behaviours!(

@@ -116,7 +116,7 @@ async fn leader_removes_itself(lab: Lab) {
     assert_eq!(leader.local_points().await, Ok(0));
     for other in nodes.iter().filter(|node| node.spec.ip != leader.spec.ip) {
         other
-            .until_view("another leader", 15, |v| {
+            .until_view("another leader", 30, |v| {
                 v.peers.len() == 2 && v.leader.is_some_and(|l| l != 0 && l != id)
             })
             .await;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::cluster::points;
-use crate::subject::{Lab, Node, holds, s, until};
+use crate::subject::{Lab, Node, assert_took, holds, s, until};
 
 /// Writes go everywhere, and any node answers for all.
 async fn points_are_served_by_all(lab: Lab) {
@@ -88,7 +88,8 @@ async fn an_older_copy_stays_active(lab: Lab) {
     .await;
     nodes[0].write(10..20).await;
     let id = nodes[1].view().await.id;
-    nodes[0].until_replica(0, id, "Active", 10).await;
+    nodes[0].until_replica(0, id, "Active", 30).await;
+    nodes[1].catch_up().await;
     nodes[1].kill();
     fs::remove_dir_all(&copy).unwrap();
     fs::rename(&older, &copy).unwrap();
@@ -149,7 +150,7 @@ async fn placement_counts_the_dead(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     let dead = nodes[2].view().await.id;
     nodes[2].kill();
-    nodes[0].create(1, 3, 2).await;
+    nodes[0].create(1, 3, 4).await;
     let replicas = nodes[0].replicas().await.unwrap();
     assert_eq!(replicas.len(), 3, "{replicas:?}");
     assert_eq!(replicas[&(0, dead)], "Initializing", "{replicas:?}");
@@ -357,11 +358,7 @@ async fn unconfirmed(node: &Node, ids: std::ops::Range<u64>) {
         .await;
     assert_eq!(answer.status, 500, "{answer:?}");
     assert!(answer.error().contains("timed out after 30s"), "{answer:?}");
-    assert!(
-        (s(29)..s(40)).contains(&start.elapsed()),
-        "took {:?}",
-        start.elapsed()
-    );
+    assert_took(start, 30);
 }
 
 crate::behaviours!(

@@ -79,16 +79,8 @@ async fn reinit_one_survivor_then_the_other(lab: Lab) {
         .await
         .result();
     let ids = [nodes[2].view().await.id, nodes[3].view().await.id];
-    for at in [2, 3] {
-        until("metadata at the survivors", s(10), async || {
-            let value = nodes[at].get("/cluster/metadata/keys/k").await.result();
-            if value == json!(7) {
-                Ok(())
-            } else {
-                Err(value.to_string())
-            }
-        })
-        .await;
+    for survivor in &nodes[2..] {
+        survivor.catch_up().await;
     }
     nodes.iter_mut().for_each(|node| node.kill());
     let third = lab.node(3).arg("--reinit").start();

@@ -245,7 +245,7 @@ async fn a_key_beside_a_dead_peer(lab: Lab) {
     // Until then the copies of a new key are Active from the first moment.
     versions_known(&nodes[0], 3).await;
     nodes[2].kill();
-    let path = format!("{SHARDS}?timeout=2");
+    let path = format!("{SHARDS}?timeout=4");
     let answer = nodes[0].put(&path, json!({"shard_key": "a"})).await;
     assert_eq!(answer.status, 408, "{answer:?}");
     assert!(answer.error().contains("timed out"), "{answer:?}");

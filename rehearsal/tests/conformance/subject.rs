@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use entrypoint::qdrant::Build;
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -120,9 +121,13 @@ impl Lab {
     pub async fn cluster(&self, n: u8) -> Vec<Node> {
         let mut nodes = vec![self.founder().await];
         for at in 2..=n {
-            nodes.push(self.node(at).join(&self.uri(1)).start_joined().await);
+            let node = self.node(at).join(&self.uri(1)).start_joined().await;
+            // Raft drops a join that arrives during this promotion.
+            node.is_voter_among(at as usize).await;
+            nodes.push(node);
         }
         for node in &nodes {
+            node.catch_up().await;
             node.is_voter_among(n as usize).await;
         }
         nodes
@@ -163,6 +168,12 @@ impl Spec {
     pub fn env(mut self, key: &str, value: &str) -> Self {
         self.env.insert(key.into(), value.into());
         self
+    }
+
+    /// Its Dead replicas stay Dead: it requests no transfer to recover them.
+    pub fn without_recovery(self) -> Self {
+        let limit = "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT";
+        self.env(limit, "0")
     }
 
     /// Without this variable.
@@ -298,13 +309,20 @@ impl Drop for Node {
 }
 
 impl Node {
-    fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id() as i32), signal).unwrap();
+    fn pid(&self) -> Pid {
+        Pid::from_raw(self.child.id() as i32)
     }
 
-    /// SIGSTOP.
+    fn signal(&self, signal: Signal) {
+        kill(self.pid(), signal).unwrap();
+    }
+
+    /// SIGSTOP, and wait until every thread has stopped: until then the process still answers.
     pub fn pause(&self) {
         self.signal(Signal::SIGSTOP);
+        let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+        let status = waitid(Id::Pid(self.pid()), flags).unwrap();
+        assert!(matches!(status, WaitStatus::Stopped(..)), "{status:?}");
     }
 
     /// SIGCONT.
@@ -478,6 +496,18 @@ pub async fn holds(what: &str, time: Duration, mut check: impl AsyncFnMut() -> R
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+/// The delay that a busy machine may add. It is shorter than Qdrant's 10 s timeouts, so a wait for one of those
+/// still fails a test that expects none.
+pub const SLACK: Duration = s(6);
+
+/// Asserts that what started at `start` took Qdrant's timeout of so many seconds, or none for 0.
+#[track_caller]
+pub fn assert_took(start: Instant, seconds: u64) {
+    let (took, least) = (start.elapsed(), s(seconds.saturating_sub(1)));
+    let expected = least..s(seconds) + SLACK;
+    assert!(expected.contains(&took), "took {took:?}, not {expected:?}");
 }
 
 /// Seconds.

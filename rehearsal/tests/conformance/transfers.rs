@@ -65,6 +65,7 @@ async fn move_takes_the_source_away(lab: Lab) {
     })
     .await;
     for node in &nodes {
+        node.catch_up().await;
         assert_eq!(node.count().await, Ok(10));
     }
 }
@@ -168,6 +169,8 @@ async fn restart_by_another_method(lab: Lab) {
     assert_eq!(again.status, 400, "{again:?}");
     nodes[0].until_replica(0, ids[to], "Active", 60).await;
     assert_eq!(nodes[to].local_points().await, Ok(10));
+    // The replica is Active a moment before the transfer is unlisted.
+    nodes[0].catch_up().await;
     let over = nodes[0].post(CLUSTER, restart).await;
     assert_eq!(over.status, 404, "{over:?}");
 }

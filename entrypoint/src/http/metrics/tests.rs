@@ -304,7 +304,7 @@ fn a_line_for_cloudwatch_keeps_its_limits_with_every_alarm() {
     assert!(line["alarm_disk_high"] == 1.0 && line["entrypoint_set_age_seconds"] == 600.0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_alarm_of_a_moment_is_in_the_next_line_for_cloudwatch() {
     let (says, mut hears) = tokio::sync::watch::channel(board());
     let alarm = AlarmName::ALL[0];
@@ -329,11 +329,12 @@ async fn an_alarm_of_a_moment_is_in_the_next_line_for_cloudwatch() {
 fn a_scrape_of_a_thousand_shards_takes_a_moment() {
     let status = controller(1000);
     text(&status);
-    let fastest = (0..20).map(|_| {
+    let limit = Duration::from_millis(5);
+    // On a busy machine most tries are preempted.
+    let mut tries = (0..1000).map(|_| {
         let began = Instant::now();
         text(&status);
         began.elapsed()
     });
-    let fastest = fastest.min().unwrap();
-    assert!(fastest < Duration::from_millis(5), "{fastest:?}");
+    assert!(tries.any(|took| took < limit), "no scrape within {limit:?}");
 }
