@@ -320,9 +320,9 @@ groups:
           severity: critical
           alarm: copies_diverged
         annotations:
-          summary: "Copies of a shard that are all Active differ again and again."
+          summary: "The Active replicas of a shard differ in their clocks or points."
           description: "Reads give different answers, depending on the node."
-          action: "Nothing while it is repaired. If the text does not say which copy is wrong, compare them yourself (docs/runbook.md)."
+          action: "Nothing while it is repaired. If the text names points without a majority, write or delete them again (docs/runbook.md)."
       - alert: QdrantRepairBlind
         expr: "max by (name) (entrypoint_alarm{name=\"repair_blind\"}) == 1"
         for: 0m

@@ -64,9 +64,10 @@ events! {
     REPAIR_ACTION = "heal.action": "The controller has asked Qdrant for a change.";
     REPAIR_REFUSED = "heal.refused": "The last look before a change spoke against it.";
     REPAIR_FAILED = "heal.failed": "Qdrant refused a change, or did not answer; it is tried again later.";
-    DIVERGENCE_SUSPECT = "divergence.suspect": "Active copies of a shard differ at rest; they are compared again.";
-    DIVERGENCE_FOUND = "divergence.found": "They still differ. A copy that provably lacks something is replaced; otherwise a person must decide.";
-    DIVERGENCE_OVER = "divergence.over": "The copies are equal again.";
+    DIVERGENCE_SUSPECT = "divergence.suspect": "An Active replica is behind the others by its clocks; they are compared again.";
+    DIVERGENCE_FOUND = "divergence.found": "Active replicas differ in their clocks or points. The controller repairs a replica that is behind or outvoted; points without a majority need an operator.";
+    DIVERGENCE_REWRITTEN = "divergence.rewritten": "The outvoted points of a replica were overwritten with the majority's values.";
+    DIVERGENCE_OVER = "divergence.over": "The replicas no longer differ.";
     WANTED = "service.wanted": "The revision and number of tasks that ECS wants, when they change.";
     WANTED_UNKNOWN = "service.unknown": "The ECS API does not say what is wanted, and why.";
     PROTECTION_HELD = "protection.held": "ECS has confirmed the task protection.";

@@ -193,9 +193,9 @@ alarms! {
         "Reads and writes go on. The next failure may hurt.",
         "Nothing while a repair is under way; the page says what it waits for.";
     CopiesDiverged = "copies_diverged", Critical,
-        "Copies of a shard that are all Active differ again and again.",
+        "The Active replicas of a shard differ in their clocks or points.",
         "Reads give different answers, depending on the node.",
-        "Nothing while it is repaired. If the text does not say which copy is wrong, compare them yourself (docs/runbook.md).";
+        "Nothing while it is repaired. If the text names points without a majority, write or delete them again (docs/runbook.md).";
     RepairBlind = "repair_blind", Critical,
         "For two minutes the controller has not been able to look at the cluster.",
         "Nothing is repaired and no task joins.",

@@ -13,9 +13,9 @@
 
 #[path = "repair/concerns.rs"]
 mod concerns;
+#[path = "repair/content.rs"]
+mod content;
 mod depth;
-#[path = "repair/diverging.rs"]
-mod diverging;
 #[path = "repair/draining.rs"]
 mod draining;
 #[path = "repair/ecs.rs"]

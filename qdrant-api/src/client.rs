@@ -273,7 +273,7 @@ impl Client {
 /// The body of a success and what was asked for it.
 pub(crate) struct Answer {
     pub(crate) asked: Asked,
-    code: u16,
+    pub(crate) code: u16,
     pub(crate) body: Vec<u8>,
 }
 

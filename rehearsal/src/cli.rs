@@ -22,7 +22,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-writes`, `bench-ordering` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-verification`, `bench-writes`, `bench-ordering` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -86,7 +86,7 @@ pub struct Args {
     /// Keep disks and logs
     #[arg(long)]
     pub keep: bool,
-    /// Points of `bench-backup` and `bench-large`
+    /// Points of `bench-backup`, `bench-verification` and `bench-large`
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: u64,
     /// Dimensions of each of them
@@ -150,6 +150,13 @@ pub async fn main(mut args: Args) -> Result<ExitCode> {
         "bench-repair" => return bench::repair::main(&plan, tasks, runs, json).await,
         "bench-writes" => return bench::writes::main(&plan, runs).await,
         "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
+        "bench-verification" => {
+            let amount = bench::backup::Amount {
+                points: args.points,
+                dimensions: args.dim.into(),
+            };
+            return bench::verification::main(&plan, runs, amount).await;
+        }
         "bench-large" => return bench::backup::large::main(&plan, tasks, args.points).await,
         "bench-many" => {
             return bench::many::main(&plan, tasks, runs, plan.times.unwrap_or(300)).await;

@@ -36,6 +36,8 @@ mod fresh_reads;
 mod joining;
 #[path = "conformance/observation.rs"]
 mod observation;
+#[path = "conformance/one_replica.rs"]
+mod one_replica;
 #[path = "conformance/process.rs"]
 mod process;
 #[path = "conformance/recovery_points.rs"]

@@ -261,9 +261,9 @@ variables! {
          delay of the load balancer and the stop time-out together. Then it takes copies again.");
     DIVERGENCE_INTERVAL: Duration = var("ENTRYPOINT_DIVERGENCE_INTERVAL", Group::Seldom,
         || ms(300_000),
-        "How often the copies of every shard are compared; after healing, and while a difference is not \
-         decided, every 30s. A copy that lacks what the others have is made anew; where it is not known \
-         which one is right, an alarm.");
+        "The pause between two comparisons of a shard's replicas, by clocks and by points; at most 30s while \
+         they differ. A replica that is behind or outvoted is repaired; points without a majority raise an \
+         alarm.");
 
     CANARY: Period = var("ENTRYPOINT_CANARY", Group::Usual,
         || Period::Every(Duration::from_secs(300)),

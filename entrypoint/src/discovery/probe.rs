@@ -191,6 +191,24 @@ impl Prober {
         self.ask(address, None).await
     }
 
+    /// Posts a JSON body to a route of another task's control port.
+    pub(crate) async fn post(
+        &self,
+        address: IpAddr,
+        route: &str,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<qdrant_api::wire::Answer, Broken> {
+        let control = SocketAddr::new(address, self.ports.control);
+        let url = format!("{}://{control}{route}", self.scheme);
+        let mut request = Request::post(url).header("content-type", "application/json");
+        if let Some(key) = &self.key {
+            request = request.header("api-key", key);
+        }
+        let request = request.body(Bytes::from(body)).map_err(Broken::Request)?;
+        self.wire.send(request, timeout).await
+    }
+
     async fn ask(&self, address: IpAddr, waits: Option<IpAddr>) -> Probe {
         let mut report = pin!(self.report(address, waits));
         let (heard, waiting_tasks) = match timeout(self.timeout / 4, &mut report).await {

@@ -29,6 +29,7 @@ use crate::discovery::waiting_tasks::WaitingTasks;
 use crate::events;
 use crate::http::grpc_health;
 use crate::http::status::Board;
+use crate::repair::content::digest;
 use crate::repair::pause::{self, PauseError};
 use crate::tls::{Port, Tls};
 
@@ -101,6 +102,7 @@ pub async fn bind(at: SocketAddr) -> std::io::Result<TcpListener> {
 fn router(shared: Shared) -> Router {
     let private = Router::new()
         .route("/v1/hello", get(report))
+        .route(digest::ROUTE, post(digests))
         .route("/v1/pause", post(set_pause).delete(end_pause))
         .route("/v1/canary", post(overview_routes::canary))
         .route("/v1/backups", get(requested_backup).post(request_backup))
@@ -211,6 +213,27 @@ async fn plan(State(shared): State<Shared>) -> Response {
         plan.insert("divergence".to_owned(), board.status.divergence.clone());
     }
     Json(plan).into_response()
+}
+
+async fn digests(
+    State(shared): State<Shared>,
+    Json(request): Json<digest::PageRequest>,
+) -> Response {
+    if shared.board.borrow().status.peer_id != Some(request.peer) {
+        return (
+            StatusCode::CONFLICT,
+            format!("This task is not peer {}\n", request.peer),
+        )
+            .into_response();
+    }
+    match digest::page(&shared.qdrant, &request).await {
+        Ok(page) => Json(page).into_response(),
+        Err(error) => (
+            StatusCode::BAD_GATEWAY,
+            format!("{}\n", crate::log::chain(&error)),
+        )
+            .into_response(),
+    }
 }
 
 async fn set_pause(

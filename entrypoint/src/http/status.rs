@@ -107,6 +107,12 @@ pub struct Status {
     /// here.
     #[serde(skip)]
     pub lacks: BTreeMap<ShardRef, ComparedCopies>,
+    /// When each replicated shard's last full comparison ended; until then, when this leader first saw it.
+    #[serde(skip)]
+    pub compared: BTreeMap<ShardRef, Instant>,
+    /// The points that this task's comparisons have read.
+    #[serde(skip)]
+    pub compared_points: u64,
     /// What the controller cannot mend by itself, for the alarms.
     #[serde(skip)]
     pub concerns: Vec<Raised>,
@@ -201,6 +207,8 @@ impl Status {
             plan: serde_json::Value::Null,
             divergence: serde_json::Value::Null,
             diverged: Vec::new(),
+            compared: BTreeMap::new(),
+            compared_points: 0,
             lacks: Default::default(),
             concerns: Vec::new(),
             hears: Default::default(),

@@ -1,25 +1,21 @@
-//! Compares the copies of all shards now and then, and reports where they differ.
+//! Compares the clocks of all replicas at intervals, and reports those that are missing writes.
 //!
-//! A loop of its own beside the controller's, which it never holds up: one question at a time, a
-//! few in a second, and none while anything is being healed.
+//! Clocks are cheap to read, so this finds a missed write long before [`content`](super::content) does. The
+//! loop runs beside the controller's and waits while a repair is in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
-use planner::observed::Observed;
-use planner::repair::divergence::{Change, ComparedShard, Divergence, DivergenceState};
-use planner::repair::missing_writes::Ticks;
-use qdrant_api::{Client, Cluster, ClusterInfo, CollectionCluster};
-use serde_json::{Value, json};
+use planner::repair::divergence::{Change, Divergence, DivergenceState};
+use planner::repair::missing_writes::{self, Ticks};
+use qdrant_api::{Client, Cluster, ClusterInfo};
 use tokio::sync::watch as channel;
 
-use super::ControllerPlace;
 use super::other_qdrant::{peer_port_of, qdrant_of};
+use super::{ControllerPlace, Findings};
 use crate::events;
-use crate::http::status::Board;
-use crate::log::chain;
 
 /// Between two questions.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -27,25 +23,21 @@ const PAUSE: Duration = Duration::from_millis(250);
 const SHORT_PAUSE: u32 = 10;
 /// The pause before the next comparison when it may find something: after something was healed, and
 /// while a difference is not decided. Until then the controller may copy from the wrong one.
-const SOON: Duration = Duration::from_secs(30);
+pub(super) const SOON: Duration = Duration::from_secs(30);
 /// In a calm cluster the collections after the first [`FEW`] are compared with such a pause between them.
-const UNHURRIED: Duration = Duration::from_secs(5);
-const FEW: usize = 20;
+pub(super) const UNHURRIED: Duration = Duration::from_secs(5);
+pub(super) const FEW: usize = 20;
 /// So many comparisons find a difference.
 const TO_FIND: u32 = 2;
-/// Qdrant collects the ids of all points to count them exactly: larger copies are compared by their
-/// cheap counts alone.
+/// Qdrant collects the ids of all points to count them exactly, so larger replicas are only estimated.
 const EXACT_LIMIT: u64 = 2_000_000;
-
-/// Counts in the order of shards and peers.
-type Counts = BTreeMap<PeerId, Observed<u64>>;
 
 /// What compares; idle while another task's Qdrant leads.
 pub struct Comparer {
     client: Client,
     interval: Duration,
     pause: Duration,
-    board: channel::Sender<Board>,
+    findings: Findings,
     divergence: Divergence,
     /// So many comparisons are to come soon.
     soon: u32,
@@ -53,12 +45,12 @@ pub struct Comparer {
 
 impl Comparer {
     /// One that has compared nothing yet. `client` asks our own Qdrant.
-    pub fn new(client: Client, interval: Duration, board: channel::Sender<Board>) -> Self {
+    pub fn new(client: Client, interval: Duration, findings: Findings) -> Self {
         Self {
             client,
             interval,
             pause: PAUSE,
-            board,
+            findings,
             divergence: Divergence::default(),
             soon: TO_FIND,
         }
@@ -102,12 +94,12 @@ impl Comparer {
             }
             // Somebody else is the controller, or something is to be healed: not the time to
             // compare.
-            if posts.borrow().is_none() || !self.board.borrow().status.complete {
+            if posts.borrow().is_none() || !self.findings.board.borrow().status.complete {
                 self.divergence.interrupted(|_| true);
                 self.soon = TO_FIND;
                 return;
             }
-            let filling = self.board.borrow().status.filling.clone();
+            let filling = self.findings.board.borrow().status.filling.clone();
             if filling.is_some_and(|filling| filling.0 == *name) {
                 // Its copies are not meant to be the same yet.
                 let of_it = |shard: &ShardRef| shard.collection.0 == *name;
@@ -135,152 +127,101 @@ impl Comparer {
             let holders = holders.entry(ShardId(replica.shard_id)).or_default();
             holders.insert(PeerId(replica.peer_id));
         }
-        let mut told = BTreeMap::new();
-        if still {
-            for peer in holders.values().flatten().copied().collect::<BTreeSet<_>>() {
-                let counts = match peer.0 == info.peer_id {
-                    true => local(&cluster, peer),
-                    false => self.cheap(name, info, peer).await,
-                };
-                told.insert(peer, counts);
-            }
-        }
         for (shard, holders) in &holders {
-            let count = |peer: &PeerId| match told.get(peer) {
-                Some(Ok(counts)) => counts.get(shard).copied().map_or_else(
-                    || Observed::Unknown("it holds no Active copy".to_owned()),
-                    Observed::Known,
-                ),
-                Some(Err(why)) => Observed::Unknown(why.clone()),
-                None => Observed::Unknown("not asked".to_owned()),
+            let shard = ShardRef {
+                collection: CollectionName::from(name),
+                shard: *shard,
             };
-            let counts: Counts = holders.iter().map(|peer| (*peer, count(peer))).collect();
-            let ticks = match still {
-                true => self.ticks(name, *shard, info, holders).await,
-                false => Err("it is not at rest".to_owned()),
+            let ticks = match still && holders.len() > 1 {
+                true => self.ticks(&shard, info, holders).await,
+                false => None,
             };
-            let seen = ComparedShard {
-                still,
-                counts,
-                exact: None,
-                ticks: ticks.map_or_else(Observed::Unknown, Observed::Known),
-            };
-            self.judge(name, *shard, info, seen).await;
+            if let Some(change) = self.divergence.look(&shard, ticks) {
+                tell(&change);
+                self.show();
+            }
+            if let Some(behind) = self.divergence.behind(&shard) {
+                let counts = match missing_writes::needs_counts(behind, holders.len()) {
+                    true => self.counts_at_rest(&shard, info, holders).await,
+                    false => None,
+                };
+                let marks =
+                    missing_writes::lacking(behind, &counts.unwrap_or_default(), holders.len());
+                let marks = marks.into_iter().map(|(peer, mark)| (peer, Some(mark)));
+                self.findings.mark(&shard, marks.collect());
+            }
         }
         let here =
             |shard: &ShardRef| shard.collection.0 != *name || holders.contains_key(&shard.shard);
         self.divergence.keep(here);
     }
 
-    async fn judge(
-        &mut self,
-        name: &str,
-        shard: ShardId,
-        info: &ClusterInfo,
-        mut seen: ComparedShard,
-    ) {
-        let shard = ShardRef {
-            collection: CollectionName::from(name),
-            shard,
-        };
-        let small = |count: &Observed<u64>| count.known().is_some_and(|n| *n <= EXACT_LIMIT);
-        let small = seen.counts.values().all(small);
-        if seen.still && small && self.divergence.worth_exact(&shard, &seen.counts) {
-            seen.exact = Some(self.exact(&shard, info, &seen.counts).await);
-        }
-        let change = self.divergence.look(&shard, &seen);
-        if let Some(lacks) = self.divergence.lacks(&shard) {
-            self.board.send_if_modified(|board| {
-                board.status.lacks.insert(shard.clone(), lacks.clone());
-                false
-            });
-        }
-        if let Some(change) = change {
-            tell(&change);
-            self.show();
-        }
-    }
-
-    /// What this peer says of the copies that it holds itself.
-    async fn cheap(
-        &self,
-        name: &str,
-        info: &ClusterInfo,
-        peer: PeerId,
-    ) -> Result<BTreeMap<ShardId, u64>, String> {
-        tokio::time::sleep(self.pause).await;
-        let client = qdrant_of(&self.client, info, peer)?;
-        let cluster = client.collection_cluster(name).await;
-        local(&cluster.map_err(|error| chain(&error))?, peer)
-    }
-
-    /// The newest tick of every writer on every copy of a shard.
+    /// The newest tick of every writer on every replica; `None` if one does not answer.
     async fn ticks(
         &self,
-        name: &str,
-        shard: ShardId,
+        shard: &ShardRef,
         info: &ClusterInfo,
         holders: &BTreeSet<PeerId>,
-    ) -> Result<BTreeMap<PeerId, Ticks>, String> {
+    ) -> Option<BTreeMap<PeerId, Ticks>> {
         let mut all = BTreeMap::new();
         for peer in holders {
             tokio::time::sleep(self.pause / SHORT_PAUSE).await;
-            let client = peer_port_of(&self.client, info, *peer)?;
-            let point = client.recovery_point(name, shard.0).await;
-            let point = point.map_err(|error| chain(&error))?.into_iter();
-            let ticks = point.map(|((writer, clock), tick)| ((PeerId(writer), clock), tick));
-            all.insert(*peer, ticks.collect());
+            let client = peer_port_of(&self.client, info, *peer).ok()?;
+            all.insert(*peer, ticks_of(&client, shard).await.ok()?);
         }
-        Ok(all)
+        Some(all)
     }
 
-    async fn exact(&self, shard: &ShardRef, info: &ClusterInfo, counts: &Counts) -> Counts {
-        let mut exact = Counts::new();
-        for peer in counts.keys() {
-            tokio::time::sleep(self.pause).await;
-            let counted = match qdrant_of(&self.client, info, *peer) {
-                Ok(client) => client
-                    .count_local(&shard.collection.0, shard.shard.0)
-                    .await
-                    .map_err(|error| chain(&error)),
-                Err(why) => Err(why),
-            };
-            let counted = counted.map_or_else(Observed::Unknown, Observed::Known);
-            exact.insert(*peer, counted);
+    /// The number of points of each replica, if counting twice gives the same.
+    async fn counts_at_rest(
+        &self,
+        shard: &ShardRef,
+        info: &ClusterInfo,
+        holders: &BTreeSet<PeerId>,
+    ) -> Option<BTreeMap<PeerId, u64>> {
+        let (name, id) = (&shard.collection.0, shard.shard.0);
+        let mut rounds = [BTreeMap::new(), BTreeMap::new()];
+        for counts in &mut rounds {
+            for peer in holders {
+                tokio::time::sleep(self.pause).await;
+                let client = qdrant_of(&self.client, info, *peer).ok()?;
+                let estimate = client.count_copy(name, id, false).await.ok()?;
+                let exact = match estimate <= EXACT_LIMIT {
+                    // Strict mode may forbid it.
+                    true => client.count_local(name, id).await.ok(),
+                    false => None,
+                };
+                counts.insert(*peer, exact.unwrap_or(estimate));
+            }
         }
-        exact
+        let [first, second] = rounds;
+        (first == second).then_some(second)
     }
 
     fn show(&self) {
-        let page = |verdict| {
-            let shards = self.divergence.of(verdict);
-            let shown = shards.map(|(shard, difference)| format!("{shard}: {difference}"));
-            shown.collect::<Vec<_>>()
+        let of = |state| {
+            let shards = self.divergence.of(state);
+            shards
+                .map(|(shard, difference)| (shard.clone(), difference.to_string()))
+                .collect()
         };
-        let (suspect, diverged) = (
-            page(DivergenceState::Suspect),
-            page(DivergenceState::Diverged),
-        );
-        self.board.send_modify(|board| {
-            board.status.divergence = match suspect.is_empty() && diverged.is_empty() {
-                true => Value::Null,
-                false => json!({ "suspect": suspect, "diverged": diverged }),
-            };
-            board.status.diverged = diverged;
-        });
+        self.findings
+            .clocks(of(DivergenceState::Suspect), of(DivergenceState::Diverged));
     }
 }
 
-/// The counts of the Active copies that the answering peer holds; only its own word counts.
-fn local(cluster: &CollectionCluster, peer: PeerId) -> Result<BTreeMap<ShardId, u64>, String> {
-    if cluster.peer_id != peer.0 {
-        return Err(format!("peer {} answers at its address", cluster.peer_id));
-    }
-    let active = cluster.local_shards.iter();
-    let active = active.filter(|shard| shard.state.is_active());
-    Ok(active
-        .map(|shard| (ShardId(shard.shard_id), shard.points_count))
-        .collect())
+/// The ticks of one replica. `client` asks its peer's internal port.
+pub(super) async fn ticks_of(
+    client: &Client,
+    shard: &ShardRef,
+) -> Result<Ticks, qdrant_api::Error> {
+    let clocks = client
+        .recovery_point(&shard.collection.0, shard.shard.0)
+        .await?;
+    let ticks = clocks
+        .into_iter()
+        .map(|((writer, clock), tick)| ((PeerId(writer), clock), tick));
+    Ok(ticks.collect())
 }
 
 fn tell(change: &Change) {

@@ -10,25 +10,23 @@ use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
 use planner::repair::liveness::Liveness;
 use planner::repair::missing_writes::{ComparedCopies, MissingData};
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::http::status::Board;
 
 /// What the three say.
 #[derive(Clone, Debug)]
 struct Told {
-    /// The cheap count of each.
-    cheap: [u64; 3],
-    /// The exact count of each.
-    exact: [u64; 3],
-    /// The peer id that each answers with.
-    ids: [u64; 3],
+    /// The number of points of each.
+    counts: [u64; 3],
     /// The state of the last one's copy, as all see it.
     last_state: &'static str,
     /// The newest tick of the one writer that each has seen.
     ticks: [u8; 3],
-    /// So many exact counts were asked for.
-    exact_asked: usize,
+    /// How many counts were requested.
+    counted: usize,
 }
 
 struct Bench {
@@ -55,8 +53,8 @@ fn shards(told: &Told, nth: usize) -> Value {
         .filter(|other| *other != nth)
         .map(|other| json!({"shard_id": 0, "peer_id": other + 1, "state": state(other)}));
     json!({
-        "peer_id": told.ids[nth], "shard_count": 1, "shard_transfers": [],
-        "local_shards": [{"shard_id": 0, "points_count": told.cheap[nth], "state": state(nth)}],
+        "peer_id": nth + 1, "shard_count": 1, "shard_transfers": [],
+        "local_shards": [{"shard_id": 0, "points_count": told.counts[nth], "state": state(nth)}],
         "remote_shards": others.collect::<Vec<_>>(),
     })
 }
@@ -85,8 +83,8 @@ async fn qdrant(net: u8, nth: usize, told: Arc<Mutex<Told>>) {
     let count = move |Path((_, shard)): Path<(String, u32)>| async move {
         assert_eq!(shard, 0);
         let mut told = exact.lock().unwrap();
-        told.exact_asked += 1;
-        answer(json!({ "count": told.exact[nth] }))
+        told.counted += 1;
+        answer(json!({ "count": told.counts[nth] }))
     };
     let router = Router::new()
         .route("/cluster", get(move || async move { answer(cluster(net)) }))
@@ -142,12 +140,10 @@ pub fn post_of_a_controller() -> ControllerPlace {
 impl Bench {
     async fn new(net: u8) -> Self {
         let told = Arc::new(Mutex::new(Told {
-            cheap: [5; 3],
-            exact: [5; 3],
-            ids: [1, 2, 3],
+            counts: [5; 3],
             last_state: "Active",
             ticks: [5; 3],
-            exact_asked: 0,
+            counted: 0,
         }));
         for nth in 0..3 {
             qdrant(net, nth, Arc::clone(&told)).await;
@@ -159,7 +155,7 @@ impl Bench {
         let (board, reader) = channel::channel(crate::http::control_port::tests::board());
         board.send_modify(|board| board.status.complete = true);
         let (post, posts) = channel::channel(Some(post_of_a_controller()));
-        let mut comparer = Comparer::new(client, Duration::from_secs(1), board);
+        let mut comparer = Comparer::new(client, Duration::from_secs(1), Findings::new(board));
         comparer.pause = Duration::ZERO;
         Self {
             told,
@@ -180,95 +176,64 @@ impl Bench {
         }
         self.board.borrow().status.divergence.clone()
     }
+
+    fn marks(&self) -> Vec<ComparedCopies> {
+        self.board.borrow().status.lacks.values().cloned().collect()
+    }
 }
 
 #[tokio::test]
-async fn what_differs_at_rest_is_suspected_then_found_then_over() {
+async fn a_replica_that_is_behind_is_suspected_then_found_then_over() {
     let mut bench = Bench::new(1).await;
     assert_eq!(bench.looks(3).await, Value::Null);
-    bench.tell(|told| (told.cheap[2], told.exact[2]) = (4, 4));
+    assert_eq!(bench.marks(), [], "equal clocks verify no content");
+    bench.tell(|told| told.ticks[2] = 4);
     assert_eq!(bench.looks(1).await, Value::Null, "not at rest yet");
     let suspect = bench.looks(1).await;
+    assert_eq!(suspect["suspect"][0], "c/0: writes are missing on peer 3");
     assert_eq!(
-        suspect["suspect"][0],
-        "c/0: 5 on peer 1, 5 on peer 2, 4 on peer 3"
+        bench.marks(),
+        [[(PeerId(3), Some(MissingData::Writes))].into()]
     );
     let found = bench.looks(2).await;
     assert_eq!(found["diverged"][0], suspect["suspect"][0]);
     assert_eq!(bench.board.borrow().status.diverged.len(), 1);
-    bench.tell(|told| (told.cheap[2], told.exact[2]) = (5, 5));
+    bench.tell(|told| told.ticks[2] = 5);
     assert_eq!(bench.looks(2).await, Value::Null);
     assert_eq!(bench.board.borrow().status.diverged.len(), 0);
+    assert_eq!(bench.told.lock().unwrap().counted, 0);
 }
 
 #[tokio::test]
-async fn a_difference_that_only_the_cheap_count_shows_is_none() {
+async fn a_replica_with_the_newest_write_and_fewer_points_does_not_replace_the_majority() {
     let mut bench = Bench::new(2).await;
-    bench.tell(|told| told.cheap[1] = 7);
-    assert_eq!(bench.looks(6).await, Value::Null);
-    assert!(bench.told.lock().unwrap().exact_asked >= 3);
+    bench.tell(|told| (told.ticks[2], told.counts[2]) = (6, 3));
+    bench.looks(2).await;
+    let marks = [
+        MissingData::Writes,
+        MissingData::Writes,
+        MissingData::Unclear,
+    ];
+    assert_eq!(
+        bench.marks(),
+        [(1..).map(PeerId).zip(marks.map(Some)).collect()]
+    );
 }
 
 #[tokio::test]
-async fn equal_copies_are_never_counted_exactly() {
-    let mut bench = Bench::new(3).await;
-    assert_eq!(bench.looks(4).await, Value::Null);
-    assert_eq!(bench.told.lock().unwrap().exact_asked, 0);
-}
-
-#[tokio::test]
-async fn another_peer_at_the_address_and_a_copy_that_is_not_active_say_nothing() {
+async fn a_replica_that_is_not_active_proves_nothing() {
     let mut bench = Bench::new(4).await;
-    bench.tell(|told| {
-        (told.cheap[2], told.exact[2]) = (4, 4);
-        told.ids[2] = 77;
-    });
-    assert_eq!(bench.looks(6).await, Value::Null);
-    bench.tell(|told| {
-        told.ids[2] = 3;
-        told.last_state = "FutureState";
-    });
+    bench.tell(|told| (told.ticks[2], told.last_state) = (4, "FutureState"));
     assert_eq!(bench.looks(6).await, Value::Null);
 }
 
 #[tokio::test]
 async fn nothing_is_compared_while_something_is_to_be_healed() {
     let mut bench = Bench::new(5).await;
-    bench.tell(|told| (told.cheap[2], told.exact[2]) = (4, 4));
-    bench
-        .comparer
-        .board
-        .send_modify(|board| board.status.complete = false);
-    assert_eq!(bench.looks(6).await, Value::Null);
-    bench
-        .comparer
-        .board
-        .send_modify(|board| board.status.complete = true);
-    assert_ne!(bench.looks(2).await, Value::Null);
-}
-
-#[tokio::test]
-async fn a_copy_that_has_not_seen_the_last_write_is_told_to_the_controller() {
-    let mut bench = Bench::new(6).await;
     bench.tell(|told| told.ticks[2] = 4);
-    let found = bench.looks(4).await;
-    assert_eq!(
-        found["diverged"][0],
-        "c/0: 5 on peer 1, 5 on peer 2, 5 on peer 3, writes are missing on peer 3"
-    );
-    let told: Vec<_> = bench
-        .board
-        .borrow()
-        .status
-        .lacks
-        .values()
-        .cloned()
-        .collect();
-    assert_eq!(
-        told,
-        [ComparedCopies::from([(
-            PeerId(3),
-            Some(MissingData::Writes)
-        )])]
-    );
+    let board = bench.comparer.findings.board.clone();
+    board.send_modify(|board| board.status.complete = false);
+    assert_eq!(bench.looks(6).await, Value::Null);
+    board.send_modify(|board| board.status.complete = true);
+    assert_ne!(bench.looks(2).await, Value::Null);
 }

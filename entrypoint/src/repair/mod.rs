@@ -8,8 +8,10 @@
 mod act;
 mod clocks;
 mod compare_copies;
+pub mod content;
 pub mod count_copies;
 mod extra_copies;
+mod findings;
 mod focus;
 mod incomplete_copies;
 pub mod observe_cluster;
@@ -54,6 +56,7 @@ pub(crate) use self::act::COMMIT_TIMEOUT;
 pub use self::clocks::Clocks;
 pub use self::compare_copies::Comparer;
 use self::extra_copies::Extra;
+pub use self::findings::Findings;
 use self::focus::Focus;
 pub(crate) use self::incomplete_copies::Incomplete;
 use self::observe_cluster::SurveyError;

@@ -16,7 +16,8 @@ use crate::backup::worker::BackupWorker;
 use crate::canary::{self, Canary};
 use crate::decision_log;
 use crate::http::status::{Board, Status};
-use crate::repair::{Comparer, Controller, PeerWatch, StaleRecordRemover};
+use crate::repair::content::ContentVerifier;
+use crate::repair::{Comparer, Controller, Findings, PeerWatch, StaleRecordRemover};
 use crate::vitals::Sampler;
 
 use super::planner_settings::{controller_settings, settings};
@@ -79,10 +80,19 @@ impl Task {
             config.loss_timeout,
         );
         let (posts, posted) = watch::channel(None);
+        let findings = Findings::new(board.clone());
         let comparer = Comparer::new(
             qdrant.client().clone(),
             config.divergence_interval,
-            board.clone(),
+            findings.clone(),
+        );
+        let content = ContentVerifier::new(
+            qdrant.client().clone(),
+            observer.prober().clone(),
+            config.divergence_interval,
+            config.heal,
+            findings,
+            posted.clone(),
         );
         let (swept, compared) = (posted.clone(), posted.clone());
         let (calls, called) = CurrentWork::new();
@@ -169,7 +179,9 @@ impl Task {
             members_read: 0,
             controller: AbortOnDropHandle::new(tokio::spawn(controller.run(posted))),
             _sweeper: AbortOnDropHandle::new(tokio::spawn(sweeper.run(swept))),
-            _comparer: AbortOnDropHandle::new(tokio::spawn(comparer.run(compared))),
+            _comparer: AbortOnDropHandle::new(tokio::spawn(async {
+                tokio::join!(comparer.run(compared), content.run());
+            })),
             calls,
             backups,
             backup_store,

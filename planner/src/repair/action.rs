@@ -346,7 +346,7 @@ impl fmt::Display for Purpose {
                 f.write_str("the copy there lacks writes that others have")
             }
             Self::Lacks(MissingData::Points | MissingData::Unclear) => {
-                f.write_str("the copy there lacks points that others have")
+                f.write_str("the majority outvotes the replica there on some points")
             }
             Self::OneTooMany => {
                 f.write_str("one was made for a copy that did not answer, and all are back")

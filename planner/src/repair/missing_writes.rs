@@ -8,8 +8,8 @@
 //! * After a restart the log is read again, and the ticks with it. Tick 0 is refused, and never remembered.
 //! * A write that a holder did not take makes its copy Dead, or was not acknowledged.
 //!
-//! Equal ticks prove nothing: the next write of the same writer hides the ones before it. So the number of
-//! points counts as well, where most copies agree on it.
+//! Equal ticks prove nothing: the next write of the same writer hides the ones before it. [`content`](super::content)
+//! finds what they hide.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,9 +24,9 @@ pub type Ticks = BTreeMap<(PeerId, u32), u64>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingData {
-    /// It differs from most, and nobody can say which is right.
+    /// It must not be a source, but there is no proof that another replica may replace it.
     Unclear,
-    /// Points that most copies have, and no writes as far as ticks tell.
+    /// The majority outvotes it on some points.
     Points,
     /// Writes that others have.
     Writes,
@@ -35,8 +35,8 @@ pub enum MissingData {
 /// The copies that lack something.
 pub type IncompleteCopies = BTreeMap<PeerId, MissingData>;
 
-/// What one look found of the copies of a shard: what some of them lack, or nothing for all of them, when
-/// they were at rest and are the same. Where it told neither it is empty.
+/// The result of one comparison of a shard: what a replica is missing, or `None` if its content is verified.
+/// A replica about which the comparison proves nothing is absent.
 pub type ComparedCopies = BTreeMap<PeerId, Option<MissingData>>;
 
 impl MissingData {
@@ -66,58 +66,41 @@ pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -
     behind
 }
 
-/// What each copy lacks. `behind` is unknown where not all ticks are; `counts` are the points of all copies
-/// at rest, and none where there was no rest. Where each copy lacks something that another has, none is
-/// named: there is no complete one to set against them.
-pub fn lacking(
-    behind: Option<&BTreeSet<PeerId>>,
-    counts: &BTreeMap<PeerId, u64>,
-    copies: usize,
-) -> IncompleteCopies {
-    let holders = |count: u64| counts.values().filter(|other| **other == count).count();
-    let most = (counts.values().copied()).find(|count| holders(*count) * 2 > copies);
-    if let Some(behind) = behind.filter(|behind| !behind.is_empty()) {
-        if behind.len() >= copies {
-            return IncompleteCopies::new();
-        }
-        // The newest tick may be of a write that only this copy took, beside a hole of its own.
-        let fewer = counts.iter().filter(|(_, count)| Some(**count) < most);
-        let fewer = fewer.map(|(peer, _)| (*peer, MissingData::Unclear));
-        let older = behind.iter().map(|peer| (*peer, MissingData::Writes));
-        return fewer.chain(older).collect();
-    }
-    let Some(most) = most else {
-        return IncompleteCopies::new();
-    };
-    let odd = counts.iter().filter(|(_, count)| **count != most);
-    odd.map(|(peer, count)| match behind.is_some() && *count < most {
-        true => (*peer, MissingData::Points),
-        false => (*peer, MissingData::Unclear),
-    })
-    .collect()
+/// Whether at least half of the replicas are behind. Replacing them destroys the majority's content, so the
+/// others' points are counted first.
+pub fn needs_counts(behind: &BTreeSet<PeerId>, replicas: usize) -> bool {
+    behind.len() * 2 >= replicas && behind.len() < replicas
 }
 
-/// What is known after a look that found this. Missing writes do not come back by themselves, and later
-/// ones hide that they are missing: only a new copy ends that. Missing points are believed until a look finds
-/// all copies the same, and so is a doubt about a copy that others would be made from.
+/// What each replica is missing. `counts` are the numbers of points at rest, where they are known. If every
+/// replica is behind another, none is named: there is no complete one to replace them from.
+pub fn lacking(
+    behind: &BTreeSet<PeerId>,
+    counts: &BTreeMap<PeerId, u64>,
+    replicas: usize,
+) -> IncompleteCopies {
+    if behind.is_empty() || behind.len() >= replicas {
+        return IncompleteCopies::new();
+    }
+    let holders = |count: u64| counts.values().filter(|other| **other == count).count();
+    let most = (counts.values().copied()).find(|count| holders(*count) * 2 > replicas);
+    // The newest tick may be of a write that only this replica took, beside a hole of its own.
+    let fewer = counts.iter().filter(|(_, count)| Some(**count) < most);
+    let fewer = fewer.map(|(peer, _)| (*peer, MissingData::Unclear));
+    let older = behind.iter().map(|peer| (*peer, MissingData::Writes));
+    fewer.chain(older).collect()
+}
+
+/// The marks after a comparison. Later writes hide missing ones, so only a transfer clears
+/// [`MissingData::Writes`]. The other marks also end when the replica's content is verified.
 pub fn remember(known: &IncompleteCopies, found: &ComparedCopies) -> IncompleteCopies {
-    let remakes = found.values().flatten().any(|lack| lack.is_proven());
-    let stays = |peer, lack| match lack {
-        MissingData::Writes => true,
-        _ if found.get(peer) == Some(&None) => false,
-        MissingData::Points => true,
-        MissingData::Unclear => remakes,
-    };
-    let mut all: IncompleteCopies = (known.iter())
-        .filter(|(peer, lack)| stays(*peer, **lack))
-        .map(|(peer, lack)| (*peer, *lack))
-        .collect();
-    for (peer, lack) in found
-        .iter()
-        .filter_map(|(peer, lack)| Some((*peer, (*lack)?)))
-    {
-        let before = known.get(&peer).copied().unwrap_or(lack);
-        all.insert(peer, before.max(lack));
+    let mut all = known.clone();
+    all.retain(|peer, lack| *lack == MissingData::Writes || found.get(peer) != Some(&None));
+    for (peer, lack) in found {
+        if let Some(lack) = lack {
+            let marked = all.entry(*peer).or_insert(*lack);
+            *marked = (*marked).max(*lack);
+        }
     }
     all
 }

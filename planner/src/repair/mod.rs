@@ -17,7 +17,7 @@
 //! | [`memory`] | what is under way, back-off after failures, how long a peer has been missing |
 //! | [`measure`] | what every action lowers, so that planning comes to an end |
 //! | [`concerns`] | what a person must look at: lost shards, and what is waited for too long |
-//! | [`divergence`] | copies that are Active and differ |
+//! | [`divergence`], [`content`] | Active replicas that differ in their clocks, or in their points |
 //! | [`missing_writes`] | which of them lacks writes that others have |
 //! | [`extra_copies`] | copies that were made for others that are back |
 //! | [`may_be_unready()`] | who may say so while its Qdrant hangs |
@@ -29,6 +29,7 @@
 pub mod action;
 pub mod cluster_view;
 pub mod concerns;
+pub mod content;
 pub mod divergence;
 pub mod extra_copies;
 pub mod guard;

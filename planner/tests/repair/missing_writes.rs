@@ -9,12 +9,12 @@ use planner::names::ShardId;
 use planner::observed::Observed;
 use planner::records::{DrainOrder, DrainReason};
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::ClusterView;
-use planner::repair::divergence::{ComparedShard, Divergence, DivergenceState, LOOKS};
-use planner::repair::guard::Refusal;
+use planner::repair::cluster_view::{ClusterView, Pause};
+use planner::repair::divergence::{Divergence, DivergenceState, LOOKS};
+use planner::repair::guard::{Refusal, may_rewrite};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{
-    ComparedCopies, IncompleteCopies, MissingData, Ticks, behind, lacking, remember,
+    ComparedCopies, IncompleteCopies, MissingData, Ticks, behind, lacking, needs_counts, remember,
 };
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
@@ -54,44 +54,20 @@ fn an_older_tick_at_rest_is_a_missing_write() {
 }
 
 #[test]
-fn a_lack_needs_a_complete_copy_or_most_copies_against_it() {
-    let (none, third) = ([].into(), [THREE].into());
-    let lacking = |behind, all: &[u64]| lacking(behind, &counts(all), all.len());
+fn a_lack_needs_a_complete_replica() {
+    let lacking =
+        |behind: &[PeerId]| lacking(&behind.iter().copied().collect(), &counts(&[5, 5, 4]), 3);
+    assert_eq!(lacking(&[THREE]), [(THREE, MissingData::Writes)].into());
     assert_eq!(
-        lacking(Some(&third), &[5, 5, 5]),
-        [(THREE, MissingData::Writes)].into()
-    );
-    let all = [ONE, TWO, THREE].into();
-    assert_eq!(
-        lacking(Some(&all), &[5, 5, 5]),
+        lacking(&[ONE, TWO, THREE]),
         IncompleteCopies::new(),
         "none is complete"
     );
     assert_eq!(
-        lacking(Some(&none), &[5, 5, 4]),
-        [(THREE, MissingData::Points)].into()
-    );
-    for (behind, all, says) in [
-        (
-            Some(&none),
-            [5, 5, 6],
-            "it may have missed a deletion, or the others points",
-        ),
-        (None, [5, 5, 4], "what was written is not known"),
-    ] {
-        assert_eq!(
-            lacking(behind, &all),
-            [(THREE, MissingData::Unclear)].into(),
-            "{says}"
-        );
-    }
-    assert_eq!(
-        lacking(Some(&none), &[5, 4]),
+        lacking(&[]),
         IncompleteCopies::new(),
-        "one against one"
+        "counts alone prove nothing"
     );
-    assert_eq!(lacking(Some(&none), &[5, 4, 3]), IncompleteCopies::new());
-    assert_eq!(lacking(Some(&none), &[5, 5, 5]), IncompleteCopies::new());
 }
 
 #[test]
@@ -121,12 +97,13 @@ fn missing_writes_are_remembered_although_later_ones_hide_them() {
 #[test]
 fn good_copies_are_not_made_anew_from_one_with_a_hole_and_a_newer_tick() {
     let behind = [ONE, TWO].into();
+    assert!(needs_counts(&behind, 3) && !needs_counts(&[ONE].into(), 3));
     let writes = [(ONE, MissingData::Writes), (TWO, MissingData::Writes)];
     let with_third = |lack| writes.into_iter().chain([(THREE, lack)]).collect();
     let doubted: IncompleteCopies = with_third(MissingData::Unclear);
-    assert_eq!(lacking(Some(&behind), &counts(&[100, 100, 91]), 3), doubted);
+    assert_eq!(lacking(&behind, &counts(&[100, 100, 91]), 3), doubted);
     assert_eq!(
-        lacking(Some(&behind), &counts(&[100, 100, 101]), 3),
+        lacking(&behind, &counts(&[100, 100, 101]), 3),
         writes.into()
     );
     // Under writes nothing is counted, and a look says nothing of the third.
@@ -136,17 +113,8 @@ fn good_copies_are_not_made_anew_from_one_with_a_hole_and_a_newer_tick() {
     }
 }
 
-fn look(divergence: &mut Divergence, points: &[u64], seen: &[[u64; 2]]) -> Option<DivergenceState> {
-    let points = counts(points).into_iter();
-    let seen = ComparedShard {
-        still: true,
-        counts: points
-            .map(|(peer, count)| (peer, Observed::Known(count)))
-            .collect(),
-        exact: None,
-        ticks: Observed::Known(ticks(seen)),
-    };
-    let change = divergence.look(&shard(0), &seen);
+fn look(divergence: &mut Divergence, seen: &[[u64; 2]]) -> Option<DivergenceState> {
+    let change = divergence.look(&shard(0), Some(ticks(seen)));
     change.map(|change| change.verdict)
 }
 
@@ -155,13 +123,12 @@ fn a_stale_overwrite_is_found_while_others_write() {
     let mut divergence = Divergence::default();
     let mut verdicts = Vec::new();
     for n in 0..=u64::from(LOOKS) {
-        // Writer 8 adds points all the time, and copy 3 lacks the last write of writer 7.
-        let seen = [[5, n + 1], [5, n + 1], [4, n + 1]];
-        verdicts.push(look(&mut divergence, &[n, n, n], &seen));
-        let lacks = divergence.lacks(&shard(0));
+        // Writer 8 adds points all the time, and replica 3 is missing the last write of writer 7.
+        verdicts.push(look(&mut divergence, &[[5, n + 1], [5, n + 1], [4, n + 1]]));
+        let behind = divergence.behind(&shard(0));
         match n {
-            0 => assert_eq!(lacks, None, "not at rest yet"),
-            _ => assert_eq!(lacks, Some(&[(THREE, Some(MissingData::Writes))].into())),
+            0 => assert_eq!(behind, None, "not at rest yet"),
+            _ => assert_eq!(behind, Some(&[THREE].into())),
         }
         assert_eq!(
             divergence.is_undecided(),
@@ -179,54 +146,41 @@ fn a_stale_overwrite_is_found_while_others_write() {
     );
     let (_, said) = divergence.of(DivergenceState::Diverged).next().unwrap();
     assert_eq!(said.to_string(), "writes are missing on peer 3");
-    // Made anew, while others write.
-    let mended = look(&mut divergence, &[9, 9, 9], &[[5, 9]; 3]);
-    assert_eq!(mended, Some(DivergenceState::Equal));
-}
-
-#[test]
-fn an_estimate_proves_no_missing_points() {
-    let mut divergence = Divergence::default();
-    for _ in 0..=LOOKS {
-        look(&mut divergence, &[5, 5, 4], &[[5, 5]; 3]);
-    }
-    assert_eq!(divergence.of(DivergenceState::Diverged).count(), 1);
+    // Replaced, while others write.
     assert_eq!(
-        divergence.lacks(&shard(0)),
-        Some(&[(THREE, Some(MissingData::Unclear))].into())
+        look(&mut divergence, &[[5, 9]; 3]),
+        Some(DivergenceState::Equal)
     );
 }
 
 #[test]
-fn copies_are_the_same_when_points_and_ticks_are_at_rest() {
-    let same: ComparedCopies = [(ONE, None), (TWO, None)].into();
+fn replicas_that_lag_behind_a_running_writer_are_never_suspected() {
     let mut divergence = Divergence::default();
-    for (points, ticks, found) in [
-        ([5, 5], [[5, 5], [5, 5]], None),
-        ([5, 5], [[5, 5], [5, 5]], Some(same)),
-        // Somebody writes: one has seen the newest write, and the other not yet.
-        ([5, 5], [[5, 6], [5, 5]], Some(ComparedCopies::new())),
-        ([6, 6], [[5, 6], [5, 6]], None),
-        // One against one.
-        ([6, 5], [[5, 6], [5, 6]], None),
-        ([6, 5], [[5, 6], [5, 6]], Some(ComparedCopies::new())),
-    ] {
-        look(&mut divergence, &points, &ticks);
+    for n in 1..50 {
         assert_eq!(
-            divergence.lacks(&shard(0)),
-            found.as_ref(),
-            "{points:?} {ticks:?}"
+            look(&mut divergence, &[[n * 10, 1], [n * 10 - n % 3, 1]]),
+            None
         );
     }
-    let unknown = ComparedShard {
-        still: true,
-        counts: [(ONE, Observed::Known(5)), (TWO, Observed::Known(5))].into(),
-        exact: None,
-        ticks: Observed::Unknown("not asked".to_owned()),
-    };
-    let mut divergence = Divergence::default();
-    (0..2).for_each(|_| drop(divergence.look(&shard(0), &unknown)));
-    assert_eq!(divergence.lacks(&shard(0)), Some(&ComparedCopies::new()));
+}
+
+#[test]
+fn unknown_clocks_neither_prove_nor_end_a_divergence() {
+    let (mut divergence, older) = (Divergence::default(), [[5, 5], [5, 4]]);
+    for _ in 0..9 {
+        assert_eq!(look(&mut divergence, &older), None);
+        assert_eq!(divergence.look(&shard(0), None), None);
+        assert_eq!(look(&mut divergence, &older), None);
+        divergence.interrupted(|_| true);
+    }
+    for _ in 0..=LOOKS {
+        look(&mut divergence, &older);
+    }
+    assert_eq!(divergence.look(&shard(0), None), None);
+    assert_eq!(divergence.behind(&shard(0)), None);
+    assert_eq!(divergence.of(DivergenceState::Diverged).count(), 1);
+    divergence.keep(|_| false);
+    assert_eq!(divergence.of(DivergenceState::Diverged).count(), 0);
 }
 
 fn lack(view: &mut ClusterView, peer: PeerId, lack: Option<MissingData>) {
@@ -283,6 +237,59 @@ fn an_incomplete_copy_is_made_anew_while_all_others_stand() {
     check(
         &incomplete(),
         |view| may(view, replicate(ONE, TWO)),
+        changes,
+    );
+}
+
+#[test]
+fn points_are_rewritten_only_on_a_marked_replica_while_all_others_take_writes() {
+    let mut view = incomplete();
+    lack(&mut view, TWO, Some(MissingData::Unclear));
+    let whole = || Refusal::NotWhole(shard(0));
+    let (owner, reason) = (String::new(), String::new());
+    let changes: Vec<Change> = vec![
+        (|v| lack(v, TWO, None), Refusal::Target(TWO)),
+        (
+            |v| lack(v, ONE, Some(MissingData::Unclear)),
+            Refusal::Outdone(ONE),
+        ),
+        (|v| lack(v, FOUR, Some(MissingData::Writes)), whole()),
+        (|v| hold(v, 0, FOUR, false), whole()),
+        (|v| unhold(v, 0, FOUR), whole()),
+        (|v| live(v, FOUR, unsure()), whole()),
+        (
+            |v| v.peers.get_mut(&FOUR).unwrap().details.ending = true,
+            whole(),
+        ),
+        (
+            |v| {
+                collection(v)
+                    .transfers
+                    .push(transfer(0, ONE, THREE, Duration::ZERO))
+            },
+            under_way(0, ONE, THREE),
+        ),
+        (
+            |v| collection(v).resharding = true,
+            Refusal::Resharding(shard(0).collection),
+        ),
+        (
+            |v| v.commits = Observed::Known(false),
+            Refusal::NotCommitting,
+        ),
+        (
+            |v| {
+                v.paused = Some(Pause {
+                    owner: String::new(),
+                    reason: String::new(),
+                })
+            },
+            Refusal::Paused { owner, reason },
+        ),
+    ];
+    check(
+        &view,
+        |view| may_rewrite(view, &shard(0), ONE, TWO),
         changes,
     );
 }

@@ -7,6 +7,7 @@ pub mod many;
 pub mod ordering;
 pub(crate) mod raw;
 pub mod repair;
+pub mod verification;
 pub mod writes;
 
 use anyhow::anyhow;

@@ -82,6 +82,23 @@ pub async fn figure(client: &reqwest::Client, task: &Task, figure: &str) -> Opti
         .find_map(|line| line.strip_prefix(figure)?.strip_prefix(' ')?.parse().ok())
 }
 
+/// Pauses the controller for a minute, or resumes it.
+///
+/// # Errors
+/// The task refuses, or is unreachable.
+pub async fn pause(task: &Task, paused: bool) -> reqwest::Result<()> {
+    let url = format!("http://{}:{CONTROL}/v1/pause", task.address);
+    let pause = serde_json::json!({"owner": "rehearsal", "reason": "a test", "seconds": 60});
+    let request = match paused {
+        true => client()?.post(url).json(&pause),
+        false => client()?.delete(url),
+    };
+    let request = request
+        .timeout(timing::REST)
+        .header("api-key", &task.api_key);
+    request.send().await?.error_for_status().map(drop)
+}
+
 /// Has a canary run; gives the answer as it is.
 ///
 /// # Errors

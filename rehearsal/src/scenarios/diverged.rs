@@ -2,7 +2,9 @@
 //! others, that nothing is copied from it when another holder dies, and that it is then made anew.
 //!
 //! It is a disk on which a shard is as it was a while ago: Qdrant starts with it and calls it Active
-//! (conformance: `an_older_copy_stays_active`).
+//! (conformance: `an_older_copy_stays_active`). [`content`] has the cases in which the clocks agree.
+
+mod content;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,6 +13,7 @@ use anyhow::Context;
 
 use super::prelude::*;
 use super::repairing;
+use crate::observe::ask;
 use crate::observe::sample::Sample;
 use crate::verdict::repaired::Wanted;
 use crate::world::points::ledger::Write;
@@ -19,18 +22,42 @@ use crate::world::points::rest::Rest;
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "diverged",
-    about: "a copy lacks writes: it is found, is no source when another holder dies, and is made anew",
-    cases: &[Case {
-        name: "",
-        setup: |setup| {
-            repairing::setup(setup);
-            setup.env = vec![("ENTRYPOINT_DIVERGENCE_INTERVAL", "500ms".to_owned())];
-            let events = ["divergence.*", "peer.back", "steward.paused"];
-            setup.allowed.events.extend(events);
+    about: "replicas differ in their clocks or points: that is found and repaired, or an alarm names the points",
+    cases: &[
+        Case {
+            name: "",
+            setup,
+            run: |world| Box::pin(run(world)),
         },
-        run: |world| Box::pin(run(world)),
-    }],
+        Case {
+            name: "outvoted",
+            setup,
+            run: |world| Box::pin(content::outvoted(world)),
+        },
+        Case {
+            name: "each-outvoted",
+            setup,
+            run: |world| Box::pin(content::each_outvoted(world)),
+        },
+        Case {
+            name: "no-majority",
+            setup,
+            run: |world| Box::pin(content::no_majority(world)),
+        },
+        Case {
+            name: "contended",
+            setup,
+            run: |world| Box::pin(content::contended(world)),
+        },
+    ],
 };
+
+fn setup(setup: &mut Setup) {
+    repairing::setup(setup);
+    setup.env = vec![("ENTRYPOINT_DIVERGENCE_INTERVAL", "500ms".to_owned())];
+    let events = ["divergence.*", "peer.back", "steward.paused"];
+    setup.allowed.events.extend(events);
+}
 
 const ONE_SHARD: Wanted = Wanted {
     shards: 1,
@@ -121,18 +148,9 @@ async fn run(world: &World) -> Result<(), Failure> {
 
 /// Pauses the controller, or lets it go on.
 async fn controller(task: &Task, paused: bool) -> Result<(), Failure> {
-    let client = reqwest::Client::builder().timeout(timing::REST).no_proxy();
-    let client = client.build().context("build a client")?;
-    let url = format!("http://{}:6336/v1/pause", task.address);
-    let pause = serde_json::json!({"owner": "rehearsal", "reason": "a death", "seconds": 60});
-    let request = match paused {
-        true => client.post(url).json(&pause),
-        false => client.delete(url),
-    };
-    let answer = request.header("api-key", &task.api_key).send().await;
-    let answer = answer.and_then(reqwest::Response::error_for_status);
-    answer.context("pause or resume the controller")?;
-    Ok(())
+    Ok(ask::pause(task, paused)
+        .await
+        .context("pause or resume the controller")?)
 }
 
 /// The alarm about it, whoever has it.
@@ -146,6 +164,11 @@ fn divergence(sample: &Sample) -> Option<String> {
 
 /// The followers that hold a copy. Its folder proves nothing: Qdrant has one for every shard everywhere.
 fn holders(world: &World) -> Result<Vec<Arc<Task>>, Failure> {
+    holder_tasks(world, repairing::followers(world, &[])?)
+}
+
+/// Those of `tasks` that hold a replica.
+fn holder_tasks(world: &World, mut tasks: Vec<Arc<Task>>) -> Result<Vec<Arc<Task>>, Failure> {
     let looks = world.watcher()?.looks();
     let look = looks.borrow().clone();
     let collections = look.newest().and_then(|holder| holder.collections.as_ref());
@@ -161,9 +184,8 @@ fn holders(world: &World) -> Result<Vec<Arc<Task>>, Failure> {
         let raft = raft.and_then(|holder| holder.raft.as_ref());
         raft.is_some_and(|raft| peers.contains(&raft.peer_id))
     };
-    let mut holders = repairing::followers(world, &[])?;
-    holders.retain(holds);
-    Ok(holders)
+    tasks.retain(holds);
+    Ok(tasks)
 }
 
 fn copy_of(task: &Task) -> std::path::PathBuf {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::extract::{DefaultBodyLimit, Path, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -48,10 +48,7 @@ pub fn router(node: Arc<Node>) -> Router {
         .route("/commit", post(commit))
         .route("/upsert", post(upsert))
         .route("/read", post(read))
-        .route(
-            "/qdrant.CollectionsInternal/GetShardRecoveryPoint",
-            post(recovery_point),
-        )
+        .route("/{service}/{method}", post(grpc))
         .layer(middleware::from_fn_with_state(Arc::clone(&node), check_key))
         .layer(DefaultBodyLimit::max(1 << 30))
         .with_state(node)
@@ -117,11 +114,14 @@ async fn upsert(State(node): State<Arc<Node>>, Json(what): Json<UpsertRequest>) 
 }
 
 /// In gRPC, as Qdrant answers.
-async fn recovery_point(State(node): State<Arc<Node>>, body: Bytes) -> Response {
-    let ticks = data::clocks::asked(&body);
-    let ticks = ticks.and_then(|(name, shard_id)| node.shards.clocks(&name, shard_id));
-    match ticks {
-        Ok(ticks) => ([("grpc-status", "0")], data::clocks::answer(&ticks)).into_response(),
+async fn grpc(
+    State(node): State<Arc<Node>>,
+    Path((service, method)): Path<(String, String)>,
+    body: Bytes,
+) -> Response {
+    // The message follows a flag for compression and its length.
+    match data::grpc::call(&node, &service, &method, body.get(5..).unwrap_or_default()).await {
+        Ok(message) => ([("grpc-status", "0")], data::protobuf::frame(&message)).into_response(),
         Err(error) => [
             ("grpc-status", "13"),
             ("grpc-message", error.message.as_str()),

@@ -116,6 +116,20 @@ async fn sent(request: request::Builder, body: &str) -> (u16, String) {
 }
 
 #[tokio::test]
+async fn digests_need_the_full_key_and_the_right_peer() {
+    let mut board = board();
+    board.status.peer_id = Some(planner::ids::PeerId(7));
+    let (base, _board) = start(board, &["key"], Duration::from_secs(60)).await;
+    // The last request reaches for Qdrant, which is not running.
+    for (key, peer, expected) in [("reader", 7, 401), ("key", 8, 409), ("key", 7, 502)] {
+        let body = json!({"peer": peer, "collection": "c", "shard": 0, "limit": 1, "tolerances": {}, "detailed": false});
+        let request = Request::post(format!("{base}/v1/digests")).header("api-key", key);
+        let request = request.header("content-type", "application/json");
+        assert_eq!(sent(request, &body.to_string()).await.0, expected);
+    }
+}
+
+#[tokio::test]
 async fn both_keys_open_v1_and_nothing_else_does() {
     let (base, _board) = start(board(), &["new", "old"], Duration::from_secs(60)).await;
     for path in ["/v1/status", "/v1/hello", "/v1/plan"] {

@@ -81,6 +81,12 @@ pub(super) fn controller(figures: &mut Figures, status: &Status) {
     figures.put(&m::SHARDS_UNAVAILABLE, Some(report.dark.len()));
     figures.put(&m::SHARDS_LOST, Some(report.broken.len()));
     figures.put(&m::SHARDS_DIVERGED, Some(status.diverged.len()));
+    for (shard, at) in &status.compared {
+        let id = shard.shard.0.to_string();
+        let labels = [("collection", shard.collection.0.as_str()), ("shard", &id)];
+        figures.with(&m::COMPARISON_AGE, &labels, Some(at.elapsed()));
+    }
+    figures.put(&m::COMPARED_POINTS, Some(status.compared_points));
     figures.put(&m::COPIES_WANTED, Some(copies.wanted));
     figures.put(&m::COPIES_ACTIVE, Some(copies.active));
     let transfers = view.known().map(|(_, there)| there.transfers.len());

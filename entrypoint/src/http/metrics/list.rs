@@ -176,7 +176,11 @@ metrics! {
     SHARDS_LOST = "entrypoint_shards_lost" Gauge Controller []
         "Of them, those whose loss is on record";
     SHARDS_DIVERGED = "entrypoint_shards_diverged" Gauge Controller []
-        "Shards whose Active copies differ again and again";
+        "Shards whose Active replicas differ in their clocks or points";
+    COMPARISON_AGE = "entrypoint_shard_comparison_age_seconds" Gauge Controller []
+        "Since all points of a replicated shard were last compared, by collection and shard; before this leader's first full comparison, since it first saw the shard";
+    COMPARED_POINTS = "entrypoint_compared_points_total" Counter Controller []
+        "Points that were compared between replicas while this task led";
     COPIES_WANTED = "entrypoint_copies_wanted" Gauge Controller []
         "Copies of all shards that there should be, as the replication factors say";
     COPIES_ACTIVE = "entrypoint_copies_active" Gauge Controller []

@@ -7,8 +7,10 @@ mod drain;
 mod orders;
 mod peers;
 mod refusal;
+mod rewrite;
 
 pub use refusal::Refusal;
+pub use rewrite::may_rewrite;
 
 pub(crate) use copies::{away, doomed, lives, replacing, under_way};
 pub(crate) use drain::{baseless, blocks};

@@ -1,6 +1,8 @@
 //! Shards of this peer: what committed operations make it do, and what it does by itself.
 
 pub mod clocks;
+pub mod grpc;
+pub mod protobuf;
 pub mod read;
 pub mod remote;
 pub mod snapshot;

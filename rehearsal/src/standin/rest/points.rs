@@ -202,6 +202,16 @@ pub(super) async fn scroll_local(
     timed(async {
         let key = api.node.read(|inner| {
             let collection = inner.model.collection(&collection)?;
+            let most = collection.limit("max_query_limit").and_then(Value::as_u64);
+            if let Some((limit, most)) = scroll
+                .limit
+                .zip(most)
+                .filter(|(limit, most)| *limit as u64 > *most)
+            {
+                return Err(ApiError::bad_request(format!(
+                    "Limit exceeded {limit} > {most} for \"limit\""
+                )));
+            }
             Ok(collection.keys.get(&shard_id).cloned())
         })?;
         let limit = scroll.limit.unwrap_or(10);

@@ -1,0 +1,342 @@
+//! Hashes a page of this task's own replica, so that only digests cross the network.
+//!
+//! Tasks of different versions compare these digests. A change to the hashing needs a new [`ROUTE`].
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use planner::ids::PeerId;
+use planner::names::ShardRef;
+use planner::repair::content::{PointDigest, Sketch};
+use qdrant_api::{Client, Error, ErrorKind, PointId, WholePoint};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
+
+/// The route on the control port.
+pub const ROUTE: &str = "/v1/digests";
+/// The timeout for one page.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The most points in one page.
+pub(super) const MAX_POINTS: u32 = 512;
+
+/// For each vector name whose values Qdrant may re-encode: the resulting error, relative to the vector's length.
+pub(super) type Tolerances = BTreeMap<String, f64>;
+
+/// The body of a request to [`ROUTE`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PageRequest {
+    /// The peer that must answer; another task may have taken over its address.
+    pub peer: PeerId,
+    #[serde(flatten)]
+    pub(super) shard: ShardRef,
+    pub(super) offset: Option<PointId>,
+    pub(super) limit: NonZeroU32,
+    pub(super) tolerances: Tolerances,
+    /// Whether the response lists the digest of each point.
+    pub(super) detailed: bool,
+}
+
+/// The response.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PageDigest {
+    /// A hash of all digests of the page.
+    pub(super) hash: u64,
+    pub(super) count: usize,
+    /// The size of the points as JSON.
+    pub(super) bytes: usize,
+    pub(super) next: Option<PointId>,
+    pub(super) points: Vec<(PointId, PointDigest)>,
+}
+
+/// Reads and hashes one page. `client` asks our own Qdrant.
+///
+/// # Errors
+/// Qdrant refused or failed.
+pub async fn page(client: &Client, request: &PageRequest) -> Result<PageDigest, Error> {
+    let client = client.with_timeout(TIMEOUT);
+    let (collection, shard) = (&request.shard.collection.0, request.shard.shard.0);
+    let mut limit = NonZeroU32::new(request.limit.get().min(MAX_POINTS)).unwrap_or(NonZeroU32::MIN);
+    let page = loop {
+        let page = client
+            .scroll_replica(collection, shard, request.offset.as_ref(), limit)
+            .await;
+        let too_large = |error: &Error| matches!(error.kind(), ErrorKind::TooLarge { .. });
+        match NonZeroU32::new(limit.get() / 2) {
+            Some(half) if page.as_ref().is_err_and(too_large) => limit = half,
+            _ => break page?,
+        }
+    };
+    let (mut all, mut points) = (Vec::new(), Vec::new());
+    for point in &page.points {
+        let digest = digest(point, &request.tolerances);
+        let projections = digest.sketches.iter().flat_map(|sketch| sketch.projections);
+        let words = [digest.hash]
+            .into_iter()
+            .chain(digest.floats.iter().copied());
+        all.extend(
+            words
+                .chain(projections.map(f64::to_bits))
+                .flat_map(u64::to_le_bytes),
+        );
+        if request.detailed {
+            points.push((point.id.clone(), digest));
+        }
+    }
+    Ok(PageDigest {
+        hash: hash(&all),
+        count: page.points.len(),
+        bytes: page.bytes,
+        next: page.next_page_offset,
+        points,
+    })
+}
+
+fn hash(bytes: &[u8]) -> u64 {
+    let sum = Sha256::digest(bytes);
+    sum.iter()
+        .take(8)
+        .fold(0, |hash, byte| (hash << 8) | u64::from(*byte))
+}
+
+/// What to do with the numbers in a JSON value.
+#[derive(Clone, Copy)]
+enum Numbers {
+    Payload,
+    ExactVector,
+    SketchedVector,
+}
+
+/// An unambiguous encoding of a point that does not depend on the order of keys.
+#[derive(Default)]
+struct Canonical {
+    exact: Vec<u8>,
+    floats: Vec<u64>,
+    components: Vec<f32>,
+}
+
+fn digest(point: &WholePoint, tolerances: &Tolerances) -> PointDigest {
+    let mut canonical = Canonical::default();
+    match &point.id {
+        PointId::Num(number) => canonical.word(b'i', *number),
+        PointId::Uuid(uuid) => canonical.text(uuid),
+    }
+    match &point.payload {
+        Value::Null => canonical.value(&Value::Object(Map::new()), Numbers::Payload),
+        payload => canonical.value(payload, Numbers::Payload),
+    }
+    let vectors: BTreeMap<&str, &Value> = match &point.vector {
+        Value::Null => BTreeMap::new(),
+        Value::Object(named) => named
+            .iter()
+            .map(|(name, vector)| (name.as_str(), vector))
+            .collect(),
+        unnamed => [("", unnamed)].into(),
+    };
+    let mut sketches = Vec::new();
+    for (name, vector) in vectors {
+        canonical.text(name);
+        let Some(tolerance) = tolerances.get(name) else {
+            canonical.value(vector, Numbers::ExactVector);
+            continue;
+        };
+        canonical.value(vector, Numbers::SketchedVector);
+        sketches.push(sketch(
+            &std::mem::take(&mut canonical.components),
+            *tolerance,
+        ));
+    }
+    PointDigest {
+        hash: hash(&canonical.exact),
+        floats: canonical.floats,
+        sketches,
+    }
+}
+
+impl Canonical {
+    fn word(&mut self, tag: u8, word: u64) {
+        self.exact.push(tag);
+        self.exact.extend(word.to_le_bytes());
+    }
+
+    fn text(&mut self, text: &str) {
+        self.word(b's', text.len() as u64);
+        self.exact.extend(text.as_bytes());
+    }
+
+    fn value(&mut self, value: &Value, numbers: Numbers) {
+        match value {
+            Value::Null => self.exact.push(b'n'),
+            Value::Bool(flag) => self.word(b'b', u64::from(*flag)),
+            Value::String(text) => self.text(text),
+            Value::Number(number) => {
+                let float = number.as_f64().unwrap_or_default();
+                match (numbers, number.as_i64()) {
+                    (Numbers::Payload, Some(integer)) => self.word(b'i', integer.cast_unsigned()),
+                    // Also an integer above `i64::MAX`: it reaches other nodes as a float.
+                    (Numbers::Payload, None) => {
+                        self.exact.push(b'f');
+                        // Adding zero turns -0.0 into 0.0, which Qdrant takes for the same value.
+                        self.floats.push((float + 0.0).to_bits());
+                    }
+                    (Numbers::ExactVector, _) => {
+                        self.exact.push(b'v');
+                        self.exact.extend((float as f32 + 0.0).to_le_bytes());
+                    }
+                    (Numbers::SketchedVector, _) => self.components.push(float as f32),
+                }
+            }
+            Value::Array(items) => {
+                self.word(b'[', items.len() as u64);
+                items.iter().for_each(|item| self.value(item, numbers));
+            }
+            Value::Object(fields) => {
+                self.word(b'{', fields.len() as u64);
+                for (key, field) in fields.iter().collect::<BTreeMap<_, _>>() {
+                    self.text(key);
+                    // The indices of a sparse vector are integers that `f32` cannot hold.
+                    let integers = key == "indices";
+                    self.value(field, if integers { Numbers::Payload } else { numbers });
+                }
+            }
+        }
+    }
+}
+
+fn sketch(components: &[f32], relative_tolerance: f64) -> Sketch {
+    let (mut projections, mut squares) = ([0.0; 8], 0.0);
+    let mut state = 0_u64;
+    for component in components.iter().copied().map(f64::from) {
+        // The high bits of Knuth's linear congruential generator give the signs.
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        for (bit, sum) in (56..).zip(&mut projections) {
+            *sum += if (state >> bit) & 1 == 0 {
+                component
+            } else {
+                -component
+            };
+        }
+        squares += component * component;
+    }
+    Sketch {
+        projections,
+        tolerance: relative_tolerance * f64::sqrt(squares),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn of(payload: Value, vector: Value) -> PointDigest {
+        let point = WholePoint {
+            id: PointId::Num(1),
+            payload,
+            vector,
+        };
+        digest(&point, &[("cosine".to_owned(), 0.002)].into())
+    }
+
+    fn wave(phase: f32) -> Vec<f32> {
+        (0..768_u16)
+            .map(|at| (f32::from(at) * 1.7 + phase).sin() / 19.6)
+            .collect()
+    }
+
+    #[test]
+    fn every_change_that_a_client_can_make_changes_the_digest() {
+        let mut one_component = wave(0.0);
+        one_component[700] += 0.01;
+        let sparse = |index: u32| json!({"s": {"indices": [index], "values": [1.0]}});
+        let payloads = [
+            json!({}),
+            json!({"a": null}),
+            json!({"a": 1}),
+            json!({"a": 1.0}),
+            json!({"a": "1"}),
+            json!({"b": 1}),
+            json!({"a": [1, 2]}),
+            json!({"a": [2, 1]}),
+            json!({"a": [[1], 2]}),
+            json!({"a": 9_007_199_254_740_992_i64}),
+            json!({"a": 9_007_199_254_740_993_i64}),
+            json!({"a": 1_798_000_000.001}),
+            json!({"a": 1_798_000_000.002}),
+        ];
+        let vectors = [
+            json!([1.0, 2.0]),
+            json!([1.0, 2.000_000_2]),
+            json!([[1.0, 2.0]]),
+            json!({"a": [1.0, 2.0]}),
+            json!({"a": [1.0, 2.0], "b": [0.0]}),
+            sparse(1 << 30),
+            sparse((1 << 30) + 1),
+            json!({"cosine": wave(0.0)}),
+            json!({"cosine": wave(0.1)}),
+            json!({"cosine": one_component}),
+            json!({"cosine": [1.0, 0.0]}),
+            json!({"cosine": [0.0, 1.0]}),
+        ];
+        let payloads = payloads.map(|payload| of(payload, Value::Null));
+        let vectors = vectors.map(|vector| of(Value::Null, vector));
+        let all: Vec<_> = payloads.iter().chain(&vectors).enumerate().collect();
+        for (at, one) in &all {
+            for (other_at, other) in &all {
+                assert_eq!(one.matches(other), at == other_at, "{at} and {other_at}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_qdrant_changes_by_itself_is_no_difference() {
+        let parsed = |text| serde_json::from_str::<Value>(text).unwrap();
+        for (one, other) in [
+            (Value::Null, json!({})),
+            (parsed(r#"{"a":1,"b":2}"#), parsed(r#"{"b":2,"a":1}"#)),
+            (json!({"a": u64::MAX}), json!({"a": u64::MAX as f64})),
+            (json!({"a": 0.3}), json!({"a": 0.1 + 0.2})),
+        ] {
+            assert!(
+                of(one.clone(), Value::Null).matches(&of(other, Value::Null)),
+                "{one}"
+            );
+        }
+        // As if rounded to float16 once more.
+        let rounded = wave(0.0)
+            .into_iter()
+            .map(|x| f32::from_bits(x.to_bits() & !0x1fff));
+        for (one, other) in [
+            (json!([1.0]), json!({"": [1]})),
+            (Value::Null, json!({})),
+            (
+                json!({"cosine": wave(0.0)}),
+                json!({"cosine": rounded.collect::<Vec<_>>()}),
+            ),
+        ] {
+            assert!(
+                of(Value::Null, one.clone()).matches(&of(Value::Null, other)),
+                "{one}"
+            );
+        }
+    }
+
+    /// Tasks of other versions compute the same.
+    #[test]
+    fn the_digest_is_stable() {
+        let digest = of(
+            json!({"a": [1, 0.5, "x", true]}),
+            json!({"": [1.5], "cosine": [0.75, 0.25]}),
+        );
+        assert_eq!(digest.hash, 9_910_850_713_428_678_599);
+        assert_eq!(digest.floats, [0.5_f64.to_bits()]);
+        assert_eq!(
+            digest.sketches[0].projections,
+            [1.0, 0.5, -0.5, 0.5, -1.0, 1.0, 1.0, 1.0]
+        );
+    }
+}

@@ -1,0 +1,267 @@
+//! Compares the replicas of every shard point by point, on the leader, and repairs differences.
+//!
+//! Each shard has its own loop ([`shard`]); all loops share one [`throttle`]. `planner::repair::content` makes
+//! the decisions.
+
+pub mod digest;
+mod ranges;
+mod reader;
+mod rewrite;
+mod rules;
+mod shard;
+mod throttle;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use planner::ids::PeerId;
+use planner::names::{CollectionName, ShardRef};
+use planner::repair::cluster_view::ClusterView;
+use qdrant_api::Client;
+use tokio::sync::watch as channel;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::rules::Rules;
+use self::throttle::Throttle;
+use super::compare_copies::{FEW, SOON, UNHURRIED};
+use super::observe_cluster;
+use super::{Clocks, ControllerPlace, Findings, Incomplete};
+use crate::config::RepairMode;
+use crate::discovery::Prober;
+use crate::http::status::{Board, Status};
+
+/// The longest wait before a failed read is retried, or a new shard is noticed.
+const RETRY: Duration = Duration::from_secs(5);
+/// Comparisons keep their position if this task leads again within this time.
+const GRACE: Duration = Duration::from_secs(30);
+
+/// The URI of the internal port of each replica's peer.
+type Replicas = BTreeMap<PeerId, String>;
+
+/// Idle while another task leads.
+pub struct ContentVerifier {
+    /// Asks our own Qdrant.
+    client: Client,
+    prober: Prober,
+    interval: Duration,
+    mode: RepairMode,
+    findings: Findings,
+    leadership: channel::Receiver<Option<ControllerPlace>>,
+    throttle: Throttle,
+    rules: Mutex<BTreeMap<CollectionName, (Instant, Rules)>>,
+}
+
+impl ContentVerifier {
+    /// `interval` is the pause between two full comparisons of a shard.
+    pub fn new(
+        client: Client,
+        prober: Prober,
+        interval: Duration,
+        mode: RepairMode,
+        findings: Findings,
+        leadership: channel::Receiver<Option<ControllerPlace>>,
+    ) -> Self {
+        Self {
+            client: client.with_timeout(digest::TIMEOUT),
+            prober,
+            interval,
+            mode,
+            findings,
+            leadership,
+            throttle: Throttle::default(),
+            rules: Mutex::default(),
+        }
+    }
+
+    /// Keeps one loop running for each replicated shard, until the reconcile loop ends.
+    pub async fn run(self) {
+        let mut leadership = self.leadership.clone();
+        let verifier = Arc::new(self);
+        let mut loops = BTreeMap::new();
+        while leadership.wait_for(Option::is_some).await.is_ok() {
+            verifier.retry_pause().await;
+            let leads = tokio::time::timeout(GRACE, leadership.wait_for(Option::is_some));
+            let leads = leads.await.is_ok();
+            let shards = match leads {
+                true => verifier.replicated_shards(),
+                false => Some(BTreeSet::new()),
+            };
+            if let Some(shards) = shards {
+                verifier.supervise(&mut loops, &shards);
+            }
+        }
+    }
+
+    fn supervise(
+        self: &Arc<Self>,
+        loops: &mut BTreeMap<ShardRef, AbortOnDropHandle<()>>,
+        shards: &BTreeSet<ShardRef>,
+    ) {
+        loops.retain(|shard, _| shards.contains(shard));
+        let collections: BTreeSet<_> = shards.iter().map(|shard| &shard.collection).collect();
+        self.cached_rules()
+            .retain(|name, _| collections.contains(name));
+        self.update_status(|status| {
+            status.compared.retain(|shard, _| shards.contains(shard));
+            for shard in shards {
+                status
+                    .compared
+                    .entry(shard.clone())
+                    .or_insert_with(Instant::now);
+            }
+        });
+        for shard in shards {
+            loops.entry(shard.clone()).or_insert_with(|| {
+                let verify = shard::verify(Arc::clone(self), shard.clone());
+                AbortOnDropHandle::new(tokio::spawn(verify))
+            });
+        }
+    }
+
+    /// `None` while a repair is in progress, or the controller cannot read all collections.
+    fn replicated_shards(&self) -> Option<BTreeSet<ShardRef>> {
+        let board = self.findings.board.borrow();
+        let cluster = board
+            .status
+            .seen
+            .cluster
+            .as_ref()
+            .filter(|_| board.status.complete)?;
+        let shards = cluster.view.known().flat_map(|(name, collection)| {
+            let replicated = collection
+                .shards
+                .iter()
+                .filter(|(_, shard)| shard.copies.len() > 1);
+            replicated.map(|(id, _)| ShardRef {
+                collection: name.clone(),
+                shard: *id,
+            })
+        });
+        Some(shards.collect())
+    }
+
+    /// The pause between two full comparisons of a shard. It grows with the number of collections, so that an
+    /// idle cluster stays idle.
+    fn rest(&self) -> Duration {
+        let board = self.findings.board.borrow();
+        let collections = board
+            .status
+            .seen
+            .cluster
+            .as_ref()
+            .map_or(0, |cluster| cluster.view.known().count());
+        let beyond = u32::try_from(collections.saturating_sub(FEW)).unwrap_or(u32::MAX);
+        self.interval.max(UNHURRIED.saturating_mul(beyond))
+    }
+
+    /// The pause before a known difference is checked again.
+    fn soon(&self) -> Duration {
+        self.interval.min(SOON)
+    }
+
+    async fn retry_pause(&self) {
+        tokio::time::sleep(self.interval.min(RETRY)).await;
+    }
+
+    /// Waits until the shard can be compared.
+    async fn wait_for_replicas(&self, shard: &ShardRef) -> Replicas {
+        loop {
+            let replicas = comparable(&self.findings.board.borrow(), shard);
+            if let Some(replicas) = replicas {
+                return replicas;
+            }
+            self.retry_pause().await;
+        }
+    }
+
+    /// Runs `work`, but cancels it when the shard's replicas change or can no longer be compared.
+    async fn while_unchanged<T>(
+        &self,
+        shard: &ShardRef,
+        replicas: &Replicas,
+        work: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        let mut board = self.findings.board.subscribe();
+        let changed = board.wait_for(|board| comparable(board, shard).as_ref() != Some(replicas));
+        tokio::select! {
+            biased;
+            () = async { drop(changed.await) } => anyhow::bail!("the shard's replicas have changed"),
+            result = work => result,
+        }
+    }
+
+    /// Reads the cluster again, with the marks that the cluster metadata holds.
+    async fn fresh_view(&self) -> anyhow::Result<ClusterView> {
+        let leadership = self.leadership.borrow().clone();
+        let leadership = leadership.ok_or(observe_cluster::SurveyError::NotLeader)?;
+        let clocks = Clocks::default();
+        let (mut view, _) =
+            observe_cluster::survey(&self.client, &leadership, &clocks, Duration::ZERO).await?;
+        Incomplete::read(&self.client).await?.mark(&mut view);
+        Ok(view)
+    }
+
+    /// The rules of a collection, read at most `max_age` ago.
+    async fn rules(&self, collection: &CollectionName, max_age: Duration) -> anyhow::Result<Rules> {
+        let cached = || {
+            let cached = self.cached_rules().get(collection).cloned();
+            cached
+                .filter(|(read, _)| read.elapsed() <= max_age)
+                .map(|(_, rules)| rules)
+        };
+        if let Some(rules) = cached() {
+            return Ok(rules);
+        }
+        let read = async {
+            // Another shard of the collection may have been ahead in the queue.
+            if let Some(rules) = cached() {
+                return Ok(rules);
+            }
+            let rules = Rules::of(&self.client.describe_collection(&collection.0).await?.config);
+            self.cached_rules()
+                .insert(collection.clone(), (Instant::now(), rules.clone()));
+            Ok(rules)
+        };
+        self.throttle.run(throttle::COMPARING, read).await
+    }
+
+    fn cached_rules(&self) -> MutexGuard<'_, BTreeMap<CollectionName, (Instant, Rules)>> {
+        self.rules.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes metrics without waking the board's subscribers.
+    fn update_status(&self, change: impl FnOnce(&mut Status)) {
+        self.findings.board.send_if_modified(|board| {
+            change(&mut board.status);
+            false
+        });
+    }
+}
+
+/// The shard's replicas, if the controller is not paused and has nothing to repair.
+fn comparable(board: &Board, shard: &ShardRef) -> Option<Replicas> {
+    let cluster = board.status.seen.cluster.as_ref()?;
+    let idle = board.status.complete && cluster.view.paused.is_none();
+    active_replicas(&cluster.view, shard).filter(|_| idle)
+}
+
+/// The shard's replicas, if all are Active and none is being transferred or restored.
+fn active_replicas(view: &ClusterView, shard: &ShardRef) -> Option<Replicas> {
+    let collection = view.collection(&shard.collection)?;
+    if collection.resharding
+        || collection
+            .transfers
+            .iter()
+            .any(|transfer| transfer.shard == shard.shard)
+    {
+        return None;
+    }
+    let replicas = view.shard(shard)?.copies.iter().map(|(peer, replica)| {
+        let uri = &view.peers.get(peer)?.uri;
+        replica.is_active().then(|| (*peer, uri.clone()))
+    });
+    replicas
+        .collect::<Option<Replicas>>()
+        .filter(|replicas| replicas.len() > 1)
+}

@@ -1,0 +1,273 @@
+//! Reads the same page from all replicas of a shard, and re-reads the points that differ.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
+use planner::ids::PeerId;
+use planner::names::ShardRef;
+use planner::repair::content::{self, Candidates, Confirmed, STABLE_READS, Values};
+use planner::repair::missing_writes::Ticks;
+use qdrant_api::{Client, PointId};
+use tokio::time::Instant;
+
+use super::digest::{self, PageDigest, PageRequest};
+use super::ranges::IdRange;
+use super::{ContentVerifier, Replicas, throttle};
+use crate::observe::host_of;
+use crate::repair::compare_copies::ticks_of;
+
+/// The size of a page as JSON that the reader aims at: a few milliseconds of work.
+const PAGE_BYTES: usize = 256 << 10;
+/// The points in the first page, while their size is unknown.
+const FIRST_LIMIT: usize = 16;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// The pause before a point is read again.
+const REREAD_PAUSE: Duration = Duration::from_millis(400);
+/// How often, and at which interval, a replica is polled until it has applied its pending writes.
+const POLLS: u32 = 10;
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) struct Reader {
+    pub verifier: Arc<ContentVerifier>,
+    pub shard: ShardRef,
+    /// The throttle's period for pages.
+    pub period: u32,
+    /// The points in the next page.
+    limit: usize,
+    last_read: Option<Instant>,
+}
+
+impl Reader {
+    pub fn new(verifier: Arc<ContentVerifier>, shard: ShardRef) -> Self {
+        Self {
+            verifier,
+            shard,
+            period: throttle::COMPARING,
+            limit: FIRST_LIMIT,
+            last_read: None,
+        }
+    }
+
+    /// Whether the page from `offset` on is identical on all replicas, and where the next page starts.
+    pub async fn is_identical(
+        &mut self,
+        replicas: &Replicas,
+        offset: Option<&PointId>,
+    ) -> Result<(bool, Option<PointId>)> {
+        let pages = self.pages(replicas, offset, false).await?;
+        let mut hashes = pages.iter().map(|page| page.hash);
+        let first = hashes.next();
+        let count = pages.iter().map(|page| page.count).min().unwrap_or(0);
+        self.verifier
+            .update_status(|status| status.compared_points += count as u64);
+        Ok((hashes.all(|hash| Some(hash) == first), next_offset(&pages)))
+    }
+
+    /// Finds the points that differ in the first page of `range`. Returns them with the part of the range that
+    /// the page covers, and the rest.
+    pub async fn confirm(
+        &mut self,
+        replicas: &Replicas,
+        range: &IdRange,
+    ) -> Result<(Confirmed<PointId>, IdRange, Option<IdRange>)> {
+        let (mut differing, next) = self.differing(replicas, range.from.as_ref()).await?;
+        let (page, rest) = range.split(next);
+        differing.retain(|id, _| page.until.as_ref().is_none_or(|until| id < until));
+        if !differing.is_empty() {
+            // A named vector may have been added since the rules were read.
+            self.verifier
+                .rules(&self.shard.collection, REREAD_PAUSE)
+                .await?;
+        }
+        let mut candidates = Candidates::new(differing);
+        for _ in 0..2 * STABLE_READS {
+            let Some((first, last)) = candidates.open_range() else {
+                break;
+            };
+            let drained = self.drain(replicas).await?;
+            tokio::time::sleep(REREAD_PAUSE).await;
+            let (mut differing, mut offset) = (BTreeMap::new(), Some(first.clone()));
+            while let Some(from) = offset.filter(|from| from <= last) {
+                let (more, next) = self.differing(replicas, Some(&from)).await?;
+                differing.extend(more);
+                offset = next;
+            }
+            candidates.reread(differing, drained && !self.hides_points(replicas).await?);
+        }
+        let confirmed = candidates
+            .finish()
+            .context("a replica has pending writes or unoptimized points")?;
+        Ok((confirmed, page, rest))
+    }
+
+    /// A client for the internal port of a replica's peer.
+    pub fn internal(&self, replicas: &Replicas, peer: PeerId) -> Result<Client> {
+        let uri = replicas.get(&peer).context("the peer holds no replica")?;
+        Ok(self.verifier.client.at(uri.parse()?))
+    }
+
+    /// Waits briefly until each replica has received and applied every write that any had received by now.
+    async fn drain(&self, replicas: &Replicas) -> Result<bool> {
+        let before = self.ticks(replicas).await?;
+        let mut polls = 0..POLLS;
+        while !content::caught_up(&before, &self.ticks(replicas).await?) {
+            if polls.next().is_none() {
+                return Ok(false);
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+        for peer in replicas.keys() {
+            let (client, mut polls) = (self.internal(replicas, *peer)?, 0..POLLS);
+            loop {
+                let queue = client
+                    .update_queue(&self.shard.collection.0, self.shard.shard.0)
+                    .await?;
+                if queue.length == 0 && queue.deferred_points == 0 {
+                    break;
+                }
+                if polls.next().is_none() {
+                    return Ok(false);
+                }
+                tokio::time::sleep(POLL_PAUSE).await;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn hides_points(&self, replicas: &Replicas) -> Result<bool> {
+        for peer in replicas.keys() {
+            let client = self.internal(replicas, *peer)?;
+            let queue = client
+                .update_queue(&self.shard.collection.0, self.shard.shard.0)
+                .await?;
+            if queue.deferred_points > 0 {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn ticks(&self, replicas: &Replicas) -> Result<BTreeMap<PeerId, Ticks>> {
+        let mut all = BTreeMap::new();
+        for peer in replicas.keys() {
+            all.insert(
+                *peer,
+                ticks_of(&self.internal(replicas, *peer)?, &self.shard).await?,
+            );
+        }
+        Ok(all)
+    }
+
+    /// The points that differ in one read of a page, and where the next page starts.
+    async fn differing(
+        &mut self,
+        replicas: &Replicas,
+        offset: Option<&PointId>,
+    ) -> Result<(BTreeMap<PointId, Values>, Option<PointId>)> {
+        let pages = self.pages(replicas, offset, true).await?;
+        let next = next_offset(&pages);
+        let absent: Values = replicas.keys().map(|peer| (*peer, None)).collect();
+        let mut points: BTreeMap<PointId, Values> = BTreeMap::new();
+        for (peer, page) in replicas.keys().zip(pages) {
+            for (id, digest) in page.points {
+                points
+                    .entry(id)
+                    .or_insert_with(|| absent.clone())
+                    .insert(*peer, Some(digest));
+            }
+        }
+        points.retain(|id, values| {
+            next.as_ref().is_none_or(|next| id < next) && !content::agree(values)
+        });
+        Ok((points, next))
+    }
+
+    /// The page of each replica, in the order of `replicas`.
+    async fn pages(
+        &mut self,
+        replicas: &Replicas,
+        offset: Option<&PointId>,
+        detailed: bool,
+    ) -> Result<Vec<PageDigest>> {
+        let verifier = Arc::clone(&self.verifier);
+        let rules = verifier
+            .rules(&self.shard.collection, verifier.interval)
+            .await?;
+        if let Some(last) = self.last_read {
+            tokio::time::sleep_until(last + rules.gap).await;
+        }
+        let limit = u32::try_from(self.limit)
+            .unwrap_or(u32::MAX)
+            .min(rules.max_points);
+        let requests = replicas.iter().map(|(peer, uri)| {
+            let request = PageRequest {
+                peer: *peer,
+                shard: self.shard.clone(),
+                offset: offset.cloned(),
+                limit: NonZeroU32::new(limit).unwrap_or(NonZeroU32::MIN),
+                tolerances: rules.tolerances.clone(),
+                detailed,
+            };
+            request_page(&verifier, uri, request)
+        });
+        let requests: Vec<_> = requests.collect();
+        let pages = verifier
+            .throttle
+            .run(self.period, try_join_all(requests))
+            .await;
+        self.last_read = Some(Instant::now());
+        let pages = pages?;
+        let point_bytes = pages
+            .iter()
+            .filter_map(|page| page.bytes.checked_div(page.count));
+        if let Some(bytes) = point_bytes.max() {
+            self.limit = PAGE_BYTES / bytes.max(1);
+        }
+        Ok(pages)
+    }
+}
+
+/// A shard's loop ends by being cancelled, and its alarm ends with it.
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.verifier.findings.forget_content(&self.shard);
+    }
+}
+
+/// Replicas that hold different ids end their pages at different places. Only the ids before the first of them
+/// were read from all.
+fn next_offset(pages: &[PageDigest]) -> Option<PointId> {
+    pages.iter().filter_map(|page| page.next.clone()).min()
+}
+
+async fn request_page(
+    verifier: &ContentVerifier,
+    uri: &str,
+    request: PageRequest,
+) -> Result<PageDigest> {
+    let peer = request.peer;
+    let host = host_of(uri).with_context(|| format!("the address of peer {peer} is unknown"))?;
+    let body = serde_json::to_vec(&request)?;
+    let response = verifier
+        .prober
+        .post(host, digest::ROUTE, body, digest::TIMEOUT)
+        .await;
+    let response = response.with_context(|| format!("peer {peer} is unreachable"))?;
+    let code = response.code();
+    let body = response.whole(MAX_RESPONSE_BYTES).await?;
+    let body = body.with_context(|| format!("the digests of peer {peer} are too large"))?;
+    ensure!(
+        code != 404,
+        "peer {peer} runs an older version that computes no digests"
+    );
+    ensure!(
+        code == 200,
+        "peer {peer} returns HTTP {code}: {}",
+        String::from_utf8_lossy(&body).trim()
+    );
+    Ok(serde_json::from_slice(&body)?)
+}

@@ -1,0 +1,99 @@
+//! What a collection's configuration means for reading and comparing its points.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::digest::{MAX_POINTS, Tolerances};
+
+/// Qdrant normalises a cosine vector again when it moves the point to another segment or streams it to another
+/// replica, with instructions that depend on the CPU.
+const COSINE: f64 = 1e-5;
+/// A float16 vector is then also rounded again, by up to 2^-10 in each component.
+const COSINE_FLOAT16: f64 = 2e-3;
+/// A turbo4 vector that was decoded and encoded again can differ by its quantization error.
+const TURBO4: f64 = 0.2;
+/// The share of strict mode's `read_rate_limit` that the comparison may use.
+const RATE_SHARE: f64 = 0.05;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Rules {
+    pub tolerances: Tolerances,
+    /// The most points in one page.
+    pub max_points: u32,
+    /// The least time between two pages of one shard.
+    pub gap: Duration,
+}
+
+impl Rules {
+    /// `config` is as `GET /collections/{name}` returns it.
+    pub fn of(config: &Value) -> Self {
+        let vectors = config.pointer("/params/vectors");
+        let unnamed = vectors.filter(|vectors| vectors.get("size").is_some_and(Value::is_number));
+        let named = vectors
+            .filter(|_| unnamed.is_none())
+            .and_then(Value::as_object);
+        let named = named
+            .into_iter()
+            .flatten()
+            .map(|(name, params)| (name.as_str(), params));
+        let vectors = named.chain(unnamed.map(|params| ("", params)));
+        let tolerances =
+            vectors.filter_map(|(name, params)| Some((name.to_owned(), tolerance(params)?)));
+        let strict = config.get("strict_mode_config");
+        let strict = strict.filter(|strict| strict.get("enabled") == Some(&Value::Bool(true)));
+        let limit = |name| u32::try_from(strict?.get(name)?.as_u64()?.max(1)).ok();
+        let gap = |per_minute| Duration::from_secs_f64(60.0 / (f64::from(per_minute) * RATE_SHARE));
+        Self {
+            tolerances: tolerances.collect(),
+            max_points: limit("max_query_limit").map_or(MAX_POINTS, |most| most.min(MAX_POINTS)),
+            gap: limit("read_rate_limit").map_or(Duration::ZERO, gap),
+        }
+    }
+}
+
+fn tolerance(params: &Value) -> Option<f64> {
+    let text = |name| params.get(name).and_then(Value::as_str);
+    match (text("distance"), text("datatype")) {
+        (_, Some("turbo4")) => Some(TURBO4),
+        (_, Some("uint8")) => None,
+        (Some("Cosine"), Some("float16")) => Some(COSINE_FLOAT16),
+        (Some("Cosine"), _) => Some(COSINE),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_vectors_that_qdrant_re_encodes_have_a_tolerance() {
+        let of = |vectors| Rules::of(&json!({"params": {"vectors": vectors}})).tolerances;
+        assert_eq!(
+            of(json!({"size": 4, "distance": "Cosine"})),
+            [(String::new(), COSINE)].into()
+        );
+        let named = json!({
+            "size": {"size": 4, "distance": "Cosine", "datatype": "float16"},
+            "euclid": {"size": 4, "distance": "Euclid", "datatype": "float16"},
+            "turbo": {"size": 4, "distance": "Dot", "datatype": "turbo4"},
+        });
+        let expected = [
+            ("size".to_owned(), COSINE_FLOAT16),
+            ("turbo".to_owned(), TURBO4),
+        ];
+        assert_eq!(of(named), expected.into());
+    }
+
+    #[test]
+    fn strict_mode_bounds_the_size_and_rate_of_pages_while_it_is_enabled() {
+        for (enabled, expected) in [(true, (50, 2)), (false, (MAX_POINTS, 0))] {
+            let strict = json!({"enabled": enabled, "max_query_limit": 50, "read_rate_limit": 600});
+            let rules = Rules::of(&json!({"strict_mode_config": strict}));
+            assert_eq!((rules.max_points, rules.gap.as_secs()), expected);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The comparison of one shard: a scan of all pages, then a vote on the pages that were not identical.
+//!
+//! Pages that were identical stay so through any transfer, so the scan continues after an interruption. The
+//! vote authorises repairs, so it starts again whenever the replicas change.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use planner::names::ShardRef;
+use planner::repair::cluster_view::ClusterView;
+use planner::repair::content::{Confirmed, Replaced, Tally, Verdict};
+use planner::repair::missing_writes::IncompleteCopies;
+use qdrant_api::PointId;
+
+use super::ranges::{self, IdRange};
+use super::reader::Reader;
+use super::{ContentVerifier, Replicas, active_replicas, rewrite, throttle};
+use crate::config::RepairMode;
+use crate::events;
+use crate::http::status::Board;
+
+pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
+    let mut reader = Reader::new(Arc::clone(&verifier), shard.clone());
+    let mut replaced = Replaced::new();
+    tokio::time::sleep(verifier.soon()).await;
+    loop {
+        let start = Instant::now();
+        let mut scan = scan(&mut reader).await;
+        // Known differences are checked again without a new scan, but not for ever: others may have appeared.
+        let next_scan = Instant::now() + start.elapsed().max(verifier.rest());
+        let mut verdict = resolve(&mut reader, &mut scan, &mut replaced).await;
+        verifier.update_status(|status| {
+            status
+                .compared
+                .entry(shard.clone())
+                .and_modify(|at| *at = Instant::now());
+        });
+        while verdict != Verdict::Equal && Instant::now() < next_scan {
+            if !matches!(verdict, Verdict::Rewrite(_)) {
+                tokio::time::sleep(verifier.soon()).await;
+            }
+            verdict = resolve(&mut reader, &mut scan, &mut replaced).await;
+        }
+        if verdict == Verdict::Equal {
+            tokio::time::sleep(verifier.rest()).await;
+        }
+    }
+}
+
+struct Scan {
+    /// The ranges in which the replicas were not identical, perhaps only because of writes in flight.
+    suspects: Vec<IdRange>,
+    /// The replicas' marks when the scan began.
+    marks: IncompleteCopies,
+}
+
+async fn scan(reader: &mut Reader) -> Scan {
+    reader.period = throttle::COMPARING;
+    let marks =
+        shown_marks(&reader.verifier.findings.board.borrow(), &reader.shard).unwrap_or_default();
+    let (mut suspects, mut rest) = (Vec::new(), Some(IdRange::default()));
+    while let Some(range) = &rest {
+        let replicas = reader.verifier.wait_for_replicas(&reader.shard).await;
+        match reader.is_identical(&replicas, range.from.as_ref()).await {
+            Ok((identical, next)) => {
+                let (page, after) = range.split(next);
+                if !identical {
+                    ranges::push(&mut suspects, page);
+                }
+                rest = after;
+            }
+            Err(error) => postpone(reader, &error).await,
+        }
+    }
+    Scan { suspects, marks }
+}
+
+/// Votes on the suspects and acts on the verdict. Only the ranges that were not equal remain suspects.
+async fn resolve(reader: &mut Reader, scan: &mut Scan, replaced: &mut Replaced) -> Verdict {
+    let (verifier, shard) = (Arc::clone(&reader.verifier), reader.shard.clone());
+    loop {
+        let replicas = verifier.wait_for_replicas(&shard).await;
+        let attempt = vote_and_act(reader, &replicas, scan, replaced);
+        match verifier.while_unchanged(&shard, &replicas, attempt).await {
+            Ok(verdict) => return verdict,
+            Err(error) => postpone(reader, &error).await,
+        }
+    }
+}
+
+async fn vote_and_act(
+    reader: &mut Reader,
+    replicas: &Replicas,
+    scan: &mut Scan,
+    replaced: &mut Replaced,
+) -> Result<Verdict> {
+    let (verifier, shard) = (Arc::clone(&reader.verifier), reader.shard.clone());
+    let marks = shown_marks(&verifier.findings.board.borrow(), &shard);
+    let marks = marks.context("this task no longer leads")?;
+    let mut tally = Tally::new(
+        replicas.keys().copied().collect(),
+        marks.clone(),
+        &scan.marks,
+    );
+    let mut unequal = Vec::new();
+    for range in &scan.suspects {
+        let mut rest = Some(range.clone());
+        while let Some(range) = rest {
+            let (points, page, after) = confirm(reader, replicas, &range).await;
+            tally.add(&points, name);
+            if !points.differing.is_empty() || !points.changing.is_empty() {
+                ranges::push(&mut unequal, page);
+            }
+            rest = after;
+        }
+    }
+    scan.suspects = unequal;
+    if tally.differs() {
+        let view = verifier.fresh_view().await?;
+        let unchanged = active_replicas(&view, &shard).as_ref() == Some(replicas)
+            && marks_of(&view, &shard) == marks;
+        ensure!(
+            unchanged,
+            "the shard's replicas or their marks changed during the vote"
+        );
+    }
+    let verdict = tally.verdict(replaced);
+    verifier
+        .findings
+        .content(&shard, tally.differs().then(|| tally.to_string()));
+    if matches!(verdict, Verdict::Rewrite(_)) && verifier.mode == RepairMode::DryRun {
+        return Ok(Verdict::Alarm);
+    }
+    reader.period = match verdict {
+        Verdict::Rewrite(_) => throttle::REPAIRING,
+        _ => throttle::COMPARING,
+    };
+    verifier.findings.mark(&shard, tally.marks(&verdict));
+    match &verdict {
+        Verdict::Equal => replaced.clear(),
+        Verdict::Replace(outvoted) => replaced.extend(outvoted),
+        Verdict::Rewrite(target) => {
+            if let Err(error) = rewrite::replica(reader, replicas, *target, &scan.suspects).await {
+                reader.period = throttle::COMPARING;
+                tracing::warn!(
+                    event = events::REPAIR_FAILED,
+                    "Cannot rewrite the outvoted points of shard {shard} on peer {target}; retrying later: {error:#}"
+                );
+                tokio::time::sleep(verifier.soon()).await;
+            }
+        }
+        Verdict::Inconclusive | Verdict::Alarm => {}
+    }
+    Ok(verdict)
+}
+
+/// [`Reader::confirm`], retried until it succeeds.
+async fn confirm(
+    reader: &mut Reader,
+    replicas: &Replicas,
+    range: &IdRange,
+) -> (Confirmed<PointId>, IdRange, Option<IdRange>) {
+    loop {
+        match reader.confirm(replicas, range).await {
+            Ok(confirmed) => return confirmed,
+            Err(error) => postpone(reader, &error).await,
+        }
+    }
+}
+
+/// Failures are normal during a rolling update or under load. If they last, the shard's age metric grows.
+async fn postpone(reader: &Reader, error: &anyhow::Error) {
+    tracing::debug!("Comparison of shard {} postponed: {error:#}", reader.shard);
+    reader.verifier.retry_pause().await;
+}
+
+/// The marks as of the controller's last iteration.
+pub(super) fn shown_marks(board: &Board, shard: &ShardRef) -> Option<IncompleteCopies> {
+    Some(marks_of(&board.status.seen.cluster.as_ref()?.view, shard))
+}
+
+pub(super) fn marks_of(view: &ClusterView, shard: &ShardRef) -> IncompleteCopies {
+    let replicas = view
+        .shard(shard)
+        .into_iter()
+        .flat_map(|shard| &shard.copies);
+    replicas
+        .filter_map(|(peer, replica)| Some((*peer, replica.lacks?)))
+        .collect()
+}
+
+fn name(id: &PointId) -> String {
+    match id {
+        PointId::Num(number) => number.to_string(),
+        PointId::Uuid(uuid) => uuid.clone(),
+    }
+}

@@ -1,0 +1,61 @@
+//! Limits the share of time in which the comparison reads, over all shards together.
+
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// Reads take one part in this many of the time. A busy Qdrant answers more slowly and is so read less often.
+pub(super) const COMPARING: u32 = 50;
+/// The same while outvoted points are rewritten: clients read wrong values until that ends.
+pub(super) const REPAIRING: u32 = 5;
+/// Unused time is saved up to this, so that a small shard is compared without pauses.
+const CREDIT: Duration = Duration::from_secs(15);
+/// The longest pause that one read causes, even if it timed out.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// Runs reads one at a time, in the order of their arrival: a large shard does not hold up the others.
+#[derive(Debug, Default)]
+pub(super) struct Throttle {
+    next: Mutex<Option<Instant>>,
+}
+
+impl Throttle {
+    pub async fn run<T>(&self, period: u32, read: impl Future<Output = T>) -> T {
+        let mut next = self.next.lock().await;
+        if let Some(next) = *next {
+            tokio::time::sleep_until(next).await;
+        }
+        let start = Instant::now();
+        let result = read.await;
+        let cost = (start.elapsed() * period).min(LONGEST_PAUSE);
+        let earliest = start.checked_sub(CREDIT).unwrap_or(start);
+        *next = Some(next.map_or(earliest, |next| next.max(earliest)) + cost);
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_take_two_percent_of_the_time_once_the_credit_is_used() {
+        let throttle = Throttle::default();
+        let reads = async |count| {
+            let start = Instant::now();
+            for _ in 0..count {
+                throttle
+                    .run(COMPARING, async {
+                        tokio::time::sleep(Duration::from_millis(10)).await
+                    })
+                    .await;
+            }
+            start.elapsed().as_millis()
+        };
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        assert_eq!(reads(20).await, 200);
+        reads(20).await;
+        assert_eq!(reads(100).await, 50_000);
+    }
+}

@@ -1,0 +1,110 @@
+//! Publishes what the comparisons of clocks and of content find: to the status, the alarms and the controller.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use planner::names::ShardRef;
+use planner::repair::missing_writes::{ComparedCopies, MissingData};
+use serde_json::{Value, json};
+use tokio::sync::watch as channel;
+
+use crate::events;
+use crate::http::status::Board;
+
+/// A description of the difference of each shard.
+pub(super) type Differences = BTreeMap<ShardRef, String>;
+
+/// Shared by both comparisons.
+#[derive(Clone)]
+pub struct Findings {
+    pub(super) board: channel::Sender<Board>,
+    current: Arc<Mutex<Current>>,
+}
+
+#[derive(Default)]
+struct Current {
+    suspect: Differences,
+    behind: Differences,
+    content: Differences,
+}
+
+impl Findings {
+    /// Starts with no findings.
+    pub fn new(board: channel::Sender<Board>) -> Self {
+        Self {
+            board,
+            current: Arc::default(),
+        }
+    }
+
+    /// Replaces the findings of the comparison of clocks.
+    pub(super) fn clocks(&self, suspect: Differences, behind: Differences) {
+        self.update(|current| (current.suspect, current.behind) = (suspect, behind));
+    }
+
+    /// Replaces the finding about one shard's content, and logs a change.
+    pub(super) fn content(&self, shard: &ShardRef, difference: Option<String>) {
+        self.update(|current| match difference {
+            Some(text) if current.content.get(shard) == Some(&text) => {}
+            Some(text) => {
+                tracing::error!(event = events::DIVERGENCE_FOUND, "shard {shard}: {text}");
+                current.content.insert(shard.clone(), text);
+            }
+            None if current.content.remove(shard).is_some() => {
+                tracing::info!(
+                    event = events::DIVERGENCE_OVER,
+                    "shard {shard}: no point differs"
+                );
+            }
+            None => {}
+        });
+    }
+
+    /// Drops the finding about a shard that this task no longer compares.
+    pub(super) fn forget_content(&self, shard: &ShardRef) {
+        self.update(|current| drop(current.content.remove(shard)));
+    }
+
+    /// Hands marks to the controller's next iteration. They replace earlier ones that it has not taken yet, unless
+    /// those report missing writes.
+    pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedCopies) {
+        self.board.send_if_modified(|board| {
+            let pending = board.status.lacks.entry(shard.clone()).or_default();
+            let behind = pending
+                .values()
+                .any(|mark| *mark == Some(MissingData::Writes));
+            for (peer, mark) in marks {
+                let earlier = pending.get(&peer).copied().flatten().filter(|_| behind);
+                pending.insert(peer, mark.max(earlier));
+            }
+            false
+        });
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Current)) {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut current);
+        let mut diverged = current.behind.clone();
+        for (shard, text) in &current.content {
+            let entry = diverged.entry(shard.clone());
+            entry
+                .and_modify(|clocks| *clocks = format!("{clocks}; {text}"))
+                .or_insert_with(|| text.clone());
+        }
+        let lines = |all: &Differences| -> Vec<String> {
+            all.iter()
+                .map(|(shard, text)| format!("{shard}: {text}"))
+                .collect()
+        };
+        let (suspect, diverged) = (lines(&current.suspect), lines(&diverged));
+        let divergence = match suspect.is_empty() && diverged.is_empty() {
+            true => Value::Null,
+            false => json!({ "suspect": suspect, "diverged": diverged }),
+        };
+        self.board.send_if_modified(|board| {
+            let changed = board.status.divergence != divergence;
+            (board.status.divergence, board.status.diverged) = (divergence, diverged);
+            changed
+        });
+    }
+}

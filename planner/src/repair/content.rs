@@ -1,0 +1,382 @@
+//! Decides whether the replicas of a shard hold the same points, and how a difference is repaired.
+//!
+//! * A point *differs* only if [`STABLE_READS`] reads in a row show the same differing values, and between
+//!   them every replica applied all writes that any of them had received ([`Candidates`]). A replica that is
+//!   ahead by its clocks is therefore never outvoted.
+//! * More than half of the replicas win the [`vote`] on a point.
+//! * The votes on all points give the [`Verdict`].
+
+use core::fmt;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::PeerId;
+use crate::repair::missing_writes::{ComparedCopies, IncompleteCopies, MissingData, Ticks};
+
+/// A difference must be read this many times in a row.
+pub const STABLE_READS: u32 = 3;
+/// Up to this many outvoted points of a replica are overwritten one by one. A transfer would move the whole
+/// shard, and with it any point that went wrong on its source since the scan read it.
+pub const FEW_POINTS: u64 = 1000;
+/// Qdrant stores payloads as JSON and does not parse floats exactly, so each rewrite of a segment can move a
+/// float by a few units in the last place.
+const FLOAT_DRIFT: u64 = 64;
+/// How many points without a majority an alarm names.
+const NAMED_UNDECIDED: usize = 20;
+/// How many outvoted points of each replica an alarm names.
+const NAMED_OUTVOTED: usize = 3;
+
+/// What one replica holds for one point. Tasks send it to each other.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PointDigest {
+    /// A hash of everything that Qdrant preserves exactly, the id included.
+    pub hash: u64,
+    /// The bits of the payload's floats.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub floats: Vec<u64>,
+    /// The vectors that Qdrant may re-encode.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sketches: Vec<Sketch>,
+}
+
+/// Random projections of a vector. The root mean square of the difference between two sketches estimates the
+/// distance between their vectors.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sketch {
+    /// Sums of the components, each with its own fixed sequence of signs.
+    pub projections: [f64; 8],
+    /// The distance that re-encoding can explain.
+    pub tolerance: f64,
+}
+
+impl PointDigest {
+    /// Whether both are the same point, up to Qdrant's own rounding.
+    pub fn matches(&self, other: &Self) -> bool {
+        let mut floats = self.floats.iter().zip(&other.floats);
+        let mut sketches = self.sketches.iter().zip(&other.sketches);
+        // The hash covers the numbers of floats and sketches.
+        self.hash == other.hash
+            && floats.all(|(ours, theirs)| ours.abs_diff(*theirs) <= FLOAT_DRIFT)
+            && sketches.all(|(ours, theirs)| ours.matches(theirs))
+    }
+}
+
+impl Sketch {
+    fn matches(&self, other: &Self) -> bool {
+        let pairs = self.projections.iter().zip(&other.projections);
+        let squares: f64 = pairs.map(|(ours, theirs)| (ours - theirs).powi(2)).sum();
+        (squares / self.projections.len() as f64).sqrt() <= self.tolerance.max(other.tolerance)
+    }
+}
+
+/// One point on every replica; `None` where it is absent.
+pub type Values = BTreeMap<PeerId, Option<PointDigest>>;
+
+/// The replicas that do not hold this value.
+fn dissenters(values: &Values, value: Option<&PointDigest>) -> BTreeSet<PeerId> {
+    let differs = |other: &Option<PointDigest>| match (value, other) {
+        (Some(value), Some(other)) => !value.matches(other),
+        (value, other) => value.is_some() != other.is_some(),
+    };
+    let differing = values.iter().filter(|(_, other)| differs(other));
+    differing.map(|(peer, _)| *peer).collect()
+}
+
+/// Whether all replicas hold the same value.
+pub fn agree(values: &Values) -> bool {
+    let mut all = values.values();
+    all.any(|value| dissenters(values, value.as_ref()).is_empty())
+}
+
+/// The result of a vote on one point.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Majority {
+    /// An unmarked replica that holds the majority's value.
+    pub source: PeerId,
+    /// The replicas that hold another value.
+    pub outvoted: BTreeSet<PeerId>,
+}
+
+/// The majority on one point, if there is one. Marked replicas cannot form a majority by themselves: one may
+/// have been transferred from the other.
+pub fn vote(values: &Values, marks: &IncompleteCopies) -> Option<Majority> {
+    let unmarked = values.iter().filter(|(peer, _)| !marks.contains_key(peer));
+    let mut options = unmarked.map(|(peer, value)| Majority {
+        source: *peer,
+        outvoted: dissenters(values, value.as_ref()),
+    });
+    options.find(|option| option.outvoted.len() * 2 < values.len())
+}
+
+/// Whether every replica has `now` received each write that any replica had received `before`.
+pub fn caught_up(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -> bool {
+    let mut received = before.values().flatten();
+    before.keys().eq(now.keys())
+        && received.all(|(clock, tick)| {
+            now.values()
+                .all(|ticks| ticks.get(clock).unwrap_or(&0) >= tick)
+        })
+}
+
+/// Points that differed in one read, while they are read again.
+#[derive(Clone, Debug)]
+pub struct Candidates<Id> {
+    points: BTreeMap<Id, Candidate>,
+}
+
+#[derive(Clone, Debug)]
+struct Candidate {
+    values: Values,
+    /// Reads in a row that showed `values`, with no write pending between them.
+    reads: u32,
+    changed: bool,
+}
+
+/// The outcome of re-reading some points.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Confirmed<Id> {
+    /// The points that differ.
+    pub differing: BTreeMap<Id, Values>,
+    /// The points that clients wrote so often that no read showed them equal or stable.
+    pub changing: BTreeSet<Id>,
+}
+
+impl<Id: Ord> Candidates<Id> {
+    /// Starts with the points that differ in a first read.
+    pub fn new(differing: BTreeMap<Id, Values>) -> Self {
+        let first = |(id, values)| {
+            (
+                id,
+                Candidate {
+                    values,
+                    reads: 1,
+                    changed: false,
+                },
+            )
+        };
+        Self {
+            points: differing.into_iter().map(first).collect(),
+        }
+    }
+
+    /// The first and the last id to read again; `None` when no further read is needed.
+    pub fn open_range(&self) -> Option<(&Id, &Id)> {
+        let open = self.points.values().any(|point| point.reads < STABLE_READS);
+        let mut ids = self.points.keys().filter(|_| open);
+        let first = ids.next()?;
+        Some((first, ids.next_back().unwrap_or(first)))
+    }
+
+    /// Records the points that differ in another read of [`Self::open_range`]. `drained` says that since the
+    /// previous read every replica has applied all earlier writes, and hides no points.
+    pub fn reread(&mut self, mut differing: BTreeMap<Id, Values>, drained: bool) {
+        self.points.retain(|id, point| {
+            let Some(values) = differing.remove(id) else {
+                return false;
+            };
+            let same = values == point.values;
+            point.reads = if same && drained { point.reads + 1 } else { 1 };
+            point.changed |= !same;
+            point.values = values;
+            true
+        });
+    }
+
+    /// The outcome; `None` if a point that no client wrote may still be waiting for a pending write.
+    pub fn finish(self) -> Option<Confirmed<Id>> {
+        let (mut differing, mut changing) = (BTreeMap::new(), BTreeSet::new());
+        for (id, point) in self.points {
+            if point.reads >= STABLE_READS {
+                differing.insert(id, point.values);
+            } else if point.changed {
+                changing.insert(id);
+            } else {
+                return None;
+            }
+        }
+        Some(Confirmed {
+            differing,
+            changing,
+        })
+    }
+}
+
+/// Some points of a shard, in bounded memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Points {
+    count: u64,
+    named: Vec<String>,
+    /// Identifies the points and their values.
+    checksum: u64,
+}
+
+impl Points {
+    fn add(&mut self, id: &str, hash: u64, most_named: usize) {
+        self.count += 1;
+        self.checksum = self.checksum.wrapping_add(hash);
+        if self.named.len() < most_named {
+            self.named.push(id.to_owned());
+        }
+    }
+}
+
+/// The votes on all points of a shard that differ.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tally {
+    replicas: BTreeSet<PeerId>,
+    marks: IncompleteCopies,
+    outvoted: BTreeMap<PeerId, Points>,
+    undecided: Points,
+    changing: usize,
+    /// A replica was found behind by its clocks after the scan had begun.
+    outdated: bool,
+}
+
+/// For each replica that was sent to be replaced, a checksum of the points on which it was outvoted.
+pub type Replaced = BTreeMap<PeerId, u64>;
+
+/// What to do about a shard after all of its points were compared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// All replicas hold the same points.
+    Equal,
+    /// No point differs, but some were written too often to compare, or writes were missed during the scan.
+    Inconclusive,
+    /// Many points differ, and another replica is in the majority on all of them: transfers replace these.
+    Replace(Replaced),
+    /// Few points differ, or a transfer would destroy a value that was not outvoted. This replica's outvoted
+    /// points are overwritten one by one.
+    Rewrite(PeerId),
+    /// Points differ, and the vote authorises no repair.
+    Alarm,
+}
+
+impl Tally {
+    /// An empty tally for these replicas, with their marks now and when the scan of all points began.
+    pub fn new(
+        replicas: BTreeSet<PeerId>,
+        marks: IncompleteCopies,
+        at_scan: &IncompleteCopies,
+    ) -> Self {
+        let new = |(peer, mark)| mark == &MissingData::Writes && at_scan.get(peer) != Some(mark);
+        let outdated = marks.iter().any(new);
+        Self {
+            replicas,
+            marks,
+            outvoted: BTreeMap::new(),
+            undecided: Points::default(),
+            changing: 0,
+            outdated,
+        }
+    }
+
+    /// Counts the votes on more points. `name` gives an id as users write it.
+    pub fn add<Id>(&mut self, points: &Confirmed<Id>, name: impl Fn(&Id) -> String) {
+        self.changing += points.changing.len();
+        for (id, values) in &points.differing {
+            let id = name(id);
+            let Some(majority) = vote(values, &self.marks) else {
+                self.undecided.add(&id, 0, NAMED_UNDECIDED);
+                continue;
+            };
+            let hash = |peer| Some(values.get(peer)?.as_ref()?.hash);
+            for peer in &majority.outvoted {
+                let hash = hash(&majority.source).or(hash(peer)).unwrap_or_default();
+                self.outvoted
+                    .entry(*peer)
+                    .or_default()
+                    .add(&id, hash, NAMED_OUTVOTED);
+            }
+        }
+    }
+
+    /// Whether any point differs.
+    pub fn differs(&self) -> bool {
+        !self.outvoted.is_empty() || self.undecided.count > 0
+    }
+
+    /// Decides the repair. `replaced` holds the earlier [`Verdict::Replace`]s since the shard was last equal.
+    pub fn verdict(&self, replaced: &Replaced) -> Verdict {
+        if !self.differs() {
+            return if self.changing == 0 && !self.outdated {
+                Verdict::Equal
+            } else {
+                Verdict::Inconclusive
+            };
+        }
+        // Clocks win over the vote: the minority may be the only holder of an acknowledged write.
+        if self.marks.values().any(|mark| *mark == MissingData::Writes) {
+            return Verdict::Alarm;
+        }
+        let few = self
+            .outvoted
+            .values()
+            .all(|points| points.count <= FEW_POINTS);
+        if few || self.undecided.count > 0 || self.outvoted.len() == self.replicas.len() {
+            // Finish an interrupted rewrite before marking another replica.
+            let order = |(peer, points): &(&PeerId, &Points)| {
+                (!self.marks.contains_key(peer), points.count)
+            };
+            let first = self.outvoted.iter().min_by_key(order);
+            return first.map_or(Verdict::Alarm, |(peer, _)| Verdict::Rewrite(*peer));
+        }
+        // A transfer that left the same points different would do so again, endlessly.
+        let futile = |(peer, points): (&PeerId, &Points)| {
+            replaced.get(peer) == Some(&points.checksum)
+                && self.marks.get(peer) != Some(&MissingData::Points)
+        };
+        if self.outvoted.iter().any(futile) {
+            return Verdict::Alarm;
+        }
+        let outvoted = self.outvoted.iter();
+        Verdict::Replace(
+            outvoted
+                .map(|(peer, points)| (*peer, points.checksum))
+                .collect(),
+        )
+    }
+
+    /// The marks that carry out a verdict.
+    pub fn marks(&self, verdict: &Verdict) -> ComparedCopies {
+        let replicas = self.replicas.iter().copied();
+        match verdict {
+            Verdict::Equal => replicas.map(|peer| (peer, None)).collect(),
+            Verdict::Replace(outvoted) => {
+                let mark = |peer| outvoted.contains_key(&peer).then_some(MissingData::Points);
+                replicas.map(|peer| (peer, mark(peer))).collect()
+            }
+            Verdict::Rewrite(peer) => [(*peer, Some(MissingData::Unclear))].into(),
+            Verdict::Inconclusive | Verdict::Alarm => ComparedCopies::new(),
+        }
+    }
+}
+
+impl fmt::Display for Points {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let noun = if self.count == 1 { "point" } else { "points" };
+        let more = if self.count > self.named.len() as u64 {
+            ", …"
+        } else {
+            ""
+        };
+        write!(f, "{} {noun} ({}{more})", self.count, self.named.join(", "))
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let undecided =
+            (self.undecided.count > 0).then(|| format!("no majority on {}", self.undecided));
+        let outvoted = self.outvoted.iter();
+        let outvoted =
+            outvoted.map(|(peer, points)| format!("peer {peer} is outvoted on {points}"));
+        f.write_str(
+            &undecided
+                .into_iter()
+                .chain(outvoted)
+                .collect::<Vec<_>>()
+                .join("; "),
+        )
+    }
+}

@@ -1,0 +1,48 @@
+//! The precondition for overwriting single points of an Active replica.
+
+use super::copies::{known_shard, readable, under_way};
+use super::{Refusal, changes_allowed};
+use crate::ids::PeerId;
+use crate::names::ShardRef;
+use crate::repair::cluster_view::{ClusterView, Copy, Peer};
+use crate::repair::missing_writes::MissingData;
+
+/// May outvoted points on `to` be overwritten with their values on `from`?
+///
+/// The overwrite can undo a client's concurrent write on `to`, until the next read finds that. So `to` must
+/// already be marked in the cluster metadata, which keeps it from being a source or outvoting another replica.
+/// And all replicas, at least three, must be Active, so that two others take that write.
+///
+/// # Errors
+/// The reason against it.
+pub fn may_rewrite(
+    view: &ClusterView,
+    shard: &ShardRef,
+    from: PeerId,
+    to: PeerId,
+) -> Result<(), Refusal> {
+    changes_allowed(view)?;
+    let collection = readable(view, &shard.collection)?;
+    let replicas = &known_shard(collection, shard)?.copies;
+    if let Some(transfer) = collection.transfers.iter().find(|t| t.shard == shard.shard) {
+        return Err(under_way(&shard.collection, transfer));
+    }
+    let intact = |(peer, replica): (&PeerId, &Copy)| {
+        replica.is_active()
+            && replica.lacks != Some(MissingData::Writes)
+            && view.peers.get(peer).is_some_and(Peer::stays)
+    };
+    if replicas.len() < 3 || !replicas.iter().all(intact) {
+        return Err(Refusal::NotWhole(shard.clone()));
+    }
+    if replicas
+        .get(&from)
+        .ok_or(Refusal::Source(from))?
+        .lacks
+        .is_some()
+    {
+        return Err(Refusal::Outdone(from));
+    }
+    let marked = replicas.get(&to).and_then(|replica| replica.lacks);
+    marked.map(drop).ok_or(Refusal::Target(to))
+}

@@ -1,0 +1,88 @@
+//! The internal port reads and overwrites the points of one replica, which content verification repairs with.
+
+use std::num::NonZeroU32;
+
+use qdrant_api::{Client, PointId, UpdateQueue, WholePoint};
+use serde_json::json;
+
+use crate::subject::{Lab, Node, s};
+
+fn client(node: &Node, port: u16) -> Client {
+    let base = format!("http://{}:{port}", node.spec.ip).parse().unwrap();
+    Client::new(base, None, s(10)).unwrap()
+}
+
+async fn content(node: &Node) -> Vec<WholePoint> {
+    let limit = NonZeroU32::new(10).unwrap();
+    client(node, 6333)
+        .scroll_replica("c", 0, None, limit)
+        .await
+        .unwrap()
+        .points
+}
+
+async fn an_overwrite_changes_one_replica_and_no_clock(lab: Lab) {
+    let nodes = lab.cluster(2).await;
+    let dense = json!({"size": 2, "distance": "Dot"});
+    let config =
+        json!({"vectors": {"a": dense, "b": dense}, "shard_number": 1, "replication_factor": 2});
+    nodes[0]
+        .put("/collections/c?timeout=10", config)
+        .await
+        .result();
+    let write = async |points| {
+        let response = nodes[0].put("/collections/c/points?wait=true", json!({"points": points}));
+        assert_eq!(response.await.result()["status"], "completed");
+    };
+    let uuid = "5c56c793-69f3-4fbf-87e6-c4bf54c28c26";
+    let payload = json!({"n": -3, "x": 0.25, "deep": {"list": [null, true, "ü", []]}});
+    write(json!([
+        {"id": 0, "vector": {"a": [0.5, -2.0]}, "payload": payload},
+        {"id": uuid, "vector": {}, "payload": {}},
+    ]))
+    .await;
+    let (source, target) = (client(&nodes[0], 6335), client(&nodes[1], 6335));
+    let ids = [0.into(), 1.into(), PointId::Uuid(uuid.to_owned())];
+    let (old, stored) = (
+        content(&nodes[0]).await,
+        source.stored_points("c", 0, &ids).await.unwrap(),
+    );
+
+    let newer =
+        |id| json!({"id": id, "vector": {"a": [1.0, 1.0], "b": [2.0, 2.0]}, "payload": {"new": 1}});
+    write(ids.iter().map(newer).collect()).await;
+    let new = content(&nodes[0]).await;
+    let clocks = target.recovery_point("c", 0).await.unwrap();
+    target.overwrite_points("c", 0, &stored).await.unwrap();
+
+    assert_eq!(content(&nodes[1]).await, old);
+    assert_eq!(content(&nodes[0]).await, new);
+    assert_eq!(target.recovery_point("c", 0).await.unwrap(), clocks);
+    let idle = UpdateQueue {
+        length: 0,
+        deferred_points: 0,
+    };
+    assert_eq!(target.update_queue("c", 0).await.unwrap(), idle);
+    assert!(target.update_queue("c", 1).await.is_err());
+}
+
+async fn strict_mode_limits_the_page_of_a_replica(lab: Lab) {
+    let node = lab.founder().await;
+    let strict = json!({"enabled": true, "max_query_limit": 2});
+    let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "strict_mode_config": strict});
+    node.put("/collections/c?timeout=10", config).await.result();
+    node.write(0..5).await;
+    let client = client(&node, 6333);
+    let page = async |limit| {
+        client
+            .scroll_replica("c", 0, None, NonZeroU32::new(limit).unwrap())
+            .await
+    };
+    assert_eq!(page(2).await.unwrap().next_page_offset, Some(2.into()));
+    assert_eq!(page(3).await.unwrap_err().code(), Some(400));
+}
+
+crate::behaviours!(
+    an_overwrite_changes_one_replica_and_no_clock,
+    strict_mode_limits_the_page_of_a_replica
+);
