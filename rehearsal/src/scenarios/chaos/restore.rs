@@ -89,7 +89,13 @@ async fn restore_and_compare(
         ..Ask::default()
     };
     let job = restores::ask(&*world.leader()?, &ask).await?;
-    finished(world, &job).await?;
+    if let Err(mut failure) = finished(world, &job).await {
+        // A job that is stuck would block the restores of all later faults.
+        if let Err(error) = restores::call_off(&*world.leader()?, &ask.owner).await {
+            failure.detail += &format!("; not cancelled: {error:#}");
+        }
+        return Err(failure);
+    }
     let state = read_settled(clients, &|other| other == name).await?;
     let restored = Target {
         collection: name.into(),

@@ -111,6 +111,7 @@ impl<'c> Snapshots<'c> {
         let route = format!("{} with a snapshot of {origin}", node.name());
         world.step(format!("Uploading {collection} via {route}"));
         world.repairing.unpromised(&collection);
+        lock(&clients.existing).insert(collection.clone());
         let now = world.timeline.now();
         let creation =
             lock(&clients.objects).begin([collection.clone()], Op::Upsert, route.clone(), now);
