@@ -10,8 +10,8 @@ pub mod story;
 pub mod watcher;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::future::join_all;
@@ -33,7 +33,7 @@ pub struct Observer {
     latest: watch::Receiver<Arc<Sample>>,
     story: Arc<Mutex<Story>>,
     looks: AbortOnDropHandle<()>,
-    slow: Arc<AtomicBool>,
+    interval: Arc<Mutex<Option<Duration>>>,
     moments: Mutex<Option<Moments>>,
 }
 
@@ -48,8 +48,8 @@ impl Observer {
         let story = Arc::new(Mutex::new(Story::default()));
         let keep = story.clone();
         let moments = Moments::start(client.clone(), ecs.clone(), timeline.clone());
-        let slow = Arc::new(AtomicBool::new(false));
-        let is_slow = slow.clone();
+        let interval = Arc::new(Mutex::new(None));
+        let longer = interval.clone();
         let looks = tokio::spawn(async move {
             let mut tails = Tails::default();
             let mut read_up = BTreeSet::new();
@@ -57,8 +57,8 @@ impl Observer {
             tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
                 tick.tick().await;
-                if is_slow.load(Ordering::Relaxed) {
-                    tick.reset_after(timing::STILL * 2);
+                if let Some(interval) = *lock(&longer) {
+                    tick.reset_after(interval);
                 }
                 let at = timeline.now();
                 let tasks = ecs.tasks();
@@ -87,7 +87,7 @@ impl Observer {
         Ok(Self {
             latest,
             story,
-            slow,
+            interval,
             looks: AbortOnDropHandle::new(looks),
             moments: Mutex::new(Some(moments)),
         })
@@ -102,7 +102,12 @@ impl Observer {
 
     /// Looks once a second from now on, for measurements that still need to know who leads.
     pub fn slow_down(&self) {
-        self.slow.store(true, Ordering::Relaxed);
+        self.sample_every(timing::STILL * 2);
+    }
+
+    /// Sets the interval between two samples.
+    pub fn sample_every(&self, interval: Duration) {
+        *lock(&self.interval) = Some(interval);
     }
 
     /// A receiver of samples.

@@ -1,6 +1,7 @@
 //! Restores a collection from the newest backup under another name, and compares it with the writes
 //! that were acknowledged before that backup began.
 
+use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context;
@@ -9,7 +10,7 @@ use planner::records::backup::ids::BackupId;
 use reqwest::Method;
 
 use super::checks::read_settled;
-use super::clients::Clients;
+use super::clients::{Clients, permanent};
 use super::{client, content};
 use crate::scenarios::restore_beside::finished;
 use crate::verdict::Failure;
@@ -21,17 +22,38 @@ pub(super) const RESTORES: &str = "the newest backup restores";
 const CONTINUE: &str = "backups continue";
 pub(super) const PREFIX: &str = "restored_";
 /// `ENTRYPOINT_BACKUP_INTERVAL`.
-pub(super) const INTERVAL: Duration = Duration::from_secs(15);
+pub(super) const INTERVAL: Duration = Duration::from_secs(30);
 /// A fault may cost some backups. After a longer gap the check waits for the next one.
-const MAX_AGE: Duration = Duration::from_secs(60);
+const MAX_AGE: Duration = Duration::from_secs(90);
 
-/// Returns the violations.
-pub(super) async fn check(clients: &Clients<'_>, target: &Target) -> Vec<Failure> {
+/// A restore takes longer than most faults, so each backup is restored once, and the permanent
+/// collections take turns.
+#[derive(Default)]
+pub(super) struct Restores {
+    restored: Mutex<Vec<BackupId>>,
+}
+
+impl Restores {
+    /// Returns the violations.
+    pub(super) async fn check(&self, clients: &Clients<'_>) -> Vec<Failure> {
+        let [points, tenant] = permanent();
+        let target = match lock(&self.restored).len().is_multiple_of(2) {
+            true => points,
+            false => tenant,
+        };
+        match newest(clients.world, &target.collection).await {
+            Ok(backup) if lock(&self.restored).contains(&backup) => Vec::new(),
+            Ok(backup) => {
+                lock(&self.restored).push(backup);
+                check(clients, &target, backup).await
+            }
+            Err(failure) => vec![failure],
+        }
+    }
+}
+
+async fn check(clients: &Clients<'_>, target: &Target, backup: BackupId) -> Vec<Failure> {
     let world = clients.world;
-    let backup = match newest(world, &target.collection).await {
-        Ok(backup) => backup,
-        Err(failure) => return vec![failure],
-    };
     let name = clients.new_name(PREFIX);
     world.repairing.unpromised(&name);
     let compared = restore_and_compare(clients, target, backup, &name).await;
@@ -43,7 +65,7 @@ pub(super) async fn check(clients: &Clients<'_>, target: &Target) -> Vec<Failure
 }
 
 /// The newest backup in which the collection is complete.
-pub(super) async fn newest(world: &World, collection: &str) -> Result<BackupId, Failure> {
+async fn newest(world: &World, collection: &str) -> Result<BackupId, Failure> {
     let deadline = Instant::now() + world.patience(timing::REPAIRED);
     loop {
         let all = backups::all(world)?;

@@ -13,6 +13,7 @@ use super::clients::{Clients, POINTS, TENANTS, permanent};
 use super::deactivations::{Deactivations, HEALTHY, ReplicaId};
 use super::faults::{self, Fault};
 use super::layout::REPLICAS;
+use super::restore::Restores;
 use super::snapshots::Snapshots;
 use super::violations::Violations;
 use super::writers::Writers;
@@ -28,6 +29,7 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
         clients: &clients,
         writers: Writers::new(&clients),
         snapshots: Snapshots::new(&clients).await?,
+        restores: Restores::default(),
         touched: Mutex::default(),
         deactivated: Mutex::default(),
     };
@@ -41,6 +43,8 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
 /// Forms the cluster and creates the permanent collections.
 async fn prepare(world: &World) -> Result<(), Failure> {
     form(world).await?;
+    // Twenty samples a second would take a large share of a small machine.
+    world.observer.sample_every(timing::STILL / 2);
     let (since, leader) = (world.timeline.now(), world.leader()?);
     // The watcher would take the Initializing replicas of a new shard key for missing ones.
     world.repairing.unpromised(TENANTS);
@@ -59,6 +63,7 @@ struct Run<'c> {
     clients: &'c Clients<'c>,
     writers: Writers<'c>,
     snapshots: Snapshots<'c>,
+    restores: Restores,
     /// The victims of the current fault.
     touched: Mutex<BTreeSet<usize>>,
     /// Healthy replicas that were deactivated during it.
@@ -125,15 +130,9 @@ impl Run<'_> {
         {
             self.snapshots.promise(&upload);
         }
-        let [points, tenant] = permanent();
-        let restored = if number.is_multiple_of(2) {
-            tenant
-        } else {
-            points
-        };
         let (mut findings, of_restore) = join(
             checks.run(clients, &self.writers),
-            restore::check(clients, &restored),
+            self.restores.check(clients),
         )
         .await;
         findings.failures.extend(of_restore);
