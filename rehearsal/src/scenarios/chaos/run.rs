@@ -84,7 +84,8 @@ impl Run<'_> {
             // In a cluster that was not repaired, the next fault could lose data by its nature.
             let repaired = result.is_ok();
             let mut failures = result.unwrap_or_else(|failure| vec![failure]);
-            failures.extend(self.deactivation_failures());
+            let deactivated = std::mem::take(&mut *lock(&self.deactivated)).into_values();
+            failures.extend(deactivated.map(|detail| Failure::new(HEALTHY, detail)));
             for failure in failures {
                 violations.report(number, failure, &world.timeline);
             }
@@ -202,28 +203,33 @@ impl Run<'_> {
                     .iter()
                     .any(|prefix| replica.collection.starts_with(prefix))
                 {
-                    lock(&self.deactivated).entry(replica).or_insert(detail);
+                    lock(&self.deactivated)
+                        .entry(replica)
+                        .or_insert_with_key(|replica| detail + &self.logged_reasons(replica));
                 }
             }
         }
     }
 
-    /// Each with the last reason that every running node has logged for that replica.
-    fn deactivation_failures(&self) -> Vec<Failure> {
-        let deactivated = std::mem::take(&mut *lock(&self.deactivated));
-        let failure = |(replica, mut detail): (ReplicaId, String)| {
-            let subject = format!(
-                "{}:{} on peer {}",
-                replica.collection, replica.shard, replica.peer
-            );
-            for task in self.world.ecs.running() {
-                let log = std::fs::read_to_string(&task.log).unwrap_or_default();
-                if let Some(line) = log.lines().rfind(|line| line.contains(&subject)) {
-                    detail += &format!("\n  {} logged: {line:.600}", task.name());
-                }
-            }
-            Failure::new(HEALTHY, detail)
+    /// The last line about a replica in the log of every running node.
+    fn logged_reasons(&self, replica: &ReplicaId) -> String {
+        let ReplicaId {
+            collection,
+            shard,
+            peer,
+            ..
+        } = replica;
+        let (shard, peer) = (
+            format!("shard {collection}:{shard} "),
+            format!("on peer {peer}"),
+        );
+        let reason = |task: &Arc<Task>| {
+            let log = std::fs::read_to_string(&task.log).ok()?;
+            let line = log
+                .lines()
+                .rfind(|line| line.contains(&shard) && line.contains(&peer))?;
+            Some(format!("\n  {} logged: {line:.600}", task.name()))
         };
-        deactivated.into_iter().map(failure).collect()
+        self.world.ecs.running().iter().filter_map(reason).collect()
     }
 }
