@@ -26,7 +26,11 @@ async fn leader_is_null_then_zero(lab: Lab) {
         .until_view("leader 0", 30, |v| v.leader.is_some())
         .await;
     assert_eq!(later.leader, Some(0), "{later:?}");
-    assert_eq!(later.role.as_deref(), Some("Candidate"), "{later:?}");
+    let role = match lab.has_patch("steady-leader") {
+        true => "PreCandidate",
+        false => "Candidate",
+    };
+    assert_eq!(later.role.as_deref(), Some(role), "{later:?}");
 }
 
 /// Metadata: waits for our own copy only, is late elsewhere, null for what is not there.
