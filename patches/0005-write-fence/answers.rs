@@ -29,12 +29,13 @@ const AGAIN: &str = "The copies of this shard changed while it was written to";
 /// The error of a write that waits for Raft in vain. Nobody else has failed.
 const UNDECIDED: &str = "The cluster did not decide whether those are dead who do not answer";
 
-/// Whether `error` says that the node which gave it is not well: others refuse, or cannot decide.
-pub(super) fn is_failure(error: &CollectionError) -> bool {
-    let text = error.to_string();
-    let by_others = text.contains(AGAIN) || text.contains(UNDECIDED);
-    error.is_transient() && !by_others && holders::refused_until(error).is_none()
+/// Whether the write has to be sent again because the replicas have changed.
+pub(super) fn is_again(error: &CollectionError) -> bool {
+    error.to_string().contains(AGAIN)
 }
+
+/// The errors of replicas that answered and rejected a write, for example by a rate limit.
+pub(super) type Rejections = Vec<(PeerId, CollectionError)>;
 
 /// How often a write is sent.
 pub(super) struct Rounds(Instant);
@@ -46,8 +47,9 @@ impl Rounds {
 
     /// Whether `result` says that the write has to be sent again, and there is time for it. Not at once.
     pub(super) async fn again<T>(&self, result: &CollectionResult<T>) -> bool {
-        let again = |error: &CollectionError| error.to_string().contains(AGAIN);
-        let again = result.as_ref().is_err_and(again) && Instant::now() < self.0;
+        // An ordered write is retried by its first replica, which has to renew its term first.
+        let ordered = raft_position::order().is_some();
+        let again = !ordered && result.as_ref().is_err_and(is_again) && Instant::now() < self.0;
         if again {
             sleep(PAUSE).await;
         }
@@ -56,7 +58,7 @@ impl Rounds {
 }
 
 impl ShardReplicaSet {
-    fn again(&self) -> CollectionError {
+    pub(super) fn again(&self) -> CollectionError {
         CollectionError::service_error(format!(
             "{AGAIN} ({}:{}), or this node has not caught up with the cluster. The write is not acknowledged. Please retry",
             self.collection_id, self.shard_id,
@@ -115,15 +117,14 @@ impl ShardReplicaSet {
     pub(super) async fn catch_up(
         &self,
         failures: &[(PeerId, CollectionError)],
-    ) -> CollectionResult<()> {
+    ) -> CollectionResult<Rejections> {
         let refusals = failures.iter().map(|(_, error)| holders::refused_until(error));
         let Some(entry) = refusals.flatten().max() else {
-            return Ok(());
+            let rejections = failures.iter().filter(|(_, error)| !error.is_transient());
+            return Ok(rejections.cloned().collect());
         };
-        let mut applied = raft_position::applied();
-        let caught_up = applied.wait_for(|applied| *applied >= entry);
         // Without it the write is refused again, and then there is no time left.
-        let _late = timeout_at(Instant::now() + PATIENCE, caught_up).await;
+        raft_position::reach(entry, PATIENCE).await;
         Err(self.again())
     }
 
@@ -131,11 +132,12 @@ impl ShardReplicaSet {
     /// decided that they are dead. `applied` is how far this node was before it read the list of holders.
     ///
     /// # Errors
-    /// Somebody has joined, and the write has to be sent again. Or Raft does not decide.
+    /// A replica has joined, and the write has to be sent again; an Active one has rejected it; or Raft does not decide.
     pub(super) async fn all_have_it(
         &self,
         applied: u64,
         confirmed: &[(PeerId, UpdateResult)],
+        rejections: &Rejections,
     ) -> CollectionResult<()> {
         if !self.shared_storage_config.is_distributed {
             return Ok(());
@@ -148,6 +150,11 @@ impl ShardReplicaSet {
             if missing.is_empty() {
                 // A copy may have been filled anew since it confirmed, from one that had not got the write yet.
                 return self.may_write(applied);
+            }
+            // Sending again would add load on every replica where a limit is meant to shed it.
+            let is_final = |(peer, _): &&(PeerId, _)| self.peer_can_be_source_of_truth(*peer);
+            if let Some((_, rejection)) = rejections.iter().find(is_final) {
+                return Err(rejection.clone());
             }
             if missing.iter().any(|peer| !self.is_locally_disabled(*peer)) {
                 return Err(self.again());

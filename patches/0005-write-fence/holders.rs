@@ -22,6 +22,8 @@ const REFUSED: &str = "Refused: the sender has to apply Raft entry ";
 struct Holders {
     /// Whose copies count.
     counted: HashSet<PeerId>,
+    /// The entry at which the shard was created, loaded or replaced by a Raft snapshot.
+    since: u64,
     /// Whoever has not applied this entry may not know all of them.
     fence: u64,
     /// The entry that began the last transfer into the copy on this node.
@@ -52,6 +54,7 @@ pub fn set_all(collection: &str, shard: ShardId, states: &HashMap<PeerId, Replic
     let counted = states.iter().filter(|(_, state)| counts(**state));
     let holders = Holders {
         counted: counted.map(|(peer, _)| *peer).collect(),
+        since: raft_position::applying(),
         fence: raft_position::applying(),
         ..Holders::default()
     };
@@ -106,6 +109,18 @@ pub async fn until_replaced<T, E: From<CollectionError>>(
     }
 }
 
+/// Changes when the shard is deleted, or another takes its name and number.
+pub fn since(collection: &str, shard: ShardId) -> Option<u64> {
+    Some(SHARDS.read().get(collection)?.get(&shard)?.since)
+}
+
+/// The entry since which the replica on this node has received every write.
+pub fn complete_since(collection: &str, shard: ShardId) -> u64 {
+    let shards = SHARDS.read();
+    let holders = shards.get(collection).and_then(|shards| shards.get(&shard));
+    holders.map_or(0, |holders| holders.since.max(holders.filled_since))
+}
+
 /// The collection is deleted.
 pub fn forget(collection: &str) {
     SHARDS.write().remove(collection);
@@ -141,9 +156,14 @@ fn wants(wanted: u64, applied: u64, collection: &str, shard: ShardId) -> Collect
     if applied >= wanted {
         return Ok(());
     }
-    Err(CollectionError::pre_condition_failed(format!(
-        "{REFUSED}{wanted} before it writes to shard {collection}:{shard}, and has applied {applied}",
-    )))
+    Err(refusal(wanted, collection, shard))
+}
+
+/// Tells the sender to apply Raft entry `wanted` and send again. No replica has failed.
+pub fn refusal(wanted: u64, collection: &str, shard: ShardId) -> CollectionError {
+    CollectionError::pre_condition_failed(format!(
+        "{REFUSED}{wanted} before it writes to shard {collection}:{shard}",
+    ))
 }
 
 /// The same for the node that sent the current request. Nodes that do not say how far they are may always.

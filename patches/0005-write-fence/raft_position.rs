@@ -7,6 +7,7 @@
 use std::future::Future;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::futures::TaskLocalFuture;
@@ -18,6 +19,9 @@ pub const HEADER: &str = "x-raft-applied";
 
 /// Where a request says its [`Number`], as `stream-count`.
 pub const NUMBER_HEADER: &str = "x-request-number";
+
+/// Where a request of an ordered write carries its [`Order`].
+pub const ORDER_HEADER: &str = "x-write-order";
 
 /// The methods of `PointsInternal` that change nothing. One that is not known here counts as a write.
 const READS: [&str; 7] = [
@@ -47,12 +51,65 @@ pub struct Number {
     pub count: u64,
 }
 
+/// The period in which one process orders the writes of a shard. A later term supersedes every earlier one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Term {
+    /// A Raft entry after which that process holds the first replica.
+    pub entry: u64,
+    /// Tells apart the terms of one entry, which all belong to one peer.
+    pub round: u64,
+}
+
+/// Identifies a write across all attempts of the node that received it from the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    pub process: u64,
+    pub serial: u64,
+    /// That process waits for no write to this shard with a lower serial.
+    pub oldest_open: u64,
+}
+
+/// The role of a request in an ordered write (patch `ordered-writes`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// To the first replica.
+    Forwarded(Ticket),
+    /// From the first replica to the others.
+    Replicated(Term),
+}
+
+impl Order {
+    fn header(self) -> String {
+        match self {
+            Self::Forwarded(ticket) => {
+                format!("{}-{}-{}", ticket.process, ticket.serial, ticket.oldest_open)
+            }
+            Self::Replicated(term) => format!("{}-{}", term.entry, term.round),
+        }
+    }
+
+    /// From the value of [`ORDER_HEADER`].
+    pub fn read(header: &str) -> Option<Self> {
+        let numbers: Option<Vec<u64>> = header.split('-').map(|n| n.parse().ok()).collect();
+        match numbers?[..] {
+            [entry, round] => Some(Self::Replicated(Term { entry, round })),
+            [process, serial, oldest_open] => Some(Self::Forwarded(Ticket {
+                process,
+                serial,
+                oldest_open,
+            })),
+            _ => None,
+        }
+    }
+}
+
 /// What the headers of a request say. Old nodes say nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sender {
     /// The last entry that it had applied.
     pub applied: Option<u64>,
     pub number: Option<Number>,
+    pub order: Option<Order>,
 }
 
 impl Sender {
@@ -66,13 +123,23 @@ impl Sender {
             })
         });
         let applied = applied.and_then(|applied| applied.parse().ok());
-        Self { applied, number }
+        Self {
+            applied,
+            number,
+            order: None,
+        }
     }
 }
 
 tokio::task_local! {
     static SENDER: Sender;
     static FORWARD: ();
+    static ORDER: Order;
+}
+
+/// A random number that identifies this process.
+pub fn process() -> u64 {
+    *PROCESS
 }
 
 /// The entry `index` is about to be applied.
@@ -104,6 +171,13 @@ pub async fn settled() {
     let _applied = applied.wait_for(|applied| *applied >= entry).await;
 }
 
+/// Waits until `entry` is applied, for at most `timeout`. Returns whether it is.
+pub async fn reach(entry: u64, timeout: Duration) -> bool {
+    let mut applied = applied();
+    let reached = applied.wait_for(|applied| *applied >= entry);
+    tokio::time::timeout(timeout, reached).await.is_ok()
+}
+
 /// Says in a request that changes a shard on another node how far this one has followed Raft.
 pub fn sign(request: &mut Request<()>) {
     let changes = request
@@ -112,22 +186,38 @@ pub fn sign(request: &mut Request<()>) {
         .is_some_and(|call| match call.service() {
             "qdrant.PointsInternal" => !READS.contains(&call.method()),
             "qdrant.ShardSnapshots" => call.method() == "Recover",
-            "qdrant.CollectionsInternal" => call.method() == "UpdateShardCutoffPoint",
+            "qdrant.CollectionsInternal" => ["UpdateShardCutoffPoint", "Initiate"].contains(&call.method()),
             _ => false,
         });
     if changes {
         let applied = AsciiMetadataValue::from(*APPLIED.borrow());
         request.metadata_mut().insert(HEADER, applied);
-        let stream = *PROCESS ^ u64::from(FORWARD.try_with(|()| ()).is_ok());
+        let by_transfer = FORWARD.try_with(|()| ()).is_ok();
+        let stream = *PROCESS ^ u64::from(by_transfer);
         let number = format!("{stream}-{}", SENT.fetch_add(1, Ordering::Relaxed));
         let number = number.parse().expect("digits are ASCII");
         request.metadata_mut().insert(NUMBER_HEADER, number);
+        // A transfer forwards writes in the order of its source, whatever their term.
+        if let Some(order) = order().filter(|_| !by_transfer) {
+            let order = order.header().parse().expect("digits are ASCII");
+            request.metadata_mut().insert(ORDER_HEADER, order);
+        }
     }
 }
 
 /// Sends what the source of a transfer forwards.
 pub fn forward<F: Future>(request: F) -> TaskLocalFuture<(), F> {
     FORWARD.scope((), request)
+}
+
+/// Sends the requests of `write` with this role.
+pub fn with_order<F: Future>(order: Order, write: F) -> TaskLocalFuture<Order, F> {
+    ORDER.scope(order, write)
+}
+
+/// The role that [`with_order`] has set.
+pub fn order() -> Option<Order> {
+    ORDER.try_with(|order| *order).ok()
 }
 
 /// Answers a request so that [`sender`] knows what its headers said.
@@ -151,7 +241,26 @@ mod tests {
             .insert(GrpcMethod::new(service, method));
         sign(&mut request);
         let header = |name| request.metadata().get(name)?.to_str().ok();
-        Sender::read(header(HEADER), header(NUMBER_HEADER))
+        Sender {
+            order: header(ORDER_HEADER).and_then(Order::read),
+            ..Sender::read(header(HEADER), header(NUMBER_HEADER))
+        }
+    }
+
+    #[tokio::test]
+    async fn an_ordered_write_carries_its_role_but_not_through_a_transfer() {
+        let upsert = || async { signed("qdrant.PointsInternal", "Upsert").order };
+        let ticket = Ticket {
+            process: u64::MAX,
+            serial: 5,
+            oldest_open: 3,
+        };
+        let term = Term { entry: 9, round: 2 };
+        for order in [Order::Forwarded(ticket), Order::Replicated(term)] {
+            assert_eq!(with_order(order, upsert()).await, Some(order));
+            assert_eq!(with_order(order, forward(upsert())).await, None);
+        }
+        assert_eq!(upsert().await, None);
     }
 
     #[tokio::test]

@@ -13,6 +13,8 @@
 mod depth;
 #[path = "writes/few.rs"]
 mod few;
+#[path = "writes/ordering.rs"]
+mod ordering;
 #[path = "writes/raft.rs"]
 mod raft;
 #[path = "writes/rules.rs"]
@@ -160,4 +162,52 @@ fn older_versions_lose_writes() {
         ..Setting::PAIR
     };
     breaks(NOTHING_MISSING, "an older holder", holder);
+}
+
+const TIMEOUTS: ordering::Ordering = ordering::Ordering {
+    left_out: None,
+    timeouts: 2,
+    failover: false,
+};
+
+const FAILOVER: ordering::Ordering = ordering::Ordering {
+    left_out: None,
+    timeouts: 0,
+    failover: true,
+};
+
+#[test]
+fn ordered_writes_leave_all_replicas_equal() {
+    for setting in [TIMEOUTS, FAILOVER] {
+        match ordering::search(setting) {
+            Ok(worlds) => println!("{setting:?}: {worlds} worlds"),
+            Err(found) => panic!("{setting:?}: {found}"),
+        }
+    }
+}
+
+#[test]
+fn every_rule_of_ordered_writes_is_needed() {
+    use ordering::Rule;
+    for (rule, setting) in [
+        (Rule::PointLocks, TIMEOUTS),
+        (Rule::TermEndsWithAFailure, TIMEOUTS),
+        (Rule::Tickets, TIMEOUTS),
+        (Rule::Terms, FAILOVER),
+        (Rule::TicketPerFirstReplica, FAILOVER),
+        (Rule::ForwardsAreFenced, FAILOVER),
+    ] {
+        let left_out = Some(rule);
+        let found = ordering::search(ordering::Ordering {
+            left_out,
+            ..setting
+        });
+        let found = found.expect_err(&format!("{rule:?}: nothing was found"));
+        let promises = [ordering::REPLICAS_AGREE, ordering::LATER_WRITE_STAYS];
+        assert!(
+            promises.iter().any(|it| found.contains(it)),
+            "{rule:?}: {found}"
+        );
+        println!("{rule:?}: {found}");
+    }
 }

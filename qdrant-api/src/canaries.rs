@@ -7,7 +7,7 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::request::Request;
-use crate::{Client, Error, ErrorKind};
+use crate::{Client, CreateCollection, Error, ErrorKind};
 
 /// Where the latest canaries are on record, in Qdrant's key map.
 const KEY: &str = "entrypoint.canary";
@@ -27,7 +27,13 @@ impl Client {
     /// # Errors
     /// [`Error`].
     pub async fn collections(&self) -> Result<Vec<String>, Error> {
-        self.told_apart().await.map(|(users, _)| users)
+        let mut all = self.all_collections().await?;
+        // The record is read after the list, because it is written before the collection.
+        if all.iter().any(|name| is_canary(name)) {
+            let canaries = self.proven_canaries().await?;
+            all.retain(|name| !canaries.contains(name));
+        }
+        Ok(all)
     }
 
     /// The names of the canaries that there are: collections that exist for seconds, to try the cluster.
@@ -35,22 +41,52 @@ impl Client {
     /// # Errors
     /// [`Error`].
     pub async fn canaries(&self) -> Result<Vec<String>, Error> {
-        self.told_apart().await.map(|(_, canaries)| canaries)
+        #[derive(Deserialize)]
+        struct Existence {
+            exists: bool,
+        }
+        // A Qdrant with the patch `hidden-canary` does not list them.
+        let listed = self.all_collections().await?;
+        let mut existing = Vec::new();
+        for name in self.proven_canaries().await? {
+            let request = Request::new(Method::GET, &["collections", &name, "exists"]);
+            let exists = listed.contains(&name)
+                || match self.ask::<Existence>(request).await {
+                    Err(error) if error.is_not_found() => false,
+                    answer => answer?.exists,
+                };
+            existing.extend(exists.then_some(name));
+        }
+        Ok(existing)
     }
 
-    /// The users' collections and the canaries. The record is read after the list: it was written before.
-    async fn told_apart(&self) -> Result<(Vec<String>, Vec<String>), Error> {
-        let all = self.all_collections().await?;
-        if !all.iter().any(|name| is_canary(name)) {
-            return Ok((all, Vec::new()));
-        }
-        let recorded = match self.recorded_canaries().await {
-            // What cannot be understood proves of no collection that it is a canary.
+    /// The recorded names that are names of canaries. An invalid record proves nothing.
+    async fn proven_canaries(&self) -> Result<Vec<String>, Error> {
+        let mut recorded = match self.recorded_canaries().await {
             Err(error) if matches!(error.kind(), ErrorKind::Malformed { .. }) => Vec::new(),
             recorded => recorded?,
         };
-        let is_users = |name: &String| !is_canary(name) || !recorded.contains(name);
-        Ok(all.into_iter().partition(is_users))
+        recorded.retain(|name| is_canary(name));
+        Ok(recorded)
+    }
+
+    /// Creates a canary without the strict mode that the owner may have made the default.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn create_canary(&self, name: &str, with: &CreateCollection) -> Result<(), Error> {
+        #[derive(Serialize)]
+        struct Unrestricted<'a> {
+            #[serde(flatten)]
+            with: &'a CreateCollection,
+            strict_mode_config: serde_json::Value,
+        }
+        let body = Unrestricted {
+            with,
+            strict_mode_config: serde_json::json!({ "enabled": false }),
+        };
+        self.ask_done(Request::new(Method::PUT, &["collections", name]).json(&body))
+            .await
     }
 
     /// The latest canaries on record, the newest last, whether or not they exist.

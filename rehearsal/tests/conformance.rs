@@ -24,6 +24,8 @@ mod cluster;
 
 #[path = "conformance/auth.rs"]
 mod auth;
+#[path = "conformance/concurrent_clients.rs"]
+mod concurrent_clients;
 #[path = "conformance/consensus.rs"]
 mod consensus;
 #[path = "conformance/describing.rs"]

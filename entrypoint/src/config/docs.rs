@@ -58,6 +58,7 @@ nearly one of Qdrant's is refused; an unknown one is a warning.
 | `QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY` | A restore needs it. Tasks that begin with one switch it on until they are replaced. |
 | `QDRANT__STORAGE__*_PATH` | Storage and temporary files are each task's own, and neither they nor its snapshots lie in the store. Qdrant empties `tmp` in all three at its start. |
 | `QDRANT_FRESH_READS` | With [our patches](../patches/README.md) and `true`, a read waits until Raft confirms that the node is up to date; so does a write that no other node has confirmed. That takes a round trip to a majority. Without one both get 503 after 10 s. |
+| `QDRANT_WRITE_ORDERING` | With [our patches](../patches/README.md), the `ordering` of a write that names none: `medium` (default) applies writes in the same order on all replicas, `weak` is Qdrant's own default. |
 | `QDRANT_URI`, `QDRANT_BOOTSTRAP` | With them the entrypoint [only supervises Qdrant](architecture.md#pass-through). |
 | `HTTP_PROXY` and the like | Private addresses and the task's own network are reached without the proxy. |
 

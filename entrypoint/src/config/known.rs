@@ -157,6 +157,7 @@ mod tests {
             "QDRANT_SERVICE_PORT",
             "QDRANT_PORT_6333_TCP_ADDR",
             "QDRANT_FRESH_READS",
+            "QDRANT_WRITE_ORDERING",
             "QDRANT_INIT_FILE_PATH",
             "QDRANT_URL",
             "QDRANT_API_KEY",

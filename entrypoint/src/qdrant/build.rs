@@ -21,7 +21,7 @@ const LONGEST: Duration = Duration::from_secs(10);
 const LARGEST: u64 = 4 << 10;
 
 /// What each patch gives that a Qdrant without it lacks; the marker itself gives nothing.
-const GIVES: [(&str, &str); 13] = [
+const GIVES: [(&str, &str); 17] = [
     (
         "no-accidental-founder",
         "an empty disk founds a second cluster whenever nobody tells it of the first; only this entrypoint keeps it from that",
@@ -70,6 +70,22 @@ const GIVES: [(&str, &str); 13] = [
     (
         "mixed-tls",
         "TLS between peers cannot be switched in a rollout",
+    ),
+    (
+        "ordered-writes",
+        "concurrent writes to one point leave its replicas different until content verification repairs them, unless clients set ordering=medium",
+    ),
+    (
+        "same-layout",
+        "a new node can list wrong replica states until this entrypoint has it load a Raft snapshot",
+    ),
+    (
+        "unlocked-transfers",
+        "a node hangs if a shard key is created or deleted during a transfer, until this entrypoint restarts its Qdrant",
+    ),
+    (
+        "hidden-canary",
+        "clients that list the collections see the canary for a second",
     ),
 ];
 

@@ -79,12 +79,11 @@ async fn run(world: &World) -> Result<(), Failure> {
         )
         .await?;
     canary(world).await?;
-    if direct
-        .get(&host, "/collections")
-        .await?
-        .to_string()
-        .contains(LEFT_OVER)
-    {
+    // A patched Qdrant does not list canaries.
+    let exists = direct
+        .get(&host, &format!("/collections/{LEFT_OVER}/exists"))
+        .await?;
+    if exists != json!({"exists": false}) {
         return Err(Failure::new("a dead canary is cleaned up", LEFT_OVER));
     }
 

@@ -1,0 +1,226 @@
+//! The first replica of a shard orders its writes: it locks their points and replicates them in its term.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use api::grpc::raft_position::{self, Order, Term};
+use segment::types::PointIdType;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::ShardReplicaSet;
+use super::answers::is_again;
+use super::ordered_update::{RETRY_FOR, Write, backoff};
+use crate::holders;
+use crate::operations::CollectionUpdateOperations;
+use crate::operations::types::{CollectionError, CollectionResult, UpdateResult};
+use crate::shards::shard::PeerId;
+use crate::write_order::{self, ShardOrder};
+
+/// Marks the errors of a first replica, so that the sender does not take them for its own failure to reach it.
+const INCOMPLETE: &str = "The write was not completed on all replicas";
+
+/// What became of one attempt to replicate a write.
+#[derive(Default)]
+struct Attempt {
+    /// An earlier attempt has passed the rate limiter.
+    is_retry: bool,
+    /// Why the local replica could not take an earlier attempt. This one goes to the others only.
+    local_failure: Option<CollectionError>,
+    /// It was sent to the replicas.
+    sent: Cell<bool>,
+    /// A replica did not answer, and may still apply it.
+    unanswered: Cell<bool>,
+    /// No replica has applied it, not even the local one, so a retry is of no use.
+    rejection: RefCell<Option<CollectionError>>,
+}
+
+tokio::task_local! {
+    static ATTEMPT: Attempt;
+}
+
+/// The failure that the current attempt reports for the local replica, instead of writing to it. As for any replica, it is
+/// deactivated only if enough others take the write.
+pub(super) fn local_failure() -> Option<CollectionError> {
+    ATTEMPT.try_with(|attempt| attempt.local_failure.clone()).ok()?
+}
+
+/// Records what the replicas have answered to the current attempt.
+pub(super) fn record(successes: &[(PeerId, UpdateResult)], failures: &[(PeerId, CollectionError)]) {
+    // An unordered write has no attempt.
+    let _unordered = ATTEMPT.try_with(|attempt| {
+        let errors = || failures.iter().map(|(_, error)| error);
+        attempt.sent.set(true);
+        attempt.unanswered.set(attempt.unanswered.get() || errors().any(may_be_unanswered));
+        let rejected = successes.is_empty() && !errors().any(is_superseded);
+        let rejection = errors().min_by_key(|error| error.is_transient());
+        attempt.rejection.replace(rejection.filter(|_| rejected).cloned());
+    });
+}
+
+/// Whether the request may have failed on its way, so that the peer may or may not have applied it.
+pub(super) fn may_be_unanswered(error: &CollectionError) -> bool {
+    use CollectionError::{Cancelled, ServiceError, Timeout};
+    matches!(error, ServiceError { .. } | Timeout { .. } | Cancelled { .. }) && !error.to_string().contains(INCOMPLETE)
+}
+
+fn is_superseded(error: &CollectionError) -> bool {
+    is_again(error) || holders::refused_until(error).is_some()
+}
+
+/// Whether the first replica has applied its rate limit already. A second limit could reject the write on some replicas only.
+pub(super) fn is_admitted() -> bool {
+    let by_sender = || write_order::term().is_some();
+    ATTEMPT.try_with(|attempt| attempt.is_retry).unwrap_or_else(|_| by_sender())
+}
+
+/// The points that an operation reads or changes; `None` stands for every point.
+fn touched(operation: &CollectionUpdateOperations) -> Option<Vec<PointIdType>> {
+    match operation {
+        // Raft has ordered it, and building an index must not hold up other writes.
+        CollectionUpdateOperations::FieldIndexOperation(_) => Some(Vec::new()),
+        _ => operation.point_ids(),
+    }
+}
+
+/// Counts a write as unsettled until it is dropped.
+struct Unsettled<'a>(&'a watch::Sender<usize>);
+
+impl<'a> Unsettled<'a> {
+    fn new(count: &'a watch::Sender<usize>) -> Self {
+        count.send_modify(|count| *count += 1);
+        Self(count)
+    }
+}
+
+impl Drop for Unsettled<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= 1);
+    }
+}
+
+impl ShardReplicaSet {
+    /// Applies a write on all replicas, after the earlier writes to its points. `forwarded_at` is the Raft entry that the
+    /// forwarding node had applied.
+    ///
+    /// # Errors
+    /// A refusal ([`holders::refused_until`]) if another replica is the first now; otherwise the write has failed.
+    pub(super) async fn replicate_in_order(
+        &self,
+        order: &ShardOrder,
+        write: &Write,
+        forwarded_at: Option<u64>,
+    ) -> CollectionResult<UpdateResult> {
+        let result = self.lock_and_replicate(order, write, forwarded_at).await;
+        result.map_err(|error| match may_be_unanswered(&error) {
+            true => CollectionError::service_error(format!(
+                "{INCOMPLETE} of shard {}:{} and is not acknowledged. Please retry. Cause: {error}",
+                self.collection_id, self.shard_id,
+            )),
+            false => error,
+        })
+    }
+
+    async fn lock_and_replicate(
+        &self,
+        order: &ShardOrder,
+        write: &Write,
+        forwarded_at: Option<u64>,
+    ) -> CollectionResult<UpdateResult> {
+        let (collection, shard) = (&self.collection_id, self.shard_id);
+        let _locked = order.locks.lock(touched(&write.operation)).await;
+        // While replicas are unreachable, new writes wait here: those that time out are on no replica.
+        let mut settled = order.unsettled.subscribe();
+        let settled = timeout_at(write.deadline(), settled.wait_for(|count| *count == 0));
+        if settled.await.is_err() {
+            return Err(CollectionError::service_error("Earlier writes are still waiting for replicas"));
+        }
+
+        let give_up_at = Instant::now() + RETRY_FOR;
+        let (mut unsettled, mut local_failure, mut retries) = (None, None, 0);
+        loop {
+            self.decided().await?;
+            let term = self.own_term(order).await?;
+            // Another first replica may have completed this write since it was forwarded.
+            let last_change = holders::complete_since(collection, shard).max(order.terms.foreign_entry());
+            if forwarded_at.is_some_and(|applied| applied < last_change) {
+                return Err(holders::refusal(last_change, collection, shard));
+            }
+            let attempt = Attempt {
+                is_retry: unsettled.is_some(),
+                local_failure: local_failure.clone(),
+                ..Attempt::default()
+            };
+            let update = raft_position::with_order(Order::Replicated(term), self.update_all(write));
+            let outcome = |attempt: &Attempt| (attempt.sent.get(), attempt.unanswered.get(), attempt.rejection.take());
+            let attempted = ATTEMPT.scope(attempt, async { (update.await, ATTEMPT.with(outcome)) });
+            let (result, (sent, unanswered, rejection)) = attempted.await;
+            let superseded = result.as_ref().is_err_and(is_superseded);
+            if unanswered || superseded {
+                order.terms.end(term);
+            }
+            let Err(error) = result else {
+                return result;
+            };
+            if let Some(rejection) = rejection {
+                return Err(rejection);
+            } else if !sent && !superseded {
+                if local_failure.is_some() || !matches!(error, CollectionError::ServiceError { .. }) {
+                    return Err(local_failure.unwrap_or(error));
+                }
+                local_failure = Some(error);
+                continue;
+            }
+            // A process that was frozen has not used its time.
+            let timed_out = Instant::now() >= give_up_at && retries > 1;
+            if timed_out || !(superseded || unanswered && error.is_transient()) {
+                return Err(error);
+            }
+            if sent {
+                unsettled.get_or_insert_with(|| Unsettled::new(&order.unsettled));
+            }
+            sleep(backoff(retries)).await;
+            retries += 1;
+        }
+    }
+
+    /// The term of this process, if it holds the first replica.
+    async fn own_term(&self, order: &ShardOrder) -> CollectionResult<Term> {
+        let (collection, shard) = (&self.collection_id, self.shard_id);
+        let is_first = || self.first_replica() == Some(self.this_peer_id());
+        if let Some(term) = order.terms.own() {
+            if is_first() && holders::check(collection, shard, term.entry).is_ok() {
+                return Ok(term);
+            }
+            order.terms.end(term);
+        }
+        // Terms of one entry must belong to one peer, so the replicas are read between two entries.
+        let give_up_at = Instant::now() + RETRY_FOR;
+        loop {
+            let entry = raft_position::applying();
+            let left = give_up_at.saturating_duration_since(Instant::now());
+            if !raft_position::reach(entry, left).await {
+                let stuck = format!("Raft entry {entry} was not applied within {RETRY_FOR:?}");
+                return Err(CollectionError::service_error(stuck));
+            }
+            let first = is_first();
+            if raft_position::applying() != entry {
+                continue;
+            }
+            if !first {
+                return Err(holders::refusal(entry, collection, shard));
+            }
+            let begun = order.terms.begin(entry);
+            return begun.map_err(|later| holders::refusal(later.entry, collection, shard));
+        }
+    }
+
+    async fn update_all(&self, write: &Write) -> CollectionResult<UpdateResult> {
+        // Timeouts travel as whole seconds.
+        let left = write.deadline().saturating_duration_since(Instant::now());
+        let timeout = write.timeout.map(|_| Duration::from_secs_f64(left.as_secs_f64().ceil().max(1.0)));
+        let hardware = write.hardware.clone();
+        self.update_unordered(write.operation.clone(), write.wait, timeout, write.only_existing, hardware)
+            .await
+    }
+}

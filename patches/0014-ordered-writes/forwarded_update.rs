@@ -1,0 +1,43 @@
+//! Takes a write from another peer.
+
+use std::time::Duration;
+
+use api::grpc::raft_position;
+use common::counter::hardware_accumulator::HwMeasurementAcc;
+
+use super::Collection;
+use crate::holders;
+use crate::operations::OperationWithClockTag;
+use crate::operations::point_ops::WriteOrdering;
+use crate::operations::types::{CollectionError, CollectionResult, UpdateResult};
+use crate::shards::shard::ShardId;
+use crate::shards::shard_trait::WaitUntil;
+
+impl Collection {
+    /// Like `update_from_peer`, but this node's quota does not reject an ordered write: it concerns only the local replica.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn update_from_peer_in_order(
+        &self,
+        operation: OperationWithClockTag,
+        shard: ShardId,
+        wait: WaitUntil,
+        timeout: Option<Duration>,
+        ordering: WriteOrdering,
+        hardware: HwMeasurementAcc,
+    ) -> CollectionResult<UpdateResult> {
+        if matches!(ordering, WriteOrdering::Weak) {
+            return self.update_from_peer(operation, shard, wait, timeout, ordering, hardware).await;
+        }
+        let Some(replicas) = self.shards_holder.read().await.get_shard(shard).cloned() else {
+            holders::check_who_misses_a_copy(self.name(), shard)?;
+            return Err(CollectionError::not_found(format!("Shard {shard}")));
+        };
+        let update = async move {
+            replicas.update_with_consistency(operation.operation, wait, timeout, ordering, false, hardware).await
+        };
+        self.update_runtime.spawn(raft_position::answer(raft_position::sender(), update)).await?
+    }
+}

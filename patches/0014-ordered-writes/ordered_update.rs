@@ -1,0 +1,180 @@
+//! Takes a client's write to the first replica of its shard, and to the next one if that fails.
+//!
+//! The first replica is the Active one on the peer with the highest id, as for upstream's `medium`. Only Raft changes it.
+
+use std::time::Duration;
+
+use api::grpc::raft_position::{self, Order, Ticket};
+use common::counter::hardware_accumulator::HwMeasurementAcc;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::ShardReplicaSet;
+use super::first_replica::may_be_unanswered;
+use super::replica_set_state::ReplicaState;
+use crate::operations::point_ops::WriteOrdering;
+use crate::operations::types::{CollectionError, CollectionResult, UpdateResult};
+use crate::operations::{CollectionUpdateOperations, OperationWithClockTag};
+use crate::shards::remote_shard::RemoteShard;
+use crate::shards::shard::PeerId;
+use crate::shards::shard_trait::WaitUntil;
+use crate::silent_holders::unless_silent;
+use crate::{holders, write_order};
+
+/// How long a write that may be on some replicas is retried, whatever the client's timeout.
+pub(super) const RETRY_FOR: Duration = Duration::from_secs(30);
+
+/// How long a node waits for a Raft entry that another has applied.
+const CATCH_UP: Duration = Duration::from_secs(10);
+
+/// How long a health check may take of a replica that is to take over.
+const SUCCESSOR_CHECK: Duration = Duration::from_secs(1);
+
+/// The same of a first replica that has just failed. It adds to every failover.
+const LAST_CHECK: Duration = Duration::from_millis(100);
+
+pub(super) fn backoff(retries: u32) -> Duration {
+    Duration::from_millis(5 << retries.min(6))
+}
+
+/// A client's write to one shard.
+pub(super) struct Write {
+    pub operation: CollectionUpdateOperations,
+    pub wait: WaitUntil,
+    pub timeout: Option<Duration>,
+    pub only_existing: bool,
+    pub hardware: HwMeasurementAcc,
+    pub received: Instant,
+}
+
+impl Write {
+    pub fn deadline(&self) -> Instant {
+        let deadline = self.timeout.and_then(|timeout| self.received.checked_add(timeout));
+        deadline.unwrap_or(self.received + RETRY_FOR)
+    }
+}
+
+impl ShardReplicaSet {
+    pub(super) fn first_replica(&self) -> Option<PeerId> {
+        let replicas = self.replica_state.read();
+        let active = replicas.peers().iter().filter(|(_, state)| state.can_be_source_of_truth());
+        active.map(|(peer, _)| *peer).max()
+    }
+
+    /// Applies a write in the same order on all replicas.
+    ///
+    /// # Cancel safety
+    ///
+    /// Not cancel safe.
+    pub(super) async fn update_in_order(&self, write: Write) -> CollectionResult<UpdateResult> {
+        let order = write_order::of(&self.collection_id, self.shard_id);
+        let sender = raft_position::sender();
+        if let (Some(Order::Forwarded(ticket)), Some(applied)) = (sender.order, sender.applied) {
+            if self.first_replica() != Some(self.this_peer_id()) {
+                // If it stays behind, it refuses below.
+                raft_position::reach(applied, CATCH_UP).await;
+            }
+            let replicated = self.replicate_in_order(&order, &write, Some(applied));
+            return order.forwarded.once(ticket, replicated).await;
+        }
+
+        let mut open = (self.first_replica(), order.open.open());
+        let since = holders::since(&self.collection_id, self.shard_id);
+        let mut retries = 0;
+        loop {
+            self.decided().await?;
+            let applied = *raft_position::applied().borrow();
+            let first = self.first_replica();
+            if open.0 != first {
+                // The result that an earlier first replica remembers is outdated once another has begun the write.
+                open = (first, order.open.open());
+            }
+            let remote = first.filter(|first| *first != self.this_peer_id());
+            let result = match (first, remote) {
+                (_, Some(remote)) => self.forward_in_order(remote, open.1.ticket(), &write).await,
+                (Some(_), None) => self.replicate_in_order(&order, &write, None).await,
+                (None, None) if self.peers().values().any(|state| *state == ReplicaState::Initializing) => {
+                    Err(holders::refusal(applied + 1, &self.collection_id, self.shard_id))
+                }
+                (None, None) => Err(CollectionError::service_error(format!(
+                    "Shard {}:{} has no active replica",
+                    self.collection_id, self.shard_id,
+                ))),
+            };
+            let Err(error) = result else {
+                return result;
+            };
+            if let Some(entry) = holders::refused_until(&error) {
+                raft_position::reach(entry, CATCH_UP).await;
+            } else if let Some(remote) = remote.filter(|_| may_be_unanswered(&error)) {
+                self.fail_over(remote, applied, &error).await;
+            } else {
+                return Err(error);
+            }
+            // A process that was frozen has not used its time.
+            let timed_out = write.received.elapsed() >= RETRY_FOR && retries > 1;
+            if timed_out || since != holders::since(&self.collection_id, self.shard_id) {
+                return Err(CollectionError::service_error(format!(
+                    "The first replica of shard {}:{} did not complete the write. Please retry. Cause: {error}",
+                    self.collection_id, self.shard_id,
+                )));
+            }
+            sleep(backoff(retries)).await;
+            retries += 1;
+        }
+    }
+
+    /// A clone, because Raft cannot change the replicas while the list is locked.
+    async fn remote(&self, peer: PeerId) -> Option<RemoteShard> {
+        self.remotes.read().await.iter().find(|remote| remote.peer_id == peer).cloned()
+    }
+
+    async fn forward_in_order(&self, first: PeerId, ticket: Ticket, write: &Write) -> CollectionResult<UpdateResult> {
+        let Some(remote) = self.remote(first).await else {
+            return Err(holders::refusal(raft_position::applying(), &self.collection_id, self.shard_id));
+        };
+        let operation = OperationWithClockTag::from(write.operation.clone());
+        let hardware = write.hardware.clone();
+        let forward = remote.forward_update(operation, write.wait, write.timeout, WriteOrdering::Medium, hardware);
+        unless_silent(&remote, raft_position::with_order(Order::Forwarded(ticket), forward)).await
+    }
+
+    async fn answers(&self, peer: PeerId, within: Duration) -> bool {
+        match self.remote(peer).await {
+            Some(remote) => matches!(timeout(within, remote.health_check()).await, Ok(Ok(()))),
+            None => peer == self.this_peer_id(),
+        }
+    }
+
+    /// Proposes an unreachable first replica as Dead, under the condition of an unordered write: as many other replicas
+    /// answer as a write needs. A node that is cut off itself therefore deactivates none.
+    async fn fail_over(&self, first: PeerId, applied: u64, error: &CollectionError) {
+        let replicas = self.peers();
+        let factor = self.collection_config.read().await.params.write_consistency_factor;
+        let needed = (factor.get() as usize).min(replicas.len());
+        let others = replicas.keys().filter(|peer| **peer != first && self.peer_can_be_source_of_truth(**peer));
+        let mut checks: FuturesUnordered<_> = others.map(|peer| self.answers(*peer, SUCCESSOR_CHECK)).collect();
+        let mut answered = 0;
+        while answered < needed {
+            let Some(answers) = checks.next().await else {
+                return;
+            };
+            answered += usize::from(answers);
+        }
+        drop(checks);
+        // One that answers now may have failed because this node was cut off.
+        if self.answers(first, LAST_CHECK).await {
+            return;
+        }
+        // It may have been rebuilt since it failed.
+        if self.first_replica() == Some(first) && self.may_write(applied).is_ok() {
+            log::warn!(
+                "Failed to update shard {}:{} through its first replica on peer {first}, error: {error}",
+                self.collection_id,
+                self.shard_id,
+            );
+            self.add_locally_disabled(None, first, replicas.get(&first).copied());
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! What each node keeps in memory to give the writes of a shard one order, and the checks that its replica makes.
+
+#[path = "write_order_point_locks.rs"]
+pub mod point_locks;
+#[path = "write_order_terms.rs"]
+pub mod terms;
+#[path = "write_order_tickets.rs"]
+pub mod tickets;
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use api::grpc::raft_position::{self, Order, Term};
+use parking_lot::RwLock;
+use tokio::sync::watch;
+
+use crate::holders;
+use crate::operations::types::CollectionResult;
+use crate::shards::CollectionId;
+use crate::shards::shard::ShardId;
+
+/// How long a write waits for those of an earlier term before its sender has to retry.
+const ENTER_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct ShardOrder {
+    pub locks: point_locks::PointLocks,
+    pub terms: terms::Terms,
+    pub open: tickets::OpenWrites,
+    pub forwarded: tickets::ForwardedWrites,
+    /// The number of writes that may be on some replicas only and are being sent again.
+    pub unsettled: watch::Sender<usize>,
+}
+
+type Shards = HashMap<CollectionId, HashMap<ShardId, Arc<ShardOrder>>>;
+
+static SHARDS: LazyLock<RwLock<Shards>> = LazyLock::new(RwLock::default);
+
+pub fn of(collection: &str, shard: ShardId) -> Arc<ShardOrder> {
+    if let Some(order) = SHARDS.read().get(collection).and_then(|shards| shards.get(&shard)) {
+        return Arc::clone(order);
+    }
+    let mut shards = SHARDS.write();
+    Arc::clone(shards.entry(collection.to_owned()).or_default().entry(shard).or_default())
+}
+
+/// The collection is deleted.
+pub fn forget(collection: &str) {
+    SHARDS.write().remove(collection);
+}
+
+/// The term of the current write, if a first replica has ordered it: this one, or the sender.
+pub fn term() -> Option<Term> {
+    match raft_position::order().or(raft_position::sender().order)? {
+        Order::Replicated(term) => Some(term),
+        Order::Forwarded(_) => None,
+    }
+}
+
+/// Admits the current write to the local replica. Unordered writes always pass.
+///
+/// # Errors
+/// Its term is superseded, or began before a replica joined. Its first replica has to catch up and retry.
+pub async fn enter(collection: &str, shard: ShardId) -> CollectionResult<Option<terms::InTerm>> {
+    let Some(term) = term() else {
+        return Ok(None);
+    };
+    let order = of(collection, shard);
+    let entered = tokio::time::timeout(ENTER_TIMEOUT, order.terms.enter(term)).await;
+    let in_term = entered
+        .unwrap_or(Err(term))
+        .map_err(|later| holders::refusal(later.entry, collection, shard))?;
+    // A replica that a transfer has filled does not remember the terms that its source has seen.
+    holders::check(collection, shard, term.entry)?;
+    Ok(Some(in_term))
+}
