@@ -7,7 +7,7 @@ use planner::ids::PeerId;
 use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::repair::action::RepairAction;
-use planner::repair::cluster_view::{ClusterView, Copy};
+use planner::repair::cluster_view::{ClusterView, Copy, CopyState};
 use planner::repair::missing_writes::{self, ComparedCopies, MissingData};
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
@@ -82,6 +82,15 @@ impl Incomplete {
             let transfers = there.into_iter().flat_map(|there| &there.transfers);
             for transfer in transfers.filter(|transfer| transfer.shard == shard.shard) {
                 inherit(copies, transfer.from, transfer.to);
+            }
+            // That transfer can pass unseen. Revived from a replica that was being rewritten, it would outvote
+            // the one replica that still has a client's write.
+            if copies.values().any(|lack| *lack == MissingData::Unclear) {
+                let replicas = view.shard(shard).into_iter().flat_map(|it| &it.copies);
+                let dead = CopyState::parse("Dead");
+                for (peer, _) in replicas.filter(|(_, replica)| replica.state == dead) {
+                    copies.entry(*peer).or_insert(MissingData::Unclear);
+                }
             }
         }
         for made in self.made(view) {
@@ -245,6 +254,15 @@ mod tests {
         known.observe(&Found::new(), &seen("Recovery", transfer));
         known.observe(&Found::new(), &seen("Active", ""));
         assert_eq!(lacks(&known), Some(MissingData::Writes));
+    }
+
+    #[test]
+    fn a_replica_that_is_revived_unseen_beside_a_rewrite_does_not_vote() {
+        let mut known = Incomplete::default();
+        let rewritten = [(shard(), [(PeerId(1), Some(MissingData::Unclear))].into())];
+        known.observe(&rewritten.into(), &seen("Dead", ""));
+        known.observe(&Found::new(), &seen("Active", ""));
+        assert_eq!(lacks(&known), Some(MissingData::Unclear));
     }
 
     #[test]

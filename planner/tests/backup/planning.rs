@@ -47,13 +47,15 @@ fn the_work_is_shared_and_the_leader_is_spared() {
 
 #[test]
 fn a_copy_that_lacks_writes_is_passed_over() {
-    let mut view = cluster();
-    let shards = &mut collection(&mut view, "articles").shards;
-    let copies = &mut shards.get_mut(&ShardId(0)).unwrap().copies;
-    copies.get_mut(&PeerId(2)).unwrap().lacks = Some(MissingData::Writes);
-    let plan = plan_backup(&order(), &view, &described()).unwrap();
     assert_eq!(sources(&planned())["articles/0"], 2);
-    assert_ne!(sources(&plan)["articles/0"], 2);
+    for lack in [MissingData::Writes, MissingData::Unclear] {
+        let mut view = cluster();
+        let shards = &mut collection(&mut view, "articles").shards;
+        let copies = &mut shards.get_mut(&ShardId(0)).unwrap().copies;
+        copies.get_mut(&PeerId(2)).unwrap().lacks = Some(lack);
+        let plan = plan_backup(&order(), &view, &described()).unwrap();
+        assert_ne!(sources(&plan)["articles/0"], 2, "{lack:?}");
+    }
 }
 
 #[test]

@@ -292,6 +292,9 @@ fn points_are_rewritten_only_on_a_marked_replica_while_all_others_take_writes() 
         |view| may_rewrite(view, &shard(0), ONE, TWO),
         changes,
     );
+    view.peers.get_mut(&FOUR).unwrap().leaving = true;
+    let during_a_drain = may_rewrite(&view, &shard(0), ONE, TWO);
+    assert_eq!(during_a_drain, Ok(()));
 }
 
 #[test]

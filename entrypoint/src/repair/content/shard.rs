@@ -109,6 +109,9 @@ async fn vote_and_act(
         while let Some(range) = rest {
             let (points, page, after) = confirm(reader, replicas, &range).await;
             tally.add(&points, name);
+            if !points.differing.is_empty() {
+                reader.period = throttle::REPAIRING;
+            }
             if !points.differing.is_empty() || !points.changing.is_empty() {
                 ranges::push(&mut unequal, page);
             }

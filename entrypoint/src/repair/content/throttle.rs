@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// Reads take one part in this many of the time. A busy Qdrant answers more slowly and is so read less often.
 pub(super) const COMPARING: u32 = 50;
-/// The same while outvoted points are rewritten: clients read wrong values until that ends.
+/// The same once points are known to differ: clients read wrong values until that ends.
 pub(super) const REPAIRING: u32 = 5;
 /// Unused time is saved up to this, so that a small shard is compared without pauses.
 const CREDIT: Duration = Duration::from_secs(15);

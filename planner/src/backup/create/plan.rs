@@ -229,11 +229,7 @@ fn share_out(
         let best = sources(view, shard).min_by_key(|(peer, there, task)| {
             (
                 order.failed_before.contains(&(of.clone(), *peer)),
-                shard
-                    .copies
-                    .get(peer)
-                    .and_then(|copy| copy.lacks)
-                    .filter(|lack| lack.is_proven()),
+                shard.copies.get(peer).and_then(|copy| copy.lacks),
                 order.shut.get(peer).copied().unwrap_or_default(),
                 is_leaving(view, *peer, there),
                 gives_away(view, &of, *peer),

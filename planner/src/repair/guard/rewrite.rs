@@ -30,7 +30,9 @@ pub fn may_rewrite(
     let intact = |(peer, replica): (&PeerId, &Copy)| {
         replica.is_active()
             && replica.lacks != Some(MissingData::Writes)
-            && view.peers.get(peer).is_some_and(Peer::stays)
+            // A drain waits for the mark to clear, so the rewrite must not wait for the drain.
+            && view.alive(*peer)
+            && !view.peers.get(peer).is_some_and(Peer::ends)
     };
     if replicas.len() < 3 || !replicas.iter().all(intact) {
         return Err(Refusal::NotWhole(shard.clone()));

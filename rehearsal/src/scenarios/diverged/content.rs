@@ -295,10 +295,11 @@ impl<'w> Shard<'w> {
             world.leader()?,
             json!({"strict_mode_config": {"enabled": false}}),
         );
-        self.direct
-            .change(&host(&leader), COLLECTION, &unlimited)
-            .await?;
         for task in &self.holders {
+            // Through each task, because only the one that is asked has applied the change when it answers.
+            self.direct
+                .change(&host(task), COLLECTION, &unlimited)
+                .await?;
             self.holds(task, expected).await?;
         }
         let metric = format!(
