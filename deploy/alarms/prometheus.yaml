@@ -170,7 +170,7 @@ groups:
           severity: critical
           alarm: data_cannot_run
         annotations:
-          summary: "Qdrant ends again and again with the data on this disk."
+          summary: "Qdrant cannot run or does not serve with the data on this disk."
           description: "The data is kept. The task starts empty once every copy has another Active one elsewhere."
           action: "Look at Qdrant's log. If all tasks say so, roll the image back or give more memory."
       - alert: QdrantFoundingFails
@@ -300,7 +300,7 @@ groups:
           severity: warning
           alarm: node_silent
         annotations:
-          summary: "A node of the cluster does not answer."
+          summary: "A node of the cluster is unreachable, or its Qdrant does not serve."
           description: "Its copies are missing until it is back or replaced. Nothing is lost while each shard has another copy."
           action: "Nothing: it is replaced and its copies are made anew. Look at its task if this lasts for minutes."
       - alert: QdrantCopiesMissing

@@ -63,6 +63,7 @@ fn action(action: &Action) -> String {
             )
         }
         Action::FinishRestore => "take note that the restore is finished".to_owned(),
+        Action::RequestRaftSnapshot => "request a Raft snapshot".to_owned(),
         Action::Kill => "kill Qdrant".to_owned(),
         Action::Discard(_) => "free the disk".to_owned(),
         Action::Quarantine(QuarantineReason::Superseded { newer }) => {

@@ -11,10 +11,12 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use planner::ids::PeerId;
 use planner::observation::Disk as View;
-use planner::records::{DataLabel, FORMAT};
+use planner::records::{DataLabel, FORMAT, Stage};
 
 pub use lock::Held;
 
@@ -22,6 +24,8 @@ const OURS: &str = ".entrypoint";
 const LABEL: &str = "stamp.json";
 /// The task that was ready with this disk.
 const SERVED: &str = "served";
+/// The peer id, for a process that starts on a damaged Raft state.
+const PEER: &str = "peer";
 const QUARANTINE: &str = "aside";
 /// While this file exists, Qdrant's files are being removed or renamed; nothing else is done with
 /// the disk before that is finished ([`Disk::finish`]).
@@ -131,12 +135,17 @@ impl<T> At<T> for io::Result<T> {
 #[derive(Clone, Debug)]
 pub struct Disk {
     storage: PathBuf,
+    /// The last Raft state that could be read, for when it is damaged later.
+    last_raft: Arc<Mutex<Option<raft::Raft>>>,
 }
 
 impl Disk {
     /// The disk with this storage directory, which is created when it is missing.
     pub fn open(storage: PathBuf) -> Result<Self, DiskError> {
-        let disk = Self { storage };
+        let disk = Self {
+            storage,
+            last_raft: Arc::default(),
+        };
         let ours = disk.ours();
         fs::create_dir_all(&ours).map_err(|source| refused(&disk.storage, &ours, source))?;
         sync_dir(&disk.storage)?;
@@ -175,18 +184,59 @@ impl Disk {
 
     /// What is on the disk now.
     pub fn look(&self) -> Result<View, DiskError> {
-        let raft = raft::look(&self.storage)?;
+        let label = self.label()?;
+        let member = (label.as_ref()).is_some_and(|label| label.stage == Stage::Member);
+        let mut raft = self
+            .last_raft
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let raft_damage = match raft::look(&self.storage) {
+            Ok(None) if member => Some(format!("{} is missing", raft::FILE)),
+            Err(DiskError::Record { why, .. }) if member => {
+                Some(format!("{} is corrupt: {why}", raft::FILE))
+            }
+            read => {
+                let read = read?;
+                let peer = |raft: &Option<raft::Raft>| raft.as_ref().map(|raft| raft.peer_id);
+                if let Some(new) = peer(&read).filter(|new| peer(&raft) != Some(*new)) {
+                    self.record_peer(new)?;
+                }
+                *raft = read;
+                None
+            }
+        };
+        let peer_id = match (&*raft, &raft_damage) {
+            (None, Some(_)) => self.recorded_peer()?,
+            (raft, _) => raft.as_ref().map(|raft| raft.peer_id),
+        };
         Ok(View {
-            label: self.label()?,
+            label,
+            peer_id,
+            raft_damage,
+            address: raft.as_ref().and_then(|raft| raft.address),
             joined: raft.as_ref().is_some_and(|raft| raft.term > 0),
             collections: has_entries(&self.storage.join("collections"))?,
             quarantined: has_entries(&self.ours().join(QUARANTINE))?,
             served: self.served()?,
-            peer_id: raft.as_ref().map(|raft| raft.peer_id),
             commit: raft.as_ref().map(|raft| raft.commit),
             term: raft.as_ref().map_or(0, |raft| raft.term),
-            voters: raft.map(|raft| raft.voters).unwrap_or_default(),
+            voters: raft
+                .as_ref()
+                .map(|raft| raft.voters.clone())
+                .unwrap_or_default(),
         })
+    }
+
+    fn recorded_peer(&self) -> Result<Option<PeerId>, DiskError> {
+        let bytes = read_if_there(&self.ours().join(PEER), LABEL_LIMIT)?;
+        Ok(bytes.and_then(|bytes| str::from_utf8(&bytes).ok()?.parse().ok().map(PeerId)))
+    }
+
+    fn record_peer(&self, peer: PeerId) -> Result<(), DiskError> {
+        match self.recorded_peer()? == Some(peer) {
+            true => Ok(()),
+            false => self.write(PEER, peer.0.to_string().as_bytes()),
+        }
     }
 
     /// A mark of another task that once had this disk means nothing; to be called before the first look.

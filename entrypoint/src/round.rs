@@ -14,6 +14,7 @@ use planner::alarms::{AlarmName, Raised};
 use planner::backup::verify::plan::VerificationOrder;
 use planner::decision::{Action, Decision};
 use planner::ids::GenerationId;
+use planner::membership::health::{Fault, HealthMemory};
 use planner::membership::memory::{ElapsedTime, TaskMemory};
 use planner::observation::{Disk as DiskView, Observation};
 use planner::records::{FORMAT, MemberRecord, NodeState};
@@ -87,6 +88,7 @@ pub struct Task {
     pub(crate) identity: Identity,
     pub(crate) settings: Settings,
     pub(crate) memory: TaskMemory,
+    pub(crate) health: HealthMemory,
     pub(crate) disk: Disk,
     pub(crate) ledger: StoreRecords,
     pub(crate) qdrant: Qdrant,
@@ -183,6 +185,9 @@ impl Task {
         self.board.send_modify(|board| {
             board.turned = Instant::now();
             board.status.hears.clear();
+            // Qdrant is not observed meanwhile, so the others must not count on it.
+            (board.status.is_voter, board.status.role) = (None, None);
+            board.status.complete = false;
             board.status.reason = "this task's own disk cannot be read".to_owned();
             board.status.raised = vec![Raised::new(AlarmName::DiskUnreadable, &alarm)];
             board.status.alarms = vec![alarm];
@@ -220,6 +225,9 @@ impl Task {
             && self.memory.verified
             && self.state == NodeState::Member
             && !self.probe_commit
+            // A Qdrant that cannot start probes nothing, and quorum recovery needs the whole store.
+            && self.memory.no_commit.is_zero()
+            && self.health.fault().is_none()
     }
 
     async fn round(&mut self) -> Result<bool, DiskError> {
@@ -288,7 +296,11 @@ impl Task {
             asleep: self.wakefulness.longest_sleep(),
         };
         self.last_round = Some(now);
-        let decision = planner::decide(&self.settings, &mut self.memory, passed, &seen);
+        let own = self.qdrant.inspection();
+        let decision = (self.health).decide(&self.settings, &mut self.memory, passed, &seen, &own);
+        if self.health.fault() == Some(Fault::LayoutDiffers) {
+            self.qdrant.inspect_again();
+        }
         let still = self.qdrant.suspension();
         still.decided(decision.suspend, wakes);
         self.state = decision.state;

@@ -133,7 +133,7 @@ alarms! {
         "The data is kept and Qdrant stays stopped.",
         "Nothing while copies are missing elsewhere: the task quarantines its data by itself once the cluster is complete.";
     DataCannotRun = "data_cannot_run", Critical,
-        "Qdrant ends again and again with the data on this disk.",
+        "Qdrant cannot run or does not serve with the data on this disk.",
         "The data is kept. The task starts empty once every copy has another Active one elsewhere.",
         "Look at Qdrant's log. If all tasks say so, roll the image back or give more memory.";
     FoundingFails = "founding_fails", Critical,
@@ -185,7 +185,7 @@ alarms! {
         "This node's copies are not served.",
         "`qdrant.exited` in the log says how it ended; Qdrant's own log says why.";
     NodeSilent = "node_silent", Warning,
-        "A node of the cluster does not answer.",
+        "A node of the cluster is unreachable, or its Qdrant does not serve.",
         "Its copies are missing until it is back or replaced. Nothing is lost while each shard has another copy.",
         "Nothing: it is replaced and its copies are made anew. Look at its task if this lasts for minutes.";
     CopiesMissing = "copies_missing", Warning,

@@ -51,6 +51,8 @@ pub struct CanaryInput {
     pub ending: bool,
     /// Nodes that do not answer; `None` when that is not known.
     pub silent: Option<usize>,
+    /// How many more collections the owner's limit allows; `None` without a limit.
+    pub free_collections: Option<usize>,
 }
 
 /// Why no canary begins.
@@ -68,6 +70,8 @@ pub enum CanaryPause {
     Ending,
     /// A node does not answer, and creating a collection would wait for it.
     NodesSilent,
+    /// The limit on collections is reached, or the canary would take a user's last one.
+    CollectionLimit,
 }
 
 /// Whether a canary may begin.
@@ -84,6 +88,10 @@ pub fn may_begin(sight: &CanaryInput) -> Result<(), CanaryPause> {
         } => Err(CanaryPause::Restoring),
         CanaryInput { commits, .. } if *commits != Some(true) => Err(CanaryPause::NoCommits),
         CanaryInput { silent, .. } if *silent != Some(0) => Err(CanaryPause::NodesSilent),
+        CanaryInput {
+            free_collections: Some(0 | 1),
+            ..
+        } => Err(CanaryPause::CollectionLimit),
         _ => Ok(()),
     }
 }
@@ -141,6 +149,7 @@ impl fmt::Display for CanaryPause {
             Self::Paused => "somebody has asked for no changes (`entrypoint resume` ends that)",
             Self::Ending => "this task is being stopped",
             Self::NodesSilent => "not every node answers",
+            Self::CollectionLimit => "storage.max_collections leaves no room for it",
         })
     }
 }
@@ -218,6 +227,12 @@ mod tests {
         assert_eq!(may_begin(&well), Ok(()));
         let no = |sight: CanaryInput| may_begin(&sight).unwrap_err();
         let (leads, yes) = (false, true);
+        let free = |free| CanaryInput {
+            free_collections: Some(free),
+            ..well
+        };
+        assert_eq!([0, 1].map(free).map(no), [CanaryPause::CollectionLimit; 2]);
+        assert_eq!(may_begin(&free(2)), Ok(()));
         assert_eq!(
             no(CanaryInput { leads, ..well }),
             CanaryPause::NotController

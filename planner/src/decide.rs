@@ -34,6 +34,7 @@ pub fn decide(
         .as_ref()
         .and_then(|s| s.recovery_claim.as_ref());
     decision.recovery.begun = mark.is_some_and(|mark| mark.begun);
+    decision.recovery.cannot_vote = seen.disk.cannot_vote(settings.address);
     readiness::keep_ready(settings, memory, seen, &mut decision);
     decision
 }

@@ -174,6 +174,8 @@ pub enum Action {
     Recreate(ClusterIdentity),
     /// Stop Qdrant at once (SIGKILL): it must not serve a moment longer.
     Kill,
+    /// Have Qdrant replace its view of the cluster with a snapshot of the leader's.
+    RequestRaftSnapshot,
     /// Remove Qdrant's files and our data label from the disk.
     Discard(DiscardReason),
     /// Quarantine Qdrant's files and remove our data label.
@@ -224,6 +226,8 @@ pub enum NotReady {
     NotMember,
     /// Qdrant's own readiness has not come.
     Qdrant,
+    /// Qdrant has a fault, or is not known to list the same replica states as the leader.
+    Unconfirmed,
     /// A learner.
     Learner,
     /// The controller lets members be ready for the first time one after the other.
@@ -246,6 +250,9 @@ impl fmt::Display for NotReady {
         match self {
             Self::NotMember => f.write_str("this task is not a member of the cluster"),
             Self::Qdrant => f.write_str("Qdrant on this task is not ready"),
+            Self::Unconfirmed => f.write_str(
+                "Qdrant on this task is not yet known to be healthy and to list the leader's replica states",
+            ),
             Self::Learner => f.write_str("Qdrant on this task does not vote yet"),
             Self::NotAdmitted(grant) => {
                 f.write_str("this task waits for the controller's permission to serve")?;

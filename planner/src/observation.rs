@@ -49,6 +49,11 @@ pub struct Disk {
     pub commit: Option<u64>,
     /// The term in the Raft state; 0 without one.
     pub term: u64,
+    /// The address of this peer in the Raft state.
+    pub address: Option<IpAddr>,
+    /// Why the Raft state of a member is missing or corrupt. The fields above then describe the last
+    /// one that could be read.
+    pub raft_damage: Option<String>,
 }
 
 impl Disk {
@@ -63,7 +68,19 @@ impl Disk {
         voters: BTreeSet::new(),
         commit: None,
         term: 0,
+        address: None,
+        raft_damage: None,
     };
+
+    /// Whether this peer cannot help to form a quorum, however long the others wait for it.
+    pub fn cannot_vote(&self, current: IpAddr) -> bool {
+        self.has_moved(current) || self.raft_damage.is_some()
+    }
+
+    /// Whether the other voters know this peer under another address than `current`.
+    pub fn has_moved(&self, current: IpAddr) -> bool {
+        self.voters.len() > 1 && self.address.is_some_and(|recorded| recorded != current)
+    }
 }
 
 /// The store as read in one round. A record that is truncated, or of a newer format, makes the

@@ -16,6 +16,8 @@ mod cluster;
 mod founding;
 #[path = "membership/grounds.rs"]
 mod grounds;
+#[path = "membership/health.rs"]
+mod health;
 #[path = "membership/invariants.rs"]
 mod invariants;
 #[path = "membership/loss.rs"]

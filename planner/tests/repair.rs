@@ -62,5 +62,7 @@ mod stopping_tasks;
 mod stories;
 #[path = "repair/traffic.rs"]
 mod traffic;
+#[path = "repair/unhealthy_replicas.rs"]
+mod unhealthy_replicas;
 #[path = "repair/unready.rs"]
 mod unready;

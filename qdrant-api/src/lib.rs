@@ -17,6 +17,7 @@ mod collections;
 mod describe;
 mod error;
 mod identity;
+mod inspection;
 mod key;
 mod lenient;
 mod metadata;
@@ -50,6 +51,7 @@ pub use collections::{
 pub use describe::{Description, PayloadIndex, ShardKey};
 pub use error::{Error, ErrorKind};
 pub use identity::CollectionIdentity;
+pub use inspection::{NodeInspection, ReplicaStates};
 pub use key::{ApiKey, InvalidApiKey};
 pub use points::{
     Page, Payload, Point, PointId, ReadConsistency, Record, UpdateResult, UpdateStatus,

@@ -223,10 +223,13 @@ impl Canary {
                 // Asked below, and only when nothing else speaks against it.
                 commits: Some(true),
                 paused: false,
+                free_collections: None,
             },
         };
         may_begin(&sight)?;
         sight.paused = self.paused().await;
+        // If the limit cannot be read, the canary runs and reports what fails.
+        sight.free_collections = self.client.free_collections().await.ok().flatten();
         may_begin(&sight)?;
         sight.commits = probe_commit(&self.client).await.ok().map(|()| true);
         may_begin(&sight)

@@ -142,7 +142,7 @@ async fn create(client: &Client, name: &str, nodes: usize) -> Result<(), String>
         write_consistency_factor: Some(copies),
     };
     let client = client.with_timeout(COMMIT_TIMEOUT);
-    said(client.create_collection(name, &with).await)
+    said(client.create_canary(name, &with).await)
 }
 
 /// The further on, the nearer to the vector that is searched with.

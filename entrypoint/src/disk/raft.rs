@@ -1,7 +1,8 @@
 //! Qdrant's own `raft_state.json`: the part of it that we read, and the two things
 //! that we ever change: the term, and the address of a peer that is alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::Path;
 
 use planner::ids::PeerId;
@@ -10,14 +11,16 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{DiskError, read_if_there, replace};
+use crate::observe::host_of;
 
-const FILE: &str = "raft_state.json";
+pub(super) const FILE: &str = "raft_state.json";
 /// The largest one that is read; it holds one line per peer and the key map.
 const LIMIT: u64 = 64 << 20;
 /// Where the term stands.
 const TERM: &str = "/state/hard_state/term";
 
 /// What it says.
+#[derive(Clone, Debug)]
 pub(super) struct Raft {
     /// 0 until it was admitted.
     pub(super) term: u64,
@@ -27,12 +30,16 @@ pub(super) struct Raft {
     pub(super) voters: BTreeSet<PeerId>,
     /// The peer on this disk.
     pub(super) peer_id: PeerId,
+    /// Its address, as Raft has recorded it.
+    pub(super) address: Option<IpAddr>,
 }
 
 #[derive(Deserialize)]
 struct State {
     state: Inner,
     this_peer_id: u64,
+    #[serde(default)]
+    peer_address_by_id: BTreeMap<u64, String>,
 }
 
 #[derive(Deserialize)]
@@ -73,6 +80,7 @@ pub(super) fn look(storage: &Path) -> Result<Option<Raft>, DiskError> {
             .map(PeerId)
             .collect(),
         peer_id: PeerId(read.this_peer_id),
+        address: (read.peer_address_by_id.get(&read.this_peer_id)).and_then(|uri| host_of(uri)),
     }))
 }
 

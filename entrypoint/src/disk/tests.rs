@@ -49,6 +49,27 @@ fn what_is_written_is_seen() {
 }
 
 #[test]
+fn a_members_damaged_raft_state_is_observed_with_its_peer_even_by_a_new_process() {
+    let (_dir, disk) = with_data();
+    assert_eq!(disk.look().unwrap().raft_damage, None);
+    let file = disk.storage.join("raft_state.json");
+    fs::write(&file, "").unwrap();
+    let restarted = Disk::open(disk.storage.clone()).unwrap();
+    for seen in [disk.look().unwrap(), restarted.look().unwrap()] {
+        assert!(seen.raft_damage.unwrap().contains("is corrupt"));
+        assert_eq!(seen.peer_id, Some(PeerId(11)));
+    }
+    fs::remove_file(&file).unwrap();
+    assert!(
+        disk.look()
+            .unwrap()
+            .raft_damage
+            .unwrap()
+            .contains("is missing")
+    );
+}
+
+#[test]
 fn a_label_of_an_earlier_version_is_read() {
     let (_dir, disk) = with_data();
     let old = r#"{"format":1,"store_id":"s","generation":{"number":3,"token":"t"},"previous":null,"founder":7,"stage":"member"}"#;
@@ -172,6 +193,7 @@ fn a_mount_among_qdrants_files_is_not_touched() {
     // What looks like it to stat(2), without mounting anything: /proc is another file system.
     let other = Disk {
         storage: PathBuf::from("/"),
+        last_raft: Default::default(),
     };
     let error = other.ours_alone("x").unwrap_err().to_string();
     assert!(error.contains("another file system"), "{error}");

@@ -397,7 +397,7 @@ impl Board {
             verified: status.verified,
             peers,
             peer_id: status.peer_id,
-            serves: status.is_voter.is_some(),
+            serves: status.is_voter.is_some() && status.details.health.fault.is_none(),
             zone: status.zone.clone(),
             hears: status.hears.clone(),
             complete: status.complete,

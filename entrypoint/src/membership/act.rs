@@ -34,6 +34,9 @@ pub enum ActError {
     /// Qdrant's REST interface.
     #[error("write into Qdrant's key map")]
     Rest(#[source] Box<qdrant_api::Error>),
+    /// Qdrant did not take the request for a Raft snapshot.
+    #[error("request a Raft snapshot")]
+    RaftSnapshot(#[source] Box<qdrant_api::Error>),
     /// A record could not be written as JSON.
     #[error("write the generation as JSON")]
     Encode(#[from] serde_json::Error),
@@ -143,6 +146,10 @@ impl ActionRunner<'_> {
             Action::Kill => {
                 self.qdrant.kill().await;
                 Ok(())
+            }
+            Action::RequestRaftSnapshot => {
+                let requested = self.qdrant.client().recover().await;
+                requested.map_err(|error| ActError::RaftSnapshot(Box::new(error)))
             }
             Action::Discard(ground) => self.discard(ground).await,
             Action::Quarantine(ground) => self.quarantine(ground, seen).await,

@@ -4,6 +4,7 @@
 
 mod build;
 mod env;
+mod inspector;
 mod keys;
 mod observe;
 mod ports;
@@ -33,6 +34,7 @@ use crate::qdrant::process::recovery::{self, Recovery};
 use crate::qdrant::process::{Child, Exit, Oom, SpawnError, Stopped};
 use crate::tls::Tls;
 
+use self::inspector::Inspector;
 use self::watch::{CommitProbe, ReadyWatch};
 
 pub use self::build::Build;
@@ -140,6 +142,7 @@ pub struct Qdrant {
     ready: ReadyWatch,
     cluster_identity: Option<ClusterIdentity>,
     commit: CommitProbe,
+    inspector: Inspector,
 }
 
 impl Qdrant {
@@ -212,6 +215,7 @@ impl Qdrant {
             ready: ReadyWatch::default(),
             cluster_identity: None,
             commit: CommitProbe::default(),
+            inspector: Inspector::default(),
         })
     }
 
@@ -306,6 +310,7 @@ impl Qdrant {
         self.ready = ReadyWatch::default();
         self.cluster_identity = None;
         self.commit = CommitProbe::default();
+        self.inspector = Inspector::default();
     }
 
     /// SIGKILL, and waits until it is gone.
@@ -445,6 +450,7 @@ impl Qdrant {
                 Ok(build) => serde_json::json!(build.lacks()),
                 Err(why) => format!("not known: {why}").into(),
             },
+            "inspection_error": self.inspector.failure(),
             "last_exit": self.last_exit.as_ref().map(ToString::to_string),
         })
     }

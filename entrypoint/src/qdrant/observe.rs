@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use planner::ids::PeerId;
+use planner::membership::health::Inspection;
+use planner::names::ShardRef;
 use planner::observation::{Child as ChildView, Qdrant as View};
 use planner::observed::Observed;
 use planner::records::{ClusterIdentity, ControllerOrders, DataLabel};
@@ -57,6 +59,7 @@ impl Qdrant {
             Some(label) => self.restored(label).await,
             None => Observed::Unknown("not asked for".to_owned()),
         };
+        self.inspector.observe(&self.client, &info).await;
         let commits = self.commit.look(&self.client, probe_commit);
         let view = View {
             peer_id: PeerId(info.peer_id),
@@ -79,6 +82,21 @@ impl Qdrant {
         };
         self.last = Some(info);
         ChildView::Running(Observed::Known(view))
+    }
+
+    /// What the last iteration has learnt about its health.
+    pub fn inspection(&self) -> Inspection {
+        self.inspector.inspection()
+    }
+
+    /// Its Active replicas that it has not loaded.
+    pub fn unloaded(&self) -> BTreeSet<ShardRef> {
+        self.inspector.unloaded()
+    }
+
+    /// Has the next iteration inspect it although the commit index stands.
+    pub fn inspect_again(&mut self) {
+        self.inspector.invalidate();
     }
 
     /// The formed record in our key map. A complete one does not change any more, but for that its restore

@@ -28,6 +28,7 @@ mod shown_plan;
 mod stale_records;
 mod transfer_progress;
 mod unchanged_cluster;
+mod user_recoveries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,6 +64,7 @@ use self::observe_cluster::SurveyError;
 pub use self::peer_liveness::{PeerLook, PeerWatch};
 use self::shard_sizes::Sizes;
 pub use self::stale_records::StaleRecordRemover;
+use self::user_recoveries::UserRecoveries;
 
 /// The pause before the next round while something of ours is under way.
 const BUSY: Duration = Duration::from_millis(200);
@@ -108,6 +110,7 @@ pub struct Controller {
     /// As well.
     extra: Option<Extra>,
     sizes: Sizes,
+    recoveries: UserRecoveries,
     focus: Focus,
     last: Option<Instant>,
     /// The last round, when it could not look.
@@ -135,6 +138,7 @@ impl Controller {
             incomplete: None,
             extra: None,
             sizes: Sizes::default(),
+            recoveries: UserRecoveries::default(),
             focus: Focus::default(),
             last: None,
             blind: None,
@@ -175,11 +179,15 @@ impl Controller {
             self.incomplete = None;
             self.extra = None;
             self.sizes = Sizes::default();
+            self.recoveries = UserRecoveries::default();
             self.focus = Focus::default();
             self.gone.clear();
             self.said.clear();
             self.show(shown_plan::idle(), false, None);
-            self.board.send_modify(|board| board.status.seen.rest());
+            self.board.send_modify(|board| {
+                board.status.seen.rest();
+                board.status.lacks.clear();
+            });
         }
     }
 
@@ -232,6 +240,15 @@ impl Controller {
             // Only a write proves that consensus works, and only now is it worth one.
             view.commits = self.probe().await;
             plan = repair::plan_repairs(&self.settings, &self.memory, &view);
+            if plan
+                .actions
+                .iter()
+                .any(|planned| !planned.action.is_order())
+            {
+                self.recoveries.observe(&self.client, &view).await;
+                self.recoveries.mark(&mut view);
+                plan = repair::plan_repairs(&self.settings, &self.memory, &view);
+            }
         }
         let orders = match self.mode {
             RepairMode::DryRun => Some(self.orders(&mut view).await),

@@ -203,6 +203,7 @@ pub fn people(view: &mut ClusterView, post: &ControllerPlace) {
     {
         peer.leaving = true;
     }
+    view.mark_unloaded();
     view.service.outside.clone_from(&post.outside);
     view.age = post.at.elapsed();
 }

@@ -42,6 +42,9 @@ impl Controller {
             }
         };
         self.leave_alone(&mut view);
+        if changes.iter().any(|planned| !planned.action.is_order()) {
+            self.recoveries.mark(&mut view);
+        }
         if let Some(incomplete) = &self.incomplete {
             incomplete.mark(&mut view);
         }

@@ -59,6 +59,7 @@ impl Task {
             && decision.state == NodeState::Member
             && self.memory.verified
             && qdrant.leads
+            && self.health.fault().is_none()
             && qdrant.commits != Some(false)
             && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
         let ourselves = {

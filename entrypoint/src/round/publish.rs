@@ -8,7 +8,7 @@ use planner::decision::Decision;
 use planner::ids::PeerId;
 use planner::observation::{Child as ChildView, Dns, Observation};
 use planner::observed::Observed;
-use planner::records::{NodeResources, NodeState};
+use planner::records::{NodeHealth, NodeResources, NodeState};
 use planner::release::oldest;
 use planner::shutdown::protection::{NoProtectionReason, WantedProtection, wanted_protection};
 
@@ -91,6 +91,11 @@ impl Task {
         let hears = self.watch.hears();
         let troubles: Vec<_> = self.journal.store_troubles().collect();
         let oldest_qdrant = self.oldest_qdrant(seen, decision);
+        let health = NodeHealth {
+            fault: self.health.fault().map(|fault| fault.to_string()),
+            layout: self.qdrant.inspection().layout,
+            unloaded: self.qdrant.unloaded(),
+        };
         let store_write = self.ledger.heartbeat_took();
         self.board.send_modify(|board| {
             board.turned = Instant::now();
@@ -121,6 +126,7 @@ impl Task {
             let answers = matches!(&seen.child, ChildView::Running(Observed::Known(_)));
             let before = status.seen.raft.take();
             status.seen.raft = info.filter(|_| answers).map(|info| raft(info, before));
+            status.details.health = health;
             status.details.commit = decision.commit;
             status.details.quorum_lost = decision.quorum_lost;
             status.details.recovery.clone_from(&decision.recovery);

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use planner::membership::health::HealthMemory;
 use planner::membership::memory::TaskMemory;
 use planner::records::NodeDetails;
 use tokio::sync::watch;
@@ -152,6 +153,7 @@ impl Task {
             posted.clone(),
         );
         let task = Self {
+            health: HealthMemory::new(config.dead_timeout),
             config,
             identity,
             settings,

@@ -2,6 +2,7 @@
 
 use crate::alarms::AlarmName;
 use crate::ids::{GenerationId, TaskId};
+use crate::membership::health::Fault;
 use crate::records::ClaimMode;
 use core::fmt;
 use core::time::Duration;
@@ -80,6 +81,8 @@ pub enum Alarm {
     QuarantinedDataBlocks,
     /// Qdrant cannot run with the data on this disk, which is kept.
     CannotRun(String),
+    /// Qdrant answers and does not serve, while other nodes do.
+    Unhealthy(Fault),
     /// A generation that we claimed could not be formed here.
     FoundingFails(String),
     /// This task has not been a working member for three loss time-outs, and nothing else says why.
@@ -110,6 +113,7 @@ impl Alarm {
             Self::Unrecorded(_) => AlarmName::StoreUnrecorded,
             Self::QuarantinedDataBlocks => AlarmName::QuarantineBlocks,
             Self::CannotRun(_) => AlarmName::DataCannotRun,
+            Self::Unhealthy(_) => AlarmName::NodeSilent,
             Self::FoundingFails(_) => AlarmName::FoundingFails,
             Self::Adrift { .. } => AlarmName::NotAMember,
         }
@@ -211,6 +215,10 @@ impl fmt::Display for Alarm {
             Self::CannotRun(what) => write!(
                 f,
                 "Qdrant cannot run with the data on this disk ({what}): it is kept, and quarantined only when the controller permits it, because every copy here has another Active one on a peer that lives; look at Qdrant's log, and end the task if its data is not wanted"
+            ),
+            Self::Unhealthy(fault) => write!(
+                f,
+                "Qdrant on this task does not serve: {fault}. Its replicas do not count until the task has repaired it"
             ),
             Self::FoundingFails(what) => write!(
                 f,

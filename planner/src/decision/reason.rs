@@ -51,6 +51,8 @@ pub enum Reason {
     QdrantStarting,
     /// Our Qdrant has stopped.
     QdrantStopped,
+    /// Qdrant answers and does not serve.
+    Unhealthy(crate::membership::health::Fault),
     /// Our Qdrant has stopped and its back-off is not over.
     Resting(String),
     /// A believed peer lets us in.
@@ -181,6 +183,7 @@ impl fmt::Display for Reason {
                 }
             }
             Self::QdrantStarting => f.write_str("Qdrant is starting"),
+            Self::Unhealthy(fault) => write!(f, "Qdrant does not serve: {fault}"),
             Self::QdrantStopped => f.write_str("Qdrant is not running"),
             Self::Resting(why) => write!(f, "Qdrant is started again after a pause: {why}"),
             Self::JoinThrough(address) => write!(f, "a member answers at {address}"),

@@ -95,7 +95,7 @@ pub struct ElapsedTime {
 pub enum MustNotRun {
     /// The cluster goes on without it.
     Removed(String),
-    /// Its consensus has ended again and again.
+    /// Its consensus cannot run, or its view of the cluster cannot be corrected.
     Stopped(String),
     /// Its Qdrant belongs to another generation than its disk.
     Broken(String),

@@ -28,6 +28,11 @@ pub(crate) fn stop_removed_peer(
     if memory.verdict.is_none() {
         memory.verdict = majority_does_not_list_us(settings, memory, seen, label);
     }
+    // A running Qdrant writes the file again. Started without it, Qdrant fails or bootstraps a
+    // cluster of its own.
+    if memory.verdict.is_none() && !matches!(seen.child, Child::Running(_)) {
+        memory.verdict = seen.disk.raft_damage.clone().map(MustNotRun::Stopped);
+    }
     let stopped = consensus_stopped(settings, memory, seen);
     match &memory.verdict {
         Some(MustNotRun::Removed(why)) => Some(leave_cluster(settings, seen, label, why)),

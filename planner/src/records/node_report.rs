@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::verify::plan::VerificationReport;
 use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
+use crate::names::ShardRef;
 use crate::records::backup::ids::BackupId;
 
 /// What ECS wants of the service, as its API says.
@@ -98,6 +99,38 @@ pub struct NodeDetails {
     /// How much room it has, and its alarms: for people.
     #[serde(rename = "strain", default)]
     pub resources: NodeResources,
+    /// What it has found by inspecting its own Qdrant. Tasks of earlier images do not report it.
+    #[serde(default, skip_serializing_if = "NodeHealth::is_empty")]
+    pub health: NodeHealth,
+}
+
+/// What a task has found by inspecting its own Qdrant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NodeHealth {
+    /// Why Qdrant does not serve although it answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
+    /// Its view of the replica states.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<Layout>,
+    /// Its replicas that Raft lists as Active and that Qdrant could not load.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unloaded: BTreeSet<ShardRef>,
+}
+
+impl NodeHealth {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// One node's view of the states of all replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Layout {
+    /// The commit index at which it was read; `None` if entries were applied meanwhile.
+    pub commit: Option<u64>,
+    /// A hash of every collection, shard, peer and state.
+    pub digest: String,
 }
 
 /// What a task says of its room, in bytes, and of its alarms. Nothing is decided by it.
@@ -135,6 +168,10 @@ pub struct RecoveryStatus {
     /// any more, and its data has not changed since.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub begun: bool,
+    /// Its Raft state is damaged, or its address has changed: Qdrant starts there only after a quorum
+    /// has recorded that, so it cannot be part of the quorum.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub cannot_vote: bool,
     /// It has claimed this generation for these survivors, as it has read in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<RecoveryClaim>,
@@ -231,7 +268,7 @@ pub struct NodeReport {
     /// The peer on its disk.
     #[serde(default)]
     pub peer_id: Option<PeerId>,
-    /// Its Qdrant answered it in its last look.
+    /// Its Qdrant answered in the last iteration and has no fault.
     #[serde(default)]
     pub serves: bool,
     /// Its Availability Zone.

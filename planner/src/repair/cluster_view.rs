@@ -126,7 +126,7 @@ pub struct Disk {
 pub struct Collection {
     /// Wanted copies of each shard, as the collection's configuration says.
     pub factor: u32,
-    /// Qdrant is changing the number of its shards; it is left alone meanwhile.
+    /// It is being resharded, or a snapshot is recovered into it; it is left alone meanwhile.
     pub resharding: bool,
     /// Its shards.
     pub shards: BTreeMap<ShardId, Shard>,
@@ -242,6 +242,33 @@ impl ClusterView {
                 Observed::Unknown(why) => Some((Some(name), why.as_str())),
                 Observed::Known(_) => None,
             }),
+        }
+    }
+
+    /// Stops counting the Active replicas that their own node could not load. They are due for
+    /// a transfer at once, because Qdrant repairs one only after a write has failed on it.
+    pub fn mark_unloaded(&mut self) {
+        let Observed::Known(all) = &mut self.collections else {
+            return;
+        };
+        for (peer, there) in &self.peers {
+            for name in &there.details.health.unloaded {
+                if let Some(Observed::Known(collection)) = all.get_mut(&name.collection)
+                    && let Some(shard) = collection.shards.get_mut(&name.shard)
+                    && let Some(replica) = shard.copies.get_mut(peer).filter(|it| it.is_active())
+                {
+                    replica.state = CopyState::Other("Unloaded".to_owned());
+                    replica.unwell = Duration::MAX;
+                }
+            }
+        }
+    }
+
+    /// Leaves a collection alone if `peer` recovers more snapshots into it than transfers explain.
+    pub fn mark_recoveries(&mut self, name: &CollectionName, peer: PeerId, running: usize) {
+        if let Some(collection) = self.collection_mut(name) {
+            let incoming = collection.transfers.iter().filter(|it| it.to == peer);
+            collection.resharding |= running > incoming.count();
         }
     }
 

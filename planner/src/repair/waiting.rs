@@ -172,7 +172,10 @@ impl fmt::Display for Waiting {
             }
             Self::Unread(None, why) => write!(f, "the collections could not be listed: {why}"),
             Self::Resharding(name) => {
-                write!(f, "collection {name} is being resharded and is left alone")
+                write!(
+                    f,
+                    "collection {name} is being restored or resharded and is left alone"
+                )
             }
             Self::Peer {
                 peer,

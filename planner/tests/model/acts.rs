@@ -134,6 +134,7 @@ impl World {
                     label.restore = false;
                 }
             }
+            Action::RequestRaftSnapshot => panic!("only the health check requests one"),
             Action::Kill => self.tasks[i].stop(),
             Action::Discard(ground) => {
                 let store = self.store_view(&self.tasks[i]);

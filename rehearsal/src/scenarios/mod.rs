@@ -2,6 +2,7 @@
 //! Owns: the list. Must not: hold a scenario itself.
 
 mod address_reuse;
+mod addresses_change;
 mod all_restart;
 mod backups_store;
 mod balancer;
@@ -76,6 +77,7 @@ mod thousand;
 mod tls;
 mod two_versions;
 mod two_zone_loss;
+mod unhealthy;
 mod victims;
 mod watched;
 mod zone_loss;
@@ -194,6 +196,8 @@ pub const ALL: &[&Scenario] = &[
     &crash_loop_one::SCENARIO,
     &busy_everywhere::SCENARIO,
     &qdrant_hangs::SCENARIO,
+    &unhealthy::SCENARIO,
+    &addresses_change::SCENARIO,
     &half_lost::SCENARIO,
     &two_zone_loss::SCENARIO,
     &majority_returns::SCENARIO,

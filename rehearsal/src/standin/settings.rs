@@ -52,6 +52,8 @@ pub struct Settings {
     pub collection: CollectionDefaults,
     /// No more collections are created.
     pub max_collections: Option<u64>,
+    /// No shard is loaded, and requests for points fail with this text.
+    pub recovery_mode: Option<String>,
 }
 
 /// `QDRANT__STORAGE__COLLECTION__…`: what collections get that are created without a number
@@ -191,6 +193,7 @@ pub fn parse(
         )? > 0,
         fence: read(env, "STANDIN_FENCE", true)?,
         max_collections: optional(env, "QDRANT__STORAGE__MAX_COLLECTIONS")?,
+        recovery_mode: get("QDRANT__STORAGE__RECOVERY_MODE").map(Into::into),
         collection: CollectionDefaults {
             shards: optional(env, "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER")?,
             factor: optional(env, "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR")?,

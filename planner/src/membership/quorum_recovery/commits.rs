@@ -26,7 +26,7 @@ pub(crate) fn count_time_without_commit(
     let Child::Running(Observed::Known(qdrant)) = &seen.child else {
         // One that says nothing commits nothing either where so few voters are left.
         let few = answering(settings, seen, label) * 2 <= seen.disk.voters.len();
-        if seen.disk.collections && few {
+        if (seen.disk.collections || seen.disk.cannot_vote(settings.address)) && few {
             memory.no_commit = count(memory.no_commit, memory.step, settings.loss_timeout);
         }
         return;
@@ -48,15 +48,16 @@ fn doubtful(settings: &Settings, seen: &Observation, label: &DataLabel, qdrant: 
 }
 
 /// Members that answer, ourselves included. Empty replacements at the addresses of the dead answer
-/// as well, and those that still join; they are no voters.
+/// as well, and those that still join or cannot vote.
 fn answering(settings: &Settings, seen: &Observation, label: &DataLabel) -> usize {
     let others = seen.peers.values().filter(|probe| {
         matches!(probe, Probe::Task { report, .. }
             if report.service == settings.service
                 && matches!(report.state, NodeState::Member | NodeState::Stuck)
+                && !report.details.recovery.cannot_vote
                 && report.generation.as_ref() == Some(&label.generation))
     });
-    1 + others.count()
+    usize::from(!seen.disk.cannot_vote(settings.address)) + others.count()
 }
 
 /// Nothing was committed for the loss time-out and no collection is here. It stays so while

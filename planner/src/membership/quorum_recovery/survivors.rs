@@ -74,8 +74,29 @@ impl<'a> SurvivorView<'a> {
                     heirs: label.survivors.clone(),
                 })
             }
+            _ if seen.disk.has_moved(settings.address) => Self::moved(seen, label, peer),
             _ => Err("our own Qdrant does not say whom it lists".to_owned()),
         }
+    }
+
+    /// Our Qdrant cannot start at its new address without a quorum, so the disk speaks for it.
+    fn moved(seen: &Observation, label: &'a DataLabel, peer: PeerId) -> Result<Self, String> {
+        let disk = &seen.disk;
+        if let Some(damage) = &disk.raft_damage {
+            return Err(damage.clone());
+        }
+        Ok(Self {
+            generation: &label.generation,
+            peer,
+            listed: disk.voters.iter().copied().chain([peer]).collect(),
+            voters: disk.voters.clone(),
+            commit: disk.commit.ok_or("the disk has no commit index")?,
+            named: None,
+            votes: false,
+            begun: false,
+            inside: true,
+            heirs: label.survivors.clone(),
+        })
     }
 
     /// Ours is a claim, open or come to nothing.
@@ -169,6 +190,7 @@ impl<'a> SurvivorView<'a> {
         let votes = |(peer, report): &(&PeerId, &&NodeReport)| {
             self.voters.contains(*peer)
                 && !report.details.recovery.begun
+                && !report.details.recovery.cannot_vote
                 && report.generation.as_ref() == Some(self.generation)
                 && (self.inside || report.state == NodeState::Member)
         };

@@ -137,7 +137,7 @@ pub(super) fn may_drop(
     if !there.copies.contains_key(&peer) {
         return Err(Refusal::NotThere);
     }
-    no_transfer(collection, shard)?;
+    no_transfer(collection, shard, peer)?;
     let listed = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
     match &listed.liveness {
         Liveness::Dead { .. } if !lives(view, there) => Err(Refusal::LastCopy(shard.clone())),
@@ -380,8 +380,11 @@ fn nothing_under_way(view: &ClusterView) -> Result<(), Refusal> {
     first.map_or(Ok(()), |(name, transfer)| Err(under_way(name, transfer)))
 }
 
-fn no_transfer(collection: &Collection, shard: &ShardRef) -> Result<(), Refusal> {
-    let transfer = collection.transfers.iter().find(|t| t.shard == shard.shard);
+/// The peer must not take part in a transfer of another shard either: an unpatched Qdrant that replays
+/// the drop later aborts that transfer, and then lists other replica states than the rest.
+fn no_transfer(collection: &Collection, shard: &ShardRef, peer: PeerId) -> Result<(), Refusal> {
+    let affected = |t: &&Transfer| t.shard == shard.shard || t.from == peer || t.to == peer;
+    let transfer = collection.transfers.iter().find(affected);
     transfer.map_or(Ok(()), |t| Err(under_way(&shard.collection, t)))
 }
 

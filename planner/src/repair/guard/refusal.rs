@@ -146,7 +146,7 @@ impl fmt::Display for Refusal {
                 write!(f, "collection {name} could not be read: {why}")
             }
             Self::Unread(None, why) => write!(f, "the collections could not be listed: {why}"),
-            Self::Resharding(name) => write!(f, "collection {name} is being resharded"),
+            Self::Resharding(name) => write!(f, "collection {name} is being restored or resharded"),
             Self::Transfer { shard, from, to } => {
                 write!(
                     f,

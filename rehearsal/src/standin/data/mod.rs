@@ -1,6 +1,7 @@
 //! Shards of this peer: what committed operations make it do, and what it does by itself.
 
 pub mod clocks;
+pub mod dummy;
 pub mod grpc;
 pub mod protobuf;
 pub mod read;
@@ -53,7 +54,8 @@ pub fn run(node: &Arc<Node>, effect: Effect) {
         Effect::ClearShard {
             collection,
             shard_id,
-        } => node.shards.clear(&collection, shard_id),
+        } => dummy::replace(node, &collection, shard_id)
+            .and_then(|()| node.shards.clear(&collection, shard_id)),
         Effect::DropShard {
             collection,
             shard_id,
@@ -272,6 +274,7 @@ pub async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), 
             node.id
         )));
     }
+    dummy::check_loaded(node, collection, *shard_id)?;
     node.shards.upsert(collection, *shard_id, points, *copy)?;
     node.shards.advance(collection, *shard_id, clocks)?;
     if !copy {
@@ -282,5 +285,6 @@ pub async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), 
 
 /// Read from our own replica.
 pub fn read_local(node: &Node, what: &ReadRequest) -> Result<ReadReply, ApiError> {
+    dummy::check_loaded(node, &what.collection, what.shard_id)?;
     node.shards.read(what)
 }

@@ -31,6 +31,14 @@ pub(super) async fn list(State(api): State<Api>) -> Response {
     .await
 }
 
+pub(super) async fn exists(State(api): State<Api>, Path(name): Path<String>) -> Response {
+    let name = api.real(name);
+    let exists = api
+        .node
+        .read(|inner| inner.model.collections.contains_key(&name));
+    timed(async { Ok(json!({"exists": exists})) }).await
+}
+
 pub(super) async fn info(State(api): State<Api>, Path(name): Path<String>) -> Response {
     let name = api.real(name);
     timed(async {
@@ -63,28 +71,39 @@ pub(super) async fn telemetry(State(api): State<Api>, Query(asked): Query<Detail
             let all = inner.model.collections.iter();
             all.map(|(name, there)| match asked.details_level {
                 ..=2 => json!({"id": name, "config": there.config_with_uuid()}),
-                _ => with_shards(name, there, api.node.id),
+                _ => with_shards(name, there, &api.node),
             })
             .collect::<Vec<_>>()
         });
-        let mut collections = json!({"number_of_collections": described.len()});
+        let mut collections = json!({
+            "number_of_collections": described.len(),
+            "max_collections": api.node.settings.max_collections,
+        });
         if let Some(fields) = collections
             .as_object_mut()
             .filter(|_| asked.details_level >= 2)
         {
             fields.insert("collections".into(), described.into());
         }
-        let app = json!({"name": "qdrant", "version": version()});
+        let features = json!({"recovery_mode": api.node.settings.recovery_mode.is_some()});
+        let features = (asked.details_level >= 1).then_some(features);
+        let app = json!({"name": "qdrant", "version": version(), "features": features});
         Ok(json!({"id": api.node.id.to_string(), "app": app, "collections": collections}))
     })
     .await
 }
 
-fn with_shards(name: &str, there: &Collection, me: u64) -> Value {
+fn with_shards(name: &str, there: &Collection, node: &Node) -> Value {
+    let me = node.id;
     let shards = there.shards.iter().map(|(id, states)| {
         let others = states.keys().filter(|peer| **peer != me);
         let remote: Vec<_> = others.map(|peer| json!({"peer_id": peer})).collect();
-        let local = states.contains_key(&me).then(|| json!({}));
+        let variant = data::dummy::check_loaded(node, name, *id)
+            .err()
+            .map(|_| "dummy shard");
+        let local = states
+            .contains_key(&me)
+            .then(|| json!({"variant_name": variant}));
         json!({"id": id, "local": local, "remote": remote, "replicate_states": states})
     });
     json!({

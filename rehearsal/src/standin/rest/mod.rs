@@ -102,6 +102,7 @@ pub fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
             get(keys::list).put(keys::create),
         )
         .route("/collections/{name}/shards/delete", post(keys::delete))
+        .route("/collections/{name}/exists", get(collections::exists))
         .route("/collections/{name}/aliases", get(aliases::of))
         .route("/collections/{name}/index", put(indexes::create))
         .route("/collections/{name}/index/{field}", delete(indexes::delete))

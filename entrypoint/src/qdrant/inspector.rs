@@ -1,0 +1,197 @@
+//! Reads the replica states and the loaded shards of our own Qdrant, beside the reconcile loop.
+//!
+//! Both change only with a Raft entry or a restart, so a cluster at rest costs no request.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use planner::membership::health::Inspection;
+use planner::names::{CollectionName, ShardId, ShardRef};
+use planner::records::Layout;
+use qdrant_api::{Client, Cluster, ClusterInfo, NodeInspection};
+use sha2::{Digest, Sha256};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::log::chain;
+
+/// An iteration waits this long for a reading; a later one takes a slower reading.
+const WAIT: Duration = Duration::from_millis(100);
+/// The first reading of a process shows whether it serves at all.
+const FIRST_WAIT: Duration = Duration::from_secs(2);
+/// The pause after a reading is this multiple of its duration, to limit the load on Qdrant.
+const PAUSE_FACTOR: u32 = 20;
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+struct Reading {
+    recovery_mode: bool,
+    layout: Layout,
+    unloaded: BTreeSet<ShardRef>,
+}
+
+/// The readings of one Qdrant process.
+#[derive(Debug, Default)]
+pub(super) struct Inspector {
+    running: Option<AbortOnDropHandle<(Result<Reading, qdrant_api::Error>, Duration)>>,
+    latest: Option<Reading>,
+    /// Why the last reading failed.
+    failure: Option<String>,
+    next: Option<Instant>,
+    /// The next reading is due although the commit index has not changed.
+    stale: bool,
+    /// What `/cluster` said in the last iteration.
+    pending: u64,
+    applied: Option<u64>,
+}
+
+impl Inspector {
+    /// Takes in this iteration's `/cluster`, and reads again if something may have changed.
+    pub(super) async fn observe(&mut self, client: &Client, info: &ClusterInfo) {
+        // Qdrant reports an index just before it counts the entry as pending, so an index is known
+        // to be applied only when two iterations see it.
+        let applied = applied(info);
+        let stable = applied.filter(|_| self.applied == applied);
+        (self.pending, self.applied) = (info.raft.pending_operations, applied);
+        let current = self.latest.as_ref().is_some_and(|latest| {
+            latest.layout.commit == Some(info.raft.commit) && latest.unloaded.is_empty()
+        });
+        let due = self.next.is_none_or(|next| Instant::now() >= next);
+        if self.running.is_none() && (self.stale || !current) && due {
+            self.stale = false;
+            let (client, peer) = (client.clone(), info.peer_id);
+            self.running = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                let began = Instant::now();
+                (read(&client, peer, stable).await, began.elapsed())
+            })));
+        }
+        let Some(running) = &mut self.running else {
+            return;
+        };
+        let wait = self.next.map_or(FIRST_WAIT, |_| WAIT);
+        self.next.get_or_insert_with(Instant::now);
+        let Ok(ended) = tokio::time::timeout(wait, running).await else {
+            return;
+        };
+        self.running = None;
+        let (reading, took) = match ended {
+            Ok((reading, took)) => (reading.map_err(|error| chain(&error)), took),
+            Err(panic) => (Err(chain(&panic)), LONGEST_PAUSE),
+        };
+        self.next = Some(Instant::now() + (took * PAUSE_FACTOR).min(LONGEST_PAUSE));
+        self.failure = reading.as_ref().err().cloned();
+        self.latest = reading.ok().or(self.latest.take());
+    }
+
+    /// Makes the next iteration read again: a Raft snapshot changes states but not the index.
+    pub(super) fn invalidate(&mut self) {
+        self.stale = true;
+    }
+
+    pub(super) fn inspection(&self) -> Inspection {
+        let latest = self.latest.as_ref();
+        Inspection {
+            pending: self.pending,
+            recovery_mode: latest.is_some_and(|latest| latest.recovery_mode),
+            layout: latest.map(|latest| latest.layout.clone()),
+        }
+    }
+
+    /// The Active replicas of this node that Qdrant has not loaded.
+    pub(super) fn unloaded(&self) -> BTreeSet<ShardRef> {
+        let latest = self.latest.as_ref();
+        latest
+            .map(|latest| latest.unloaded.clone())
+            .unwrap_or_default()
+    }
+
+    pub(super) fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+}
+
+fn applied(info: &ClusterInfo) -> Option<u64> {
+    (info.raft.pending_operations == 0).then_some(info.raft.commit)
+}
+
+/// `before` is the index that was applied before the reading.
+async fn read(
+    client: &Client,
+    peer: u64,
+    before: Option<u64>,
+) -> Result<Reading, qdrant_api::Error> {
+    let node = client.inspect().await?;
+    let unchanged = match before {
+        Some(_) => {
+            matches!(client.cluster().await?, Cluster::Enabled(info) if applied(&info) == before)
+        }
+        None => false,
+    };
+    Ok(Reading::new(&node, peer, before.filter(|_| unchanged)))
+}
+
+impl Reading {
+    fn new(node: &NodeInspection, peer: u64, commit: Option<u64>) -> Self {
+        let is_active = |(name, shard): &&(String, u32)| {
+            let state = || node.replicas.get(name)?.get(shard)?.get(&peer);
+            state().is_some_and(|state| state == "Active")
+        };
+        // In recovery mode the node as a whole does not serve.
+        let unloaded = node.unloaded.iter().filter(|_| !node.recovery_mode);
+        let unloaded = unloaded.filter(is_active).map(|(name, shard)| ShardRef {
+            collection: CollectionName(name.clone()),
+            shard: ShardId(*shard),
+        });
+        Self {
+            recovery_mode: node.recovery_mode,
+            layout: Layout {
+                commit,
+                digest: digest(node),
+            },
+            unloaded: unloaded.collect(),
+        }
+    }
+}
+
+/// Tasks of different versions compare this, so its input must never change.
+fn digest(node: &NodeInspection) -> String {
+    let mut hash = Sha256::new();
+    for (name, shards) in &node.replicas {
+        hash.update(format!("{name}\0"));
+        for (shard, states) in shards {
+            for (peer, state) in states {
+                hash.update(format!("{shard}/{peer}/{state}\0"));
+            }
+        }
+    }
+    let hash = hash.finalize();
+    hash.iter()
+        .take(8)
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(own: &str) -> NodeInspection {
+        let states = [(1, own.to_owned()), (2, "Active".to_owned())];
+        NodeInspection {
+            recovery_mode: false,
+            replicas: [("c".to_owned(), [(0, states.into())].into())].into(),
+            unloaded: [("c".to_owned(), 0)].into(),
+        }
+    }
+
+    #[test]
+    fn the_digest_follows_the_replica_states_and_is_the_same_in_every_version() {
+        assert_eq!(digest(&node("Active")), "f012677847f0f974");
+        assert_ne!(digest(&node("Dead")), digest(&node("Active")));
+    }
+
+    #[test]
+    fn only_an_active_replica_counts_as_unloaded() {
+        let unloaded = |state| Reading::new(&node(state), 1, None).unloaded.len();
+        assert_eq!((unloaded("Active"), unloaded("Recovery")), (1, 0));
+    }
+}

@@ -1,0 +1,60 @@
+//! Finds the collections into which a user recovers a snapshot, so that the controller lets that finish.
+//!
+//! Qdrant creates the collection empty and replaces its shards later. A replica that is made in between
+//! stays empty, and the recovery fails on a shard that is being transferred. Raft does not know about a
+//! recovery, so every node is asked before the controller changes a replica.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use planner::ids::PeerId;
+use planner::names::CollectionName;
+use planner::repair::cluster_view::ClusterView;
+use qdrant_api::Client;
+
+use super::other_qdrant;
+use crate::log::chain;
+use crate::observe::host_of;
+
+/// What each peer last said: the number of running recoveries by collection.
+#[derive(Debug, Default)]
+pub(super) struct UserRecoveries(BTreeMap<PeerId, BTreeMap<CollectionName, usize>>);
+
+impl UserRecoveries {
+    /// Asks every peer that serves. One that fails keeps its last answer: repairs must not depend on
+    /// telemetry. `client` asks our own Qdrant.
+    pub(super) async fn observe(&mut self, client: &Client, view: &ClusterView) {
+        self.0.retain(|peer, _| view.alive(*peer));
+        let serving = view.peers.iter().filter(|(peer, _)| view.alive(**peer));
+        let answers = serving.map(|(peer, there)| async move {
+            let qdrant = match host_of(&there.uri) {
+                _ if *peer == view.us => Ok(client.clone()),
+                Some(host) => other_qdrant::at(client, host),
+                None => Err("its address is not known".to_owned()),
+            };
+            let running = async { qdrant?.snapshot_recoveries().await.map_err(|e| chain(&e)) };
+            (*peer, running.await)
+        });
+        for (peer, answer) in join_all(answers).await {
+            match answer {
+                Ok(running) => {
+                    let running = running.into_iter();
+                    let running = running.map(|(name, count)| (CollectionName(name), count));
+                    self.0.insert(peer, running.collect());
+                }
+                Err(why) => {
+                    tracing::debug!("Snapshot recoveries of peer {peer} are unknown: {why}")
+                }
+            }
+        }
+    }
+
+    /// Marks those collections in the view.
+    pub(super) fn mark(&self, view: &mut ClusterView) {
+        for (peer, running) in &self.0 {
+            for (name, count) in running {
+                view.mark_recoveries(name, *peer, *count);
+            }
+        }
+    }
+}

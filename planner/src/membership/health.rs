@@ -1,0 +1,275 @@
+//! Decides whether a Qdrant that answers also serves, and what to do if it does not (R10).
+//!
+//! A node with a fault reports that it does not serve, so the controller uses none of its replicas
+//! as a source or as a reason to drop another. The remedies destroy nothing: a rebuild only asks
+//! the controller for the permission to quarantine.
+
+use core::fmt;
+use core::time::Duration;
+
+use crate::decision::{Action, Alarm, Decision, NotReady, Phase, Reason};
+use crate::membership::layout::{self, Agreement};
+use crate::membership::memory::{ElapsedTime, MustNotRun, TaskMemory};
+use crate::membership::quorum_recovery::survivors::reports_by_address;
+use crate::observation::{Child, Observation, Qdrant};
+use crate::observed::Observed;
+use crate::records::{Layout, NodeReport, NodeState, Stage};
+use crate::settings::Settings;
+
+/// A busy Qdrant can take this long for one Raft entry, however short the dead timeout is.
+const SHORTEST_STALL: Duration = Duration::from_secs(10);
+/// After this many Raft snapshots that did not correct the layout, the node is rebuilt.
+const SNAPSHOT_REQUESTS: u8 = 3;
+/// Without healthy peers a stall may be one slow entry on all nodes, so the restart waits longer.
+const STALL_FACTOR_WITHOUT_PEERS: u32 = 3;
+/// The wait before a restart doubles at most this often.
+const MOST_DOUBLINGS: u32 = 5;
+
+/// What the running Qdrant says about itself, beyond [`Qdrant`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inspection {
+    /// Committed Raft entries that it has not applied.
+    pub pending: u64,
+    /// It runs in recovery mode, in which no shard is loaded.
+    pub recovery_mode: bool,
+    /// Its view of the replica states, once that has been read.
+    pub layout: Option<Layout>,
+}
+
+/// Why a Qdrant that answers does not serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// It runs in recovery mode.
+    RecoveryMode,
+    /// It does not apply the Raft entries after this one.
+    Stalled(u64),
+    /// Its view of the replica states is not that of the majority.
+    LayoutDiffers,
+}
+
+/// What this task remembers about the health of its Qdrant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HealthMemory {
+    /// A stall of this length is a fault. The other waits derive from it.
+    timeout: Duration,
+    process: ProcessHealth,
+    /// Restarts since Qdrant was last healthy for a loss timeout.
+    restarts: u32,
+    snapshot_requests: u8,
+}
+
+/// The part that starts again with each Qdrant process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct ProcessHealth {
+    fault: Option<Fault>,
+    /// How long it has had this fault, or none.
+    lasted: Duration,
+    applied: u64,
+    stalled: Duration,
+    /// How much longer the last lost vote counts without a new comparison.
+    outvoted: Duration,
+    /// The time until the next Raft snapshot may be requested.
+    next_request: Duration,
+    /// How long its layout has not been the leader's.
+    unconfirmed: Duration,
+}
+
+/// What is done about a fault.
+enum Remedy {
+    Wait,
+    Restart,
+    RequestRaftSnapshot,
+    Rebuild,
+}
+
+impl HealthMemory {
+    /// The memory of a new task.
+    pub fn new(dead_timeout: Duration) -> Self {
+        Self {
+            timeout: dead_timeout.max(SHORTEST_STALL),
+            ..Self::default()
+        }
+    }
+
+    /// The fault that the last iteration found.
+    pub fn fault(&self) -> Option<Fault> {
+        self.process.fault
+    }
+
+    /// Decides one iteration like [`crate::decide`], and takes the health of Qdrant into account.
+    pub fn decide(
+        &mut self,
+        settings: &Settings,
+        memory: &mut TaskMemory,
+        passed: ElapsedTime,
+        seen: &Observation,
+        own: &Inspection,
+    ) -> Decision {
+        let was_ready = (memory.ready, memory.anew);
+        let mut decision = crate::decide(settings, memory, passed, seen);
+        let member = (seen.disk.label.as_ref()).is_some_and(|label| label.stage == Stage::Member)
+            && decision.phase == Phase::Member
+            && decision.state == NodeState::Member;
+        let (true, Child::Running(Observed::Known(qdrant))) = (member, &seen.child) else {
+            self.observe_no_answer(seen);
+            return decision;
+        };
+        let others = other_members(settings, seen);
+        let agreement = own.layout.as_ref().map_or(Agreement::Unknown, |own| {
+            layout::compare(own, qdrant.leads, &others, qdrant.peers.len())
+        });
+        self.observe(settings, memory.step, qdrant, own, &others, agreement);
+
+        let first_ready = !was_ready.0 && !seen.disk.served && decision.ready.is_ok();
+        if first_ready && !self.may_become_ready(memory.early, own, &others) {
+            (memory.ready, memory.anew) = was_ready;
+            decision.ready = Err(NotReady::Unconfirmed);
+        }
+        let Some(fault) = self.process.fault else {
+            return decision;
+        };
+        let serving = others.iter().filter(|report| report.serves).count();
+        let peers_serve = serving * 2 >= qdrant.peers.len();
+        decision.reason = Reason::Unhealthy(fault);
+        decision.alarms.push(match peers_serve {
+            true => Alarm::Unhealthy(fault),
+            false => Alarm::CannotRun(fault.to_string()),
+        });
+        match self.remedy(fault, qdrant.leads, peers_serve, agreement) {
+            Remedy::Wait => {}
+            Remedy::RequestRaftSnapshot => decision.action = Action::RequestRaftSnapshot,
+            Remedy::Restart => {
+                self.restarts += 1;
+                decision.action = Action::Kill;
+            }
+            Remedy::Rebuild => {
+                memory.verdict = Some(MustNotRun::Stopped(fault.to_string()));
+                decision.action = Action::Kill;
+            }
+        }
+        decision
+    }
+
+    /// A Qdrant that is slow to answer keeps its counts; one that has ended does not.
+    fn observe_no_answer(&mut self, seen: &Observation) {
+        if !matches!(seen.child, Child::Running(Observed::Unknown(_))) {
+            self.process = ProcessHealth::default();
+        }
+        if seen.disk.label.is_none() {
+            (self.restarts, self.snapshot_requests) = (0, 0);
+        }
+    }
+
+    fn observe(
+        &mut self,
+        settings: &Settings,
+        step: Duration,
+        qdrant: &Qdrant,
+        own: &Inspection,
+        others: &[&NodeReport],
+        agreement: Agreement,
+    ) {
+        let process = &mut self.process;
+        let applied = qdrant.commit.saturating_sub(own.pending);
+        let ahead = |report: &&NodeReport| report.details.commit > Some(qdrant.commit);
+        let behind = own.pending > 0 || others.iter().any(ahead);
+        process.stalled = match behind && applied == process.applied {
+            true => process.stalled + step,
+            false => Duration::ZERO,
+        };
+        process.applied = applied;
+        process.outvoted = match agreement {
+            Agreement::Agrees => Duration::ZERO,
+            Agreement::Outvoted { .. } => self.timeout,
+            Agreement::Unknown => process.outvoted.saturating_sub(step),
+        };
+        process.next_request = process.next_request.saturating_sub(step);
+        process.unconfirmed = match layout::differs_from_leader(own.layout.as_ref(), others) {
+            true => process.unconfirmed + step,
+            false => Duration::ZERO,
+        };
+        let fault = if own.recovery_mode {
+            Some(Fault::RecoveryMode)
+        } else if process.stalled >= self.timeout {
+            Some(Fault::Stalled(applied))
+        } else {
+            (!process.outvoted.is_zero()).then_some(Fault::LayoutDiffers)
+        };
+        process.lasted = match fault == process.fault {
+            true => process.lasted + step,
+            false => Duration::ZERO,
+        };
+        process.fault = fault;
+        if agreement == Agreement::Agrees {
+            self.snapshot_requests = 0;
+        }
+        if fault.is_none() && process.lasted >= settings.loss_timeout {
+            self.restarts = 0;
+        }
+    }
+
+    /// A newcomer waits until it has the leader's layout. While replicas change all the time the two
+    /// may never be read in the same state; then only a lost vote keeps it out.
+    fn may_become_ready(&self, early: bool, own: &Inspection, others: &[&NodeReport]) -> bool {
+        let confirmed = early || !layout::differs_from_leader(own.layout.as_ref(), others);
+        self.process.fault.is_none() && (confirmed || self.process.unconfirmed >= self.timeout)
+    }
+
+    fn remedy(
+        &mut self,
+        fault: Fault,
+        leads: bool,
+        peers_serve: bool,
+        agreement: Agreement,
+    ) -> Remedy {
+        // An entry or a load that only needs more time gets it after a few restarts.
+        let doubled = |wait: Duration| wait * (1 << self.restarts.min(MOST_DOUBLINGS));
+        let restart_after = |wait| match self.process.lasted >= doubled(wait) {
+            true => Remedy::Restart,
+            false => Remedy::Wait,
+        };
+        match (fault, agreement) {
+            // Recovery mode exists so that an operator can delete collections. While other nodes
+            // serve, that works through them.
+            (Fault::RecoveryMode, _) if peers_serve => restart_after(self.timeout / 2),
+            (Fault::RecoveryMode, _) => Remedy::Wait,
+            (Fault::Stalled(_), _) if peers_serve => restart_after(self.timeout),
+            (Fault::Stalled(_), _) => restart_after(self.timeout * STALL_FACTOR_WITHOUT_PEERS),
+            // A leader cannot load a snapshot; a restart makes it a follower.
+            (Fault::LayoutDiffers, Agreement::Outvoted { .. }) if leads => Remedy::Restart,
+            (Fault::LayoutDiffers, Agreement::Outvoted { by_leader: true })
+                if self.process.next_request.is_zero() =>
+            {
+                if self.snapshot_requests >= SNAPSHOT_REQUESTS {
+                    return Remedy::Rebuild;
+                }
+                self.snapshot_requests += 1;
+                self.process.next_request = self.timeout / 2;
+                Remedy::RequestRaftSnapshot
+            }
+            (Fault::LayoutDiffers, _) => Remedy::Wait,
+        }
+    }
+}
+
+/// The other members of our generation whose Qdrant answers them.
+fn other_members<'a>(settings: &Settings, seen: &'a Observation) -> Vec<&'a NodeReport> {
+    let generation = seen.disk.label.as_ref().map(|label| &label.generation);
+    let reports = reports_by_address(seen).map(|(_, report)| report);
+    reports
+        .filter(|report| report.service == settings.service && report.state == NodeState::Member)
+        .filter(|report| report.generation.as_ref() == generation && !report.peers.is_empty())
+        .collect()
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RecoveryMode => f.write_str("it runs in recovery mode and has loaded no shard"),
+            Self::Stalled(entry) => write!(f, "it has stopped applying Raft entries at {entry}"),
+            Self::LayoutDiffers => {
+                f.write_str("it lists other replica states than the majority of the nodes")
+            }
+        }
+    }
+}

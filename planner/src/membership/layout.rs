@@ -1,0 +1,62 @@
+//! Compares this node's view of the replica states with that of the other members (R10).
+//!
+//! Raft gives all nodes the same entries, but Qdrant can apply an entry differently on a node that
+//! replays the log. That node acknowledges writes without sending them to a replica that it
+//! wrongly lists as Dead.
+
+use std::collections::BTreeMap;
+
+use crate::records::{Layout, NodeReport};
+
+/// The result of one comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Agreement {
+    /// A majority reports the same layout.
+    Agrees,
+    /// A majority reports another layout at the same commit index.
+    Outvoted {
+        /// The leader is in that majority, so its Raft snapshot corrects this node.
+        by_leader: bool,
+    },
+    /// Too few members have reported at this commit index.
+    Unknown,
+}
+
+/// Compares `own` with the reports of the other members, in a cluster of `peers`. The leader
+/// breaks a tie, but a majority outvotes it: a newcomer can be elected before it is corrected.
+pub(crate) fn compare(
+    own: &Layout,
+    leads: bool,
+    others: &[&NodeReport],
+    peers: usize,
+) -> Agreement {
+    let mut votes = BTreeMap::from([(own.digest.as_str(), (1, leads))]);
+    for report in others {
+        let Some(layout) = &report.details.health.layout else {
+            continue;
+        };
+        // Most entries change no replica, so an equal layout counts at any index.
+        let comparable = own.commit.is_some() && layout.commit == own.commit;
+        if comparable || layout.digest == own.digest {
+            let (count, has_leader) = votes.entry(&layout.digest).or_insert((0, false));
+            *count += 1;
+            *has_leader |= report.leads;
+        }
+    }
+    let wins = |(_, (count, has_leader)): &(&str, (usize, bool))| {
+        count * 2 > peers || (count * 2 == peers && *has_leader)
+    };
+    match votes.into_iter().find(wins) {
+        Some((digest, _)) if digest == own.digest => Agreement::Agrees,
+        Some((_, (_, by_leader))) => Agreement::Outvoted { by_leader },
+        None => Agreement::Unknown,
+    }
+}
+
+/// Whether another member leads and has last reported a layout that is not `own`.
+pub(crate) fn differs_from_leader(own: Option<&Layout>, others: &[&NodeReport]) -> bool {
+    let leaders = others.iter().filter(|report| report.leads);
+    leaders
+        .filter_map(|leader| leader.details.health.layout.as_ref())
+        .any(|theirs| own.is_none_or(|own| own.digest != theirs.digest))
+}

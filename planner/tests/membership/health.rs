@@ -1,0 +1,292 @@
+//! R10: a Qdrant that answers but does not serve, a damaged Raft state, and a changed address.
+
+use std::time::Duration;
+
+use planner::decision::{Action, Alarm, Decision, NotReady};
+use planner::ids::PeerId;
+use planner::membership::health::{Fault, HealthMemory, Inspection};
+use planner::membership::memory::ElapsedTime;
+use planner::observation::Child;
+use planner::observed::Observed;
+use planner::records::{ControllerOrders, Grant, GrantKind, Layout, NodeReport};
+
+use crate::quorum_recovery::{COMPLETE, peers, regroups, survivor};
+use crate::scene::{ROUND, Scene, acts, address, alarmed, formed, task, unknown};
+
+/// Four iterations.
+const DEAD_TIMEOUT: Duration = Duration::from_secs(20);
+const COMMIT: u64 = 20;
+
+/// Follower 1 of three healthy members; 2 leads.
+struct Node {
+    scene: Scene,
+    health: HealthMemory,
+    own: Inspection,
+}
+
+fn layout(commit: u64, digest: &str) -> Option<Layout> {
+    Some(Layout {
+        commit: Some(commit),
+        digest: digest.to_owned(),
+    })
+}
+
+impl Node {
+    fn new() -> Self {
+        let mut scene = Scene::member();
+        scene.seen.disk.voters = peers(1..=3);
+        scene.seen.disk.commit = Some(COMMIT);
+        scene.listed([2, 3]);
+        let qdrant = scene.qdrant();
+        (qdrant.peers, qdrant.commit, qdrant.leads) = (peers(1..=3), COMMIT, false);
+        let mut node = Self {
+            scene,
+            health: HealthMemory::new(DEAD_TIMEOUT),
+            own: Inspection {
+                layout: layout(COMMIT, "same"),
+                ..Inspection::default()
+            },
+        };
+        node.others(|_| {});
+        node
+    }
+
+    fn others(&mut self, change: impl Fn(&mut NodeReport)) {
+        for n in [2, 3] {
+            survivor(&mut self.scene, n, |report| {
+                (report.peers, report.leads) = (peers(1..=3), n == 2);
+                report.details.quorum_lost = false;
+                report.details.commit = Some(COMMIT);
+                report.details.health.layout = layout(COMMIT, "same");
+                change(report);
+            });
+        }
+    }
+
+    fn round(&mut self) -> Decision {
+        let passed = ElapsedTime {
+            time: ROUND,
+            asleep: Duration::ZERO,
+        };
+        let Scene {
+            settings,
+            memory,
+            seen,
+            ..
+        } = &mut self.scene;
+        self.health
+            .decide(settings, memory, passed, seen, &self.own)
+    }
+
+    /// The actions of 100 iterations, up to the first restart, each with its time in seconds.
+    fn remedies(&mut self) -> Vec<(u64, Action)> {
+        let mut remedies = Vec::new();
+        for n in 0..100 {
+            match self.round().action {
+                Action::Wait => {}
+                action => remedies.push((n * ROUND.as_secs(), action)),
+            }
+            if remedies
+                .last()
+                .is_some_and(|(_, action)| *action == Action::Kill)
+            {
+                break;
+            }
+        }
+        remedies
+    }
+
+    fn restart(&mut self) {
+        let running = std::mem::replace(&mut self.scene.seen.child, Child::Stopped);
+        acts(&self.round(), &Action::StartMember);
+        self.scene.seen.child = running;
+    }
+}
+
+#[test]
+fn a_healthy_node_is_left_alone() {
+    let mut node = Node::new();
+    assert_eq!((node.remedies(), node.health.fault()), (vec![], None));
+}
+
+#[test]
+fn recovery_mode_is_a_fault_at_once_and_ends_with_a_restart_that_backs_off() {
+    let mut node = Node::new();
+    node.own.recovery_mode = true;
+    assert_eq!(node.round().alarms, [Alarm::Unhealthy(Fault::RecoveryMode)]);
+    assert_eq!(node.remedies(), [(5, Action::Kill)]);
+    node.restart();
+    assert_eq!(node.remedies(), [(20, Action::Kill)]);
+}
+
+#[test]
+fn recovery_mode_stays_for_the_operator_while_the_others_do_not_serve() {
+    let mut node = Node::new();
+    node.own.recovery_mode = true;
+    node.others(|report| report.serves = false);
+    assert_eq!(node.remedies(), []);
+    assert!(alarmed(&node.round(), |alarm| matches!(
+        alarm,
+        Alarm::CannotRun(_)
+    )));
+}
+
+#[test]
+fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
+    let pending = |node: &mut Node| node.own.pending = 1;
+    let behind = |node: &mut Node| node.others(|report| report.details.commit = Some(COMMIT + 1));
+    for stall in [pending as fn(&mut Node), behind] {
+        let mut node = Node::new();
+        stall(&mut node);
+        for _ in 0..5 {
+            node.round();
+        }
+        assert!(matches!(node.health.fault(), Some(Fault::Stalled(_))));
+        assert_eq!(node.remedies(), [(15, Action::Kill)]);
+    }
+}
+
+#[test]
+fn a_stall_of_all_nodes_gets_more_time() {
+    let mut node = Node::new();
+    node.own.pending = 1;
+    node.others(|report| report.serves = false);
+    assert_eq!(node.remedies(), [(80, Action::Kill)]);
+}
+
+#[test]
+fn a_slow_node_that_makes_progress_is_healthy() {
+    let mut node = Node::new();
+    node.own.pending = 5;
+    for _ in 0..100 {
+        node.scene.qdrant().commit += 1;
+        acts(&node.round(), &Action::Wait);
+        assert_eq!(node.health.fault(), None);
+    }
+}
+
+#[test]
+fn an_outvoted_layout_gets_raft_snapshots_and_then_asks_for_a_rebuild() {
+    let mut node = Node::new();
+    node.own.layout = layout(COMMIT, "other");
+    let snapshot = Action::RequestRaftSnapshot;
+    let snapshots = [0, 10, 20].map(|at| (at, snapshot.clone()));
+    assert_eq!(
+        node.remedies(),
+        [&snapshots[..], &[(30, Action::Kill)]].concat()
+    );
+    node.scene.seen.child = Child::Stopped;
+    let stopped = node.round();
+    acts(&stopped, &Action::Wait);
+    assert!(stopped.recovery.cannot_run.is_some());
+}
+
+#[test]
+fn a_raft_snapshot_that_corrects_the_layout_ends_the_fault() {
+    let mut node = Node::new();
+    node.own.layout = layout(COMMIT, "other");
+    acts(&node.round(), &Action::RequestRaftSnapshot);
+    assert_eq!(node.health.fault(), Some(Fault::LayoutDiffers));
+    node.own.layout = layout(COMMIT, "same");
+    assert_eq!((node.remedies(), node.health.fault()), (vec![], None));
+}
+
+#[test]
+fn nothing_is_done_without_a_majority_at_the_same_commit_index() {
+    let changes: [fn(&mut NodeReport); 4] = [
+        |report| report.details.health.layout = layout(COMMIT - 1, "same"),
+        |report| report.details.health.layout = None,
+        |report| report.details.health.layout = layout(COMMIT, &report.task.0),
+        // The leader is the one that is wrong.
+        |report| {
+            report.details.health.layout =
+                layout(COMMIT, if report.leads { "same" } else { "other" })
+        },
+    ];
+    for change in changes {
+        let mut node = Node::new();
+        node.own.layout = layout(COMMIT, "other");
+        node.others(change);
+        assert_eq!((node.remedies(), node.health.fault()), (vec![], None));
+    }
+}
+
+#[test]
+fn an_outvoted_leader_restarts_instead_of_spreading_its_layout() {
+    let mut node = Node::new();
+    node.own.layout = layout(COMMIT, "other");
+    node.scene.qdrant().leads = true;
+    node.others(|report| report.leads = false);
+    acts(&node.round(), &Action::Kill);
+}
+
+#[test]
+fn a_newcomer_becomes_ready_only_with_the_leaders_layout() {
+    let mut node = Node::new();
+    let qdrant = node.scene.qdrant();
+    let mut identity = formed(1, "one");
+    identity.complete = true;
+    qdrant.cluster_identity = Observed::Known(Some(identity));
+    qdrant.orders = Observed::Known(ControllerOrders {
+        grant: Some(Grant {
+            kind: GrantKind::Serve,
+            task: task(1),
+        }),
+        ..ControllerOrders::default()
+    });
+    for probe in node.scene.seen.peers.values_mut() {
+        if let planner::observation::Probe::Task {
+            cluster_identity, ..
+        } = probe
+        {
+            *cluster_identity = None;
+        }
+    }
+    node.own.layout = None;
+    assert_eq!(node.round().ready, Err(NotReady::Unconfirmed));
+    node.own.layout = layout(COMMIT, "other");
+    for _ in 0..5 {
+        assert_eq!(node.round().ready, Err(NotReady::Unconfirmed));
+    }
+    node.own.layout = layout(COMMIT, "same");
+    assert_eq!(node.round().ready, Ok(()));
+}
+
+#[test]
+fn qdrant_does_not_start_on_a_damaged_raft_state_and_the_data_waits_for_permission() {
+    let mut node = Node::new();
+    node.scene.seen.disk.raft_damage = Some("raft_state.json is missing".to_owned());
+    acts(&node.round(), &Action::Wait);
+    node.scene.seen.child = Child::Stopped;
+    assert_eq!(node.remedies(), []);
+    let cannot_run = node.round().recovery.cannot_run;
+    assert_eq!(cannot_run.as_deref(), Some("raft_state.json is missing"));
+}
+
+#[test]
+fn members_that_have_moved_recover_the_quorum_only_if_the_others_are_no_majority() {
+    for (others_moved, recovers) in [(vec![2, 3], true), (vec![3], true), (vec![], false)] {
+        let mut node = Node::new();
+        node.scene.seen.disk.address = Some(address(9));
+        node.scene.seen.child = Child::Running(unknown());
+        node.others(|report| {
+            let moved = others_moved
+                .iter()
+                .any(|n| report.peer_id == Some(PeerId(*n)));
+            report.details.recovery.cannot_vote = moved;
+            report.details.quorum_lost = true;
+        });
+        let claims = (0..2 * COMPLETE).any(|_| regroups(&node.round()));
+        assert_eq!(claims, recovers, "{others_moved:?} have moved too");
+    }
+}
+
+#[test]
+fn a_member_with_a_damaged_raft_state_is_no_vote() {
+    let mut node = Node::new();
+    node.scene.seen.disk.raft_damage = Some("raft_state.json is missing".to_owned());
+    node.scene.seen.child = Child::Stopped;
+    node.scene.at(3, planner::observation::Probe::Silent);
+    let last = (0..COMPLETE).map(|_| node.round()).last().unwrap();
+    assert!(last.recovery.cannot_vote && last.quorum_lost);
+}

@@ -1,0 +1,178 @@
+//! Proves that a Qdrant which restarts on a damaged disk, or in recovery mode, is repaired without an
+//! operator: afterwards every replica has every point, and no task was replaced.
+
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use super::prelude::*;
+use super::repairing::{COLLECTION, begin};
+use crate::direct::Direct;
+
+macro_rules! cases {
+    ($($name:literal, $setup:expr, $damage:expr, $evidence:literal;)*) => {
+        &[$(Case {
+            name: $name,
+            setup: $setup,
+            run: |world| Box::pin(run(world, $damage, $evidence)),
+        }),*]
+    };
+}
+
+/// See the head of this file.
+pub const SCENARIO: Scenario = Scenario {
+    name: "unhealthy",
+    about: "one Qdrant restarts with a damaged file or in recovery mode: it is restarted or rebuilt",
+    cases: cases![
+        "recovery-mode", allow_recovery_mode, killed_while_loading, "recovery mode";
+        "raft-state-empty", setup, |disk| empty(disk, "raft_state.json"), "raft_state.json is corrupt";
+        "raft-state-missing", setup, lose_raft_state, "raft_state.json is missing";
+        "shard-not-loaded", setup, leave_shards_uninitialized, "";
+        "layout", real, list_a_replica_as_dead, "other replica states";
+        "aliases", real, |disk| empty(disk, "aliases/data.json"), "";
+        "collection-config", real, |disk| empty(disk, "collections/points/config.json"), "";
+        "replica-state", real, |disk| empty(disk, "collections/points/0/replica_state.json"), "";
+    ],
+};
+
+fn setup(setup: &mut Setup) {
+    super::repairing::setup(setup);
+    let events = [
+        "alarm",
+        "qdrant.*",
+        "disk.set_aside",
+        "heal.refused",
+        "heal.failed",
+    ];
+    setup.allowed.events.extend(events);
+}
+
+/// The stand-in has no such file.
+fn real(real: &mut Setup) {
+    setup(real);
+    real.real = true;
+}
+
+fn allow_recovery_mode(allowed: &mut Setup) {
+    setup(allowed);
+    allowed
+        .env
+        .push(("QDRANT_ALLOW_RECOVERY_MODE", "true".to_owned()));
+}
+
+/// Qdrant writes this file when it has loaded.
+fn killed_while_loading(disk: &Path) -> Result<()> {
+    match std::fs::remove_file(disk.join(".qdrant-initialized")) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => Ok(removed?),
+    }
+}
+
+fn empty(disk: &Path, file: &str) -> Result<()> {
+    let path = disk.join("storage").join(file);
+    anyhow::ensure!(path.exists(), "{} does not exist", path.display());
+    Ok(std::fs::write(path, "")?)
+}
+
+fn lose_raft_state(disk: &Path) -> Result<()> {
+    Ok(std::fs::remove_file(disk.join("storage/raft_state.json"))?)
+}
+
+/// As after a crash during the recovery of a snapshot.
+fn leave_shards_uninitialized(disk: &Path) -> Result<()> {
+    let collection = disk.join("storage/collections").join(COLLECTION);
+    let flag = |shard| collection.join(format!("shard_{shard}.initializing"));
+    Ok((0..2).try_for_each(|shard| std::fs::write(flag(shard), ""))?)
+}
+
+/// What an unpatched Qdrant can conclude from replaying Raft's log.
+fn list_a_replica_as_dead(disk: &Path) -> Result<()> {
+    let path = disk.join("storage/collections/points/0/replica_state.json");
+    let mut state: Value = serde_json::from_slice(&std::fs::read(&path)?)?;
+    let own = state.get("this_peer_id").context("no peer id")?.to_string();
+    let peers = state.get_mut("peers").and_then(Value::as_object_mut);
+    let other = peers.and_then(|peers| peers.iter_mut().find(|(peer, _)| **peer != own));
+    *other.context("no other replica")?.1 = "Dead".into();
+    Ok(std::fs::write(path, state.to_string())?)
+}
+
+/// `evidence` is a text in the task's log that shows that it has recognized the fault.
+async fn run(
+    world: &World,
+    damage: fn(&Path) -> Result<()>,
+    evidence: &str,
+) -> Result<(), Failure> {
+    // No writes during the fault: a failed write would let Qdrant find a broken replica by itself.
+    let mut points = begin(world).await?;
+    let tasks = world.ecs.running();
+    let task = ordinary(world)?;
+    let since = world.timeline.now();
+    points.halt().await?;
+    let victim = [Arc::clone(&task)];
+    world.signal_qdrants(
+        &victim,
+        Signal::SIGSTOP,
+        "one Qdrant stops, and a file is damaged",
+    );
+    damage(&task.disk).context("damage the disk")?;
+    world.signal_qdrants(&victim, Signal::SIGKILL, "it is killed");
+    let logged = || {
+        let log = std::fs::read_to_string(&task.log).ok()?;
+        log.split_once("qdrant.exited")?
+            .1
+            .contains(evidence)
+            .then_some(())
+    };
+    world
+        .aim(
+            "the task notices the fault",
+            Duration::from_secs(30),
+            logged,
+        )
+        .await?;
+    reads_its_replicas(world, &task).await?;
+    world
+        .repaired("a Qdrant was unhealthy", since, world.size())
+        .await?;
+    if !tasks.iter().all(|task| task.running()) {
+        return Err(Failure::new("no task is replaced", "one has ended"));
+    }
+    points.audit(world).await.map(drop)
+}
+
+/// Waits until the task's Qdrant reads each of its replicas. The replica states do
+/// not show that: Raft lists a replica as Active whether or not it is loaded.
+async fn reads_its_replicas(world: &World, task: &Task) -> Result<(), Failure> {
+    let (direct, host) = (Direct::new()?, task.address.to_string());
+    let reads = async || {
+        let cluster = direct
+            .get(&host, &format!("/collections/{COLLECTION}/cluster"))
+            .await?;
+        let shards = cluster.get("local_shards").and_then(Value::as_array);
+        let shards = shards
+            .filter(|shards| !shards.is_empty())
+            .context("it has no replica")?;
+        for shard in shards.iter().filter_map(|shard| shard.get("shard_id")) {
+            let path = format!("/collections/{COLLECTION}/shards/{shard}/points/count");
+            direct.post(&host, &path, &json!({})).await?;
+        }
+        anyhow::Ok(())
+    };
+    let deadline = Instant::now() + world.patience(timing::REPAIRED);
+    loop {
+        world.check()?;
+        match reads().await {
+            Ok(()) => return Ok(()),
+            Err(error) if Instant::now() > deadline => {
+                return Err(Failure::new(
+                    "the task serves its replicas",
+                    format!("{error:#}"),
+                ));
+            }
+            Err(_) => tokio::time::sleep(timing::LOOK_AT_COPIES).await,
+        }
+    }
+}

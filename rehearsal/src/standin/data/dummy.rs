@@ -1,0 +1,33 @@
+//! Replicas that are listed and not loaded: every read and write of them fails
+//! (upstream shards/dummy_shard.rs, and `load` in shards/replica_set/mod.rs).
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::standin::error::ApiError;
+use crate::standin::node::Node;
+
+/// The file that says that a shard was not fully initialized (upstream shards/mod.rs).
+fn flag(node: &Node, collection: &str, shard_id: u32) -> PathBuf {
+    let collection = node.settings.storage.join("collections").join(collection);
+    collection.join(format!("shard_{shard_id}.initializing"))
+}
+
+/// Fails if this peer's replica is not loaded.
+pub fn check_loaded(node: &Node, collection: &str, shard_id: u32) -> Result<(), ApiError> {
+    match &node.settings.recovery_mode {
+        Some(reason) => Err(ApiError::service(reason.clone())),
+        None if flag(node, collection, shard_id).exists() => Err(ApiError::service(
+            "Dirty shard - shard is not fully initialized",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// A transfer replaces the replica with an empty one.
+pub fn replace(node: &Node, collection: &str, shard_id: u32) -> io::Result<()> {
+    match std::fs::remove_file(flag(node, collection, shard_id)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
