@@ -69,4 +69,7 @@ fn setup(setup: &mut Setup) {
         "restore.asked",
         "restore.done",
     ]);
+    // Clients create and delete points while a backup is taken, so the counts before and after it
+    // do not bound its content. The restored points are compared one by one.
+    setup.allowed.events.push("restore.counts");
 }

@@ -98,7 +98,7 @@ impl Checks {
         }
         for (target, history) in points {
             let name = target.key.as_ref().unwrap_or(&target.collection);
-            let replicas = state.repliccut_off_at(target);
+            let replicas = state.replicas_of(target);
             if replicas.is_empty() && permanent().contains(target) {
                 findings
                     .failures
@@ -127,7 +127,7 @@ impl Checks {
 }
 
 impl State {
-    pub(super) fn repliccut_off_at(&self, target: &Target) -> Vec<&Replica> {
+    pub(super) fn replicas_of(&self, target: &Target) -> Vec<&Replica> {
         self.replicas
             .iter()
             .filter(|replica| replica.target == *target)

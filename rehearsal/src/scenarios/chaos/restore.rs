@@ -123,7 +123,7 @@ async fn restore_and_compare(
         collection: name.into(),
         key: target.key.clone(),
     };
-    let replicas = state.repliccut_off_at(&restored);
+    let replicas = state.replicas_of(&restored);
     if replicas.is_empty() {
         return Err(Failure::new("it has no replica", restored.to_string()));
     }
