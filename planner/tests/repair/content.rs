@@ -223,7 +223,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn repairs_end_with_the_majoritys_value_everywhere_and_touch_no_other_point(
+    fn repairs_end_with_the_majority_value_everywhere_and_touch_no_other_point(
         before in (2..6_usize).prop_flat_map(|n| prop::collection::vec(prop::collection::vec(0..3_u64, n), 1..6)),
         large: bool,
     ) {
