@@ -107,7 +107,8 @@ impl World {
                     "replication_factor": self.nodes.min(3)});
                 let all = (0..COLLECTIONS)
                     .map(|n| json!({"id": format!("c{n}"), "config": {"params": params}}));
-                json!({"collections": {"collections": all.collect::<Vec<_>>()}})
+                json!({"collections": {"number_of_collections": COLLECTIONS,
+                    "collections": all.collect::<Vec<_>>()}})
             }
             _ => json!(true),
         }
@@ -174,7 +175,15 @@ impl Drop for Program {
 
 fn start(dir: &Path, host: Ipv4Addr) -> Program {
     let sleeper = dir.join("qdrant");
-    fs::write(&sleeper, "#!/bin/sh\nwhile :; do sleep 0.05; done\n").unwrap();
+    // Qdrant keeps a Raft state; a member without one counts as damaged.
+    let raft = json!({"this_peer_id": 1,
+        "state": {"hard_state": {"term": 1, "commit": 9}, "conf_state": {"voters": [1]}}});
+    fs::write(dir.join("raft_state.json"), raft.to_string()).unwrap();
+    let script = "#!/bin/sh
+        [ \"$1\" = --version ] && exec echo qdrant 1.19.0
+        mv raft_state.json storage/
+        while :; do sleep 0.05; done";
+    fs::write(&sleeper, script).unwrap();
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     fs::set_permissions(&sleeper, mode).unwrap();
     let process = Command::new(env!("CARGO_BIN_EXE_entrypoint"))
