@@ -162,16 +162,7 @@ impl Client {
         shard: u32,
         exact: bool,
     ) -> Result<u64, Error> {
-        let shard = shard.to_string();
-        let path = [
-            "collections",
-            collection,
-            "shards",
-            &shard,
-            "points",
-            "count",
-        ];
-        let request = Request::new(Method::POST, &path);
+        let request = Request::for_shard(Method::POST, collection, shard, &["points", "count"]);
         let counted: Counted = self.ask(request.json(&json!({ "exact": exact }))).await?;
         Ok(counted.count)
     }

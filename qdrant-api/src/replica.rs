@@ -64,19 +64,13 @@ impl Client {
         offset: Option<&PointId>,
         limit: NonZeroU32,
     ) -> Result<ReplicaPage, Error> {
-        let shard = shard.to_string();
-        let path = [
-            "collections",
-            collection,
-            "shards",
-            &shard,
-            "points",
-            "scroll",
-        ];
         let body =
             json!({"offset": offset, "limit": limit, "with_payload": true, "with_vector": true});
         let response = self
-            .send(Request::new(Method::POST, &path).json(&body))
+            .send(
+                Request::for_shard(Method::POST, collection, shard, &["points", "scroll"])
+                    .json(&body),
+            )
             .await?;
         let page = answer::parse(response.code, &response.body);
         let page = page.map_err(|kind| response.asked.failed(kind))?;

@@ -53,6 +53,18 @@ impl Request {
         }
     }
 
+    /// A request for `route` below one shard of a collection.
+    pub(crate) fn for_shard(
+        method: http::Method,
+        collection: &str,
+        shard: u32,
+        route: &[&str],
+    ) -> Self {
+        let shard = shard.to_string();
+        let prefix = ["collections", collection, "shards", &shard];
+        Self::new(method, &[&prefix, route].concat())
+    }
+
     /// Adds `name=value` to the query. Both must be free of characters that need encoding.
     pub(crate) fn query(mut self, name: &str, value: impl std::fmt::Display) -> Self {
         let separator = if self.query.is_empty() { "" } else { "&" };

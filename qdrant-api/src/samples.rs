@@ -62,10 +62,8 @@ impl Client {
         shard: u32,
         ids: &[PointId],
     ) -> Result<Vec<WholePoint>, Error> {
-        let shard = shard.to_string();
-        let segments = ["collections", collection, "shards", &shard, "points"];
         let body = json!({"ids": ids, "with_payload": true, "with_vector": true});
-        self.ask(Request::new(Method::POST, &segments).json(&body))
+        self.ask(Request::for_shard(Method::POST, collection, shard, &["points"]).json(&body))
             .await
     }
 
@@ -81,20 +79,14 @@ impl Client {
         offset: Option<&PointId>,
         limit: NonZeroU32,
     ) -> Result<Vec<PointId>, Error> {
-        let shard = shard.to_string();
-        let segments = [
-            "collections",
-            collection,
-            "shards",
-            &shard,
-            "points",
-            "scroll",
-        ];
         let body = json!({
             "offset": offset, "limit": limit, "with_payload": false, "with_vector": false,
         });
         let page: Page = self
-            .ask(Request::new(Method::POST, &segments).json(&body))
+            .ask(
+                Request::for_shard(Method::POST, collection, shard, &["points", "scroll"])
+                    .json(&body),
+            )
             .await?;
         Ok(page.points.into_iter().map(|point| point.id).collect())
     }

@@ -91,9 +91,14 @@ impl Client {
         collection: &str,
         shard_id: u32,
     ) -> Result<ShardStream, Error> {
-        let shard = shard_id.to_string();
-        let segments = ["collections", collection, "shards", &shard, "snapshot"];
-        let (asked, answer) = self.begin(Request::new(Method::GET, &segments)).await?;
+        let (asked, answer) = self
+            .begin(Request::for_shard(
+                Method::GET,
+                collection,
+                shard_id,
+                &["snapshot"],
+            ))
+            .await?;
         Ok(ShardStream { asked, answer })
     }
 
@@ -117,17 +122,13 @@ impl Client {
             own.segment_version = own.segment_version.max(*version);
             own.file_versions.insert(file.clone(), Some(*version));
         }
-        let shard = shard_id.to_string();
-        let path = [
-            "collections",
+        let request = Request::for_shard(
+            Method::POST,
             collection,
-            "shards",
-            &shard,
-            "snapshot",
-            "partial",
-            "create",
-        ];
-        let request = Request::new(Method::POST, &path).json(&json!(manifest));
+            shard_id,
+            &["snapshot", "partial", "create"],
+        )
+        .json(&json!(manifest));
         let (asked, answer) = self.begin(request).await?;
         Ok(ShardStream { asked, answer })
     }
@@ -148,25 +149,17 @@ impl Client {
         from: &Recovery,
         longest: Duration,
     ) -> Result<(), Error> {
-        let shard = shard_id.to_string();
-        let segments = [
-            "collections",
-            collection,
-            "shards",
-            &shard,
-            "snapshots",
-            "recover",
-        ];
         let body = json!({
             "location": from.location,
             "checksum": from.sha256,
             "priority": "no_sync",
             "api_key": from.api_key,
         });
-        let request = Request::new(Method::PUT, &segments)
-            .query("wait", true)
-            .json(&body)
-            .extra_time(longest);
+        let request =
+            Request::for_shard(Method::PUT, collection, shard_id, &["snapshots", "recover"])
+                .query("wait", true)
+                .json(&body)
+                .extra_time(longest);
         self.ask_done(request).await
     }
 }
