@@ -72,14 +72,16 @@ impl World {
         })
     }
 
-    /// One shard on each of the first three nodes.
-    fn shards(&self) -> Value {
-        let remote = (2..=self.nodes.min(3))
-            .map(|node| json!({"shard_id": 0, "peer_id": node, "state": "Active"}));
+    /// One shard on three nodes. Each collection takes the next three, or the controller would begin to
+    /// balance them.
+    fn shards(&self, collection: usize) -> Value {
+        let holders = (0..self.nodes.min(3)).map(|nth| (collection * 3 + nth) % self.nodes + 1);
+        let (local, remote): (Vec<_>, Vec<_>) = holders
+            .map(|node| json!({"shard_id": 0, "peer_id": node, "points_count": 10, "state": "Active"}))
+            .partition(|replica| replica["peer_id"] == 1);
         json!({
-            "peer_id": 1, "shard_count": 1,
-            "local_shards": [{"shard_id": 0, "points_count": 10, "state": "Active"}],
-            "remote_shards": remote.collect::<Vec<_>>(), "shard_transfers": [],
+            "peer_id": 1, "shard_count": 1, "shard_transfers": [],
+            "local_shards": local, "remote_shards": remote,
         })
     }
 
@@ -101,7 +103,10 @@ impl World {
                 let names = (0..COLLECTIONS).map(|n| json!({ "name": format!("c{n}") }));
                 json!({ "collections": names.collect::<Vec<_>>() })
             }
-            path if path.ends_with("/cluster") => self.shards(),
+            path if path.ends_with("/cluster") => {
+                let number = path.trim_matches(|c: char| !c.is_ascii_digit());
+                self.shards(number.parse().unwrap())
+            }
             "/telemetry" => {
                 let params = json!({"shard_number": 1, "write_consistency_factor": 1,
                     "replication_factor": self.nodes.min(3)});
@@ -200,6 +205,7 @@ fn start(dir: &Path, host: Ipv4Addr) -> Program {
         .env("ENTRYPOINT_QDRANT_BIN", &sleeper)
         .env("ENTRYPOINT_HEARTBEAT", "100ms")
         .env("ENTRYPOINT_ROUND", "20ms")
+        .env("ENTRYPOINT_BACKUP_INTERVAL", "off")
         .env("QDRANT__SERVICE__HOST", host.to_string())
         .env("QDRANT__STORAGE__STORAGE_PATH", dir.join("storage"))
         .current_dir(dir)
@@ -285,6 +291,8 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> Asked {
     })
     .await;
     let world = world.lock().unwrap();
+    let reads_only = world.own.keys().all(|asked| asked.starts_with("GET"));
+    assert!(reads_only, "{:?}", world.own);
     let rounded = |count: usize| (count + ROUNDS / 2) / ROUNDS;
     Asked {
         own_qdrant: (world.own.iter())
@@ -322,11 +330,4 @@ async fn a_calm_controller_asks_as_much_among_thirty_as_among_three() {
     let asked = of_three_and_of_thirty(3, true).await;
     let all: usize = asked.own_qdrant.values().sum();
     assert!(all <= 2, "as a member, and one: {asked:?}");
-    assert!(
-        !asked
-            .own_qdrant
-            .keys()
-            .any(|asked| asked.starts_with("PUT")),
-        "{asked:?}"
-    );
 }
