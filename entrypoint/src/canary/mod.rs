@@ -229,7 +229,10 @@ impl Canary {
         may_begin(&sight)?;
         sight.paused = self.paused().await;
         // If the limit cannot be read, the canary runs and reports what fails.
-        sight.free_collections = self.client.free_collections().await.ok().flatten();
+        match self.client.free_collections().await {
+            Ok(free) => sight.free_collections = free,
+            Err(error) => tracing::debug!("Collection limit unavailable: {}", log::chain(&error)),
+        }
         may_begin(&sight)?;
         sight.commits = probe_commit(&self.client).await.ok().map(|()| true);
         may_begin(&sight)
