@@ -181,7 +181,7 @@ pub fn check_sender(collection: &str, shard: ShardId) -> CollectionResult<()> {
 /// # Errors
 /// It has to catch up and send again.
 pub fn check_who_misses_a_copy(collection: &str, shard: ShardId) -> CollectionResult<()> {
-    let here = *raft_position::applied().borrow();
+    let here = raft_position::applying();
     let applied = raft_position::sender().applied;
     applied.map_or(Ok(()), |applied| wants(here, applied, collection, shard))
 }
@@ -252,7 +252,9 @@ mod tests {
         assert!(!sender(Some("49")).await && sender(Some("50")).await);
         assert!(sender(None).await, "nodes without the fence do not say how far they are");
 
-        set_applied(60);
+        // The replica is already gone while the entry that removes it is being applied.
+        set_applied(59);
+        set_applying(60);
         let missed = |applied| {
             answer(Sender::read(applied, None), async {
                 refused_until(&check_who_misses_a_copy("gone", 0).err()?)

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::ShardReplicaSet;
 use super::answers::is_again;
+use super::missing_points::MissingPoint;
 use super::ordered_update::{RETRY_FOR, Write, backoff};
 use crate::holders;
 use crate::operations::CollectionUpdateOperations;
@@ -20,6 +21,9 @@ use crate::write_order::{self, ShardOrder};
 /// Marks the errors of a first replica, so that the sender does not take them for its own failure to reach it.
 const INCOMPLETE: &str = "The write was not completed on all replicas";
 
+/// How long after the start of a term the writes that it has interrupted may still be on some replicas only.
+const DISPUTE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// What became of one attempt to replicate a write.
 #[derive(Default)]
 struct Attempt {
@@ -27,6 +31,10 @@ struct Attempt {
     is_retry: bool,
     /// Why the local replica could not take an earlier attempt. This one goes to the others only.
     local_failure: Option<CollectionError>,
+    /// The term is too old for an interrupted write to explain a disagreement about a point.
+    dispute_is_final: bool,
+    /// The replicas disagree about a point, and the write has to wait.
+    disputed: Cell<bool>,
     /// It was sent to the replicas.
     sent: Cell<bool>,
     /// A replica did not answer, and may still apply it.
@@ -100,6 +108,27 @@ impl Drop for Unsettled<'_> {
 }
 
 impl ShardReplicaSet {
+    /// Ends the current attempt before replicas are deactivated for a missing point, unless they are a minority for good.
+    ///
+    /// # Errors
+    /// The point is missing.
+    pub(super) fn check_missing_points(
+        &self,
+        successes: &[(PeerId, UpdateResult)],
+        failures: &[(PeerId, CollectionError)],
+    ) -> CollectionResult<()> {
+        let counts = |peer| self.peer_can_be_source_of_truth(peer);
+        let Some(point) = MissingPoint::among(successes, failures, counts) else {
+            return Ok(());
+        };
+        let ends = ATTEMPT.try_with(|attempt| {
+            attempt.disputed.set(point.is_disputed() && !attempt.dispute_is_final);
+            attempt.disputed.get() || point.is_majority()
+        });
+        // An unordered write has no attempt.
+        if ends.unwrap_or(false) { Err(point.error) } else { Ok(()) }
+    }
+
     /// Applies a write on all replicas, after the earlier writes to its points. `forwarded_at` is the Raft entry that the
     /// forwarding node had applied.
     ///
@@ -128,7 +157,7 @@ impl ShardReplicaSet {
         forwarded_at: Option<u64>,
     ) -> CollectionResult<UpdateResult> {
         let (collection, shard) = (&self.collection_id, self.shard_id);
-        let _locked = order.locks.lock(touched(&write.operation)).await;
+        let mut locked = order.locks.lock(touched(&write.operation)).await;
         // While replicas are unreachable, new writes wait here: those that time out are on no replica.
         let mut settled = order.unsettled.subscribe();
         let settled = timeout_at(write.deadline(), settled.wait_for(|count| *count == 0));
@@ -138,6 +167,7 @@ impl ShardReplicaSet {
 
         let give_up_at = Instant::now() + RETRY_FOR;
         let (mut unsettled, mut local_failure, mut retries) = (None, None, 0);
+        let mut was_sent = false;
         loop {
             self.decided().await?;
             let term = self.own_term(order).await?;
@@ -147,14 +177,15 @@ impl ShardReplicaSet {
                 return Err(holders::refusal(last_change, collection, shard));
             }
             let attempt = Attempt {
-                is_retry: unsettled.is_some(),
+                is_retry: was_sent,
                 local_failure: local_failure.clone(),
+                dispute_is_final: order.terms.age() >= DISPUTE_TIMEOUT || Instant::now() >= give_up_at,
                 ..Attempt::default()
             };
             let update = raft_position::with_order(Order::Replicated(term), self.update_all(write));
-            let outcome = |attempt: &Attempt| (attempt.sent.get(), attempt.unanswered.get(), attempt.rejection.take());
+            let outcome = |done: &Attempt| (done.sent.get(), done.unanswered.get(), done.disputed.get(), done.rejection.take());
             let attempted = ATTEMPT.scope(attempt, async { (update.await, ATTEMPT.with(outcome)) });
-            let (result, (sent, unanswered, rejection)) = attempted.await;
+            let (result, (sent, unanswered, disputed, rejection)) = attempted.await;
             let superseded = result.as_ref().is_err_and(is_superseded);
             if unanswered || superseded {
                 order.terms.end(term);
@@ -162,7 +193,15 @@ impl ShardReplicaSet {
             let Err(error) = result else {
                 return result;
             };
-            if let Some(rejection) = rejection {
+            was_sent |= sent;
+            if disputed {
+                // The interrupted write needs the same lock.
+                drop((locked, unsettled.take()));
+                sleep(backoff(retries)).await;
+                retries += 1;
+                locked = order.locks.lock(touched(&write.operation)).await;
+                continue;
+            } else if let Some(rejection) = rejection {
                 return Err(rejection);
             } else if !sent && !superseded {
                 if local_failure.is_some() || !matches!(error, CollectionError::ServiceError { .. }) {

@@ -3,7 +3,7 @@
 //! Point locks order the writes of one term. A request that outlives its lock, because the first replica has changed or has
 //! stopped waiting for it, belongs to an earlier term.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use api::grpc::raft_position::Term;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -21,6 +21,8 @@ struct Latest {
     term: Term,
     /// This process orders writes in it.
     own: bool,
+    /// When this process began it.
+    began: Option<Instant>,
     /// The Raft entry of the latest term of another process.
     foreign_entry: u64,
 }
@@ -33,6 +35,11 @@ impl Terms {
     pub fn own(&self) -> Option<Term> {
         let latest = self.latest.lock();
         latest.own.then_some(latest.term)
+    }
+
+    /// How long ago this process began the latest term; zero if another did.
+    pub fn age(&self) -> Duration {
+        self.latest.lock().began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 
     /// The Raft entry of the latest term in which another process has written here.
@@ -53,7 +60,7 @@ impl Terms {
             // The time makes the rounds of a restarted process later than those that the replicas remember.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let round = (now.as_millis() as u64).max(latest.term.round + 1);
-            (latest.term, latest.own) = (Term { entry, round }, true);
+            (latest.term, latest.own, latest.began) = (Term { entry, round }, true, Some(Instant::now()));
         }
         Ok(latest.term)
     }
@@ -80,6 +87,7 @@ impl Terms {
                 *latest = Latest {
                     term,
                     own: false,
+                    began: None,
                     foreign_entry: term.entry,
                 };
             }

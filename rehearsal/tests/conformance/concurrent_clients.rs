@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
+use crate::one_replica::client;
 use crate::subject::{Lab, Node, s, until};
 
 const CLUSTER: &str = "/collections/c/cluster";
@@ -121,6 +122,58 @@ async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     assert!(write.await);
 }
 
+/// Leaves point 0 as an upsert does that has reached only `holders`. Returns the status of a payload change.
+async fn change_a_point_of(nodes: &[Node], holders: usize) -> u16 {
+    nodes[0].create(1, 3, 10).await;
+    let internal = |node: &Node| client(node, 6335);
+    let missing = internal(&nodes[0]).stored_points("c", 0, &[0.into()]).await;
+    let missing = missing.unwrap();
+    assert!(upsert(&nodes[0], 0, 0).await);
+    for node in nodes[holders..].iter().map(internal) {
+        node.overwrite_points("c", 0, &missing).await.unwrap();
+    }
+    let change = json!({"payload": {"changed": true}, "points": [0]});
+    let changed = nodes[0].post("/collections/c/points/payload?wait=true", change);
+    changed.await.status
+}
+
+async fn a_point_on_one_replica_deactivates_no_majority(lab: Lab) {
+    if lacks(&lab, "ordered-writes") {
+        return;
+    }
+    let nodes = lab.cluster(3).await;
+    assert_eq!(change_a_point_of(&nodes, 1).await, 404);
+    for node in &nodes {
+        let states = node.replicas().await.unwrap();
+        assert!(states.values().all(|state| state == "Active"), "{states:?}");
+    }
+}
+
+async fn a_point_on_most_replicas_can_be_changed(lab: Lab) {
+    if lacks(&lab, "ordered-writes") {
+        return;
+    }
+    let nodes = lab.cluster(3).await;
+    assert_eq!(change_a_point_of(&nodes, 2).await, 200);
+}
+
+async fn an_update_with_a_missing_id_changes_all_other_points(lab: Lab) {
+    if lacks(&lab, "ordered-writes") {
+        return;
+    }
+    let node = lab.founder().await;
+    node.create(1, 1, 10).await;
+    node.write(0..POINTS).await;
+    let ids: Vec<u64> = (0..=POINTS).rev().collect();
+    let change = json!({"payload": {"changed": true}, "points": ids});
+    let changed = node.post("/collections/c/points/payload?wait=true", change);
+    assert_eq!(changed.await.status, 404);
+    let points = replica(&node).await;
+    let points = points.as_array().unwrap().iter();
+    let changed = points.filter(|point| point["payload"]["changed"] == true);
+    assert_eq!(changed.count() as u64, POINTS);
+}
+
 async fn a_newcomer_replays_the_log_as_the_others_applied_it(lab: Lab) {
     if lacks(&lab, "same-layout") {
         return;
@@ -205,6 +258,9 @@ crate::behaviours!(
     contended_writes_leave_equal_replicas,
     writes_go_on_when_the_first_replica_freezes,
     a_first_replica_stays_active_if_too_few_others_answer,
+    a_point_on_one_replica_deactivates_no_majority,
+    a_point_on_most_replicas_can_be_changed,
+    an_update_with_a_missing_id_changes_all_other_points,
     a_newcomer_replays_the_log_as_the_others_applied_it,
     shard_keys_change_during_a_transfer,
     only_a_recorded_canary_is_left_out_of_the_list,

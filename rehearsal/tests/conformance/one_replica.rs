@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::subject::{Lab, Node, s};
 
-fn client(node: &Node, port: u16) -> Client {
+pub fn client(node: &Node, port: u16) -> Client {
     let base = format!("http://{}:{port}", node.spec.ip).parse().unwrap();
     Client::new(base, None, s(10)).unwrap()
 }
