@@ -22,7 +22,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-verification`, `bench-writes`, `bench-ordering` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-verification`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -149,6 +149,7 @@ pub async fn main(mut args: Args) -> Result<ExitCode> {
         "bench-form" => return bench::form::main(&plan, tasks, runs, json).await,
         "bench-repair" => return bench::repair::main(&plan, tasks, runs, json).await,
         "bench-writes" => return bench::writes::main(&plan, runs).await,
+        "bench-failover" => return bench::failover::main(&plan, runs).await,
         "bench-ordering" => return bench::ordering::main(&plan, tasks, runs).await,
         "bench-verification" => {
             let amount = bench::backup::Amount {

@@ -2,6 +2,7 @@
 //! Owns: what the benchmarks share. Must not: judge what is fast enough.
 
 pub mod backup;
+pub mod failover;
 pub mod form;
 pub mod many;
 pub mod ordering;

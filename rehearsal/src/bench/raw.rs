@@ -43,6 +43,8 @@ pub(crate) struct Bench<'a> {
     /// How many were ever started: places go round the zones.
     started: usize,
     pub(super) nodes: Vec<Node>,
+    /// The peer ids of the first nodes; the others draw their own.
+    pub(super) peer_ids: Vec<u64>,
 }
 
 impl Drop for Bench<'_> {
@@ -102,6 +104,7 @@ impl<'a> Bench<'a> {
             zones,
             started: 0,
             nodes: Vec::new(),
+            peer_ids: Vec::new(),
         })
     }
 
@@ -157,12 +160,15 @@ impl<'a> Bench<'a> {
         let founder = bootstrap
             .is_none()
             .then(|| ("QDRANT_FOUNDER", "true".to_owned()));
+        let peer_id = self.peer_ids.get(number);
+        let peer_id = peer_id.map(|id| ("QDRANT__CLUSTER__PEER_ID", id.to_string()));
         let launch = Launch {
             program: self.qdrant.program.clone(),
             args,
             env: env
                 .into_iter()
                 .chain(founder)
+                .chain(peer_id)
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
             log: self.folder.path().join(format!("{address}.log")),

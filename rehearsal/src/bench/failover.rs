@@ -1,0 +1,64 @@
+//! `bench-failover`: how long a write takes that is sent just after the first replica of its shard has failed.
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
+
+use super::raw::Bench;
+use crate::direct::{Direct, Weight};
+use crate::report::figures::Spread;
+use crate::world::Plan;
+
+const NODES: usize = 3;
+const WEIGHT: Weight = Weight {
+    dimensions: 64,
+    payload: 0,
+};
+
+/// Prints the seconds for each kind of failure, with a new cluster for each run.
+///
+/// # Errors
+/// When a write fails.
+pub async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
+    for (role, leads) in [("a follower", false), ("the leader", true)] {
+        for (fault, signal) in [("killed", Signal::SIGKILL), ("frozen", Signal::SIGSTOP)] {
+            let mut seconds = Vec::new();
+            for _ in 0..runs {
+                seconds.push(measure(plan, leads, signal).await?);
+            }
+            let Spread {
+                min, median, max, ..
+            } = Spread::of(seconds).context("no runs")?;
+            println!("on {role}, {fault}: median {median:.2} s, from {min:.2} to {max:.2}");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn measure(plan: &Plan, leads: bool, signal: Signal) -> Result<f64> {
+    // The first replica is on the highest peer id, and the node that bootstraps leads.
+    let (peer_ids, first) = match leads {
+        true => (vec![3, 2, 1], 0),
+        false => (vec![1, 2, 3], 2),
+    };
+    let mut cluster = Bench::new(&plan.qdrant, 1)?;
+    cluster.peer_ids = peer_ids;
+    cluster.form(NODES).await?;
+    let (direct, host) = (Direct::new()?, cluster.hosts().swap_remove(1));
+    direct.create(&host, "c", WEIGHT, 1, NODES).await?;
+    direct.write(&host, "c", 0, WEIGHT).await?;
+    let raft = cluster.raft(first).await.context("read the Raft state")?;
+    ensure!(
+        (raft.leader == Some(raft.peer_id)) == leads,
+        "the leader changed before the fault"
+    );
+    let victim = cluster.nodes.get(first).context("no such node")?;
+    victim.process.signal(signal);
+    let began = Instant::now();
+    direct.write(&host, "c", 1, WEIGHT).await?;
+    let seconds = began.elapsed().as_secs_f64();
+    cluster.end().await;
+    Ok(seconds)
+}
