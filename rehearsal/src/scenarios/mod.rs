@@ -78,6 +78,7 @@ mod tls;
 mod two_versions;
 mod two_zone_loss;
 mod unhealthy;
+mod user_operations;
 mod victims;
 mod watched;
 mod zone_loss;
@@ -197,6 +198,7 @@ pub const ALL: &[&Scenario] = &[
     &busy_everywhere::SCENARIO,
     &qdrant_hangs::SCENARIO,
     &unhealthy::SCENARIO,
+    &user_operations::SCENARIO,
     &addresses_change::SCENARIO,
     &half_lost::SCENARIO,
     &two_zone_loss::SCENARIO,

@@ -25,6 +25,7 @@ mod reinit;
 mod rest;
 mod serve;
 mod settings;
+mod unpatched;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -18,7 +18,7 @@ use super::outbox::{self, Failure};
 use super::raft::message::{ConfChange, Message, Payload};
 use super::raft::{Conf, Raft, Role};
 use super::settings::Settings;
-use super::{data, log};
+use super::{data, log, unpatched};
 
 /// How long a proposal may take (upstream common/defaults.rs:24).
 pub const META_OP_WAIT: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ pub enum Stopped {
     Removed,
     /// An entry could not be applied.
     Failed(String),
-    /// Its thread panicked; the status goes on saying `working`.
+    /// Its thread panicked or is deadlocked; the status goes on saying `working`.
     Panicked,
 }
 
@@ -68,6 +68,9 @@ pub struct Inner {
     pub fences: Fences,
     /// Shards (collection, shard) for which a write of this process got past tick 0.
     pub clocks: HashSet<(String, u32)>,
+    /// The collection of each running recovery of a collection snapshot.
+    pub recoveries: Vec<String>,
+    unpatched: bool,
     soft: (Role, u64),
     disk: Disk,
     saved_log: u64,
@@ -132,6 +135,8 @@ impl Node {
             asked: HashMap::new(),
             fences: Fences::default(),
             clocks: HashSet::new(),
+            recoveries: Vec::new(),
+            unpatched: settings.unpatched,
             disk,
             saved_log,
             saved_state: hard,
@@ -291,6 +296,10 @@ impl Inner {
             self.note_soft_state();
             let mut busy = false;
             while let Some(entry) = self.raft.next_committed() {
+                if self.unpatched && unpatched::deadlocks(&self.model, &entry.payload, node.id) {
+                    self.stopped = Some(Stopped::Panicked);
+                    break;
+                }
                 effects.extend(self.apply(node.id, entry.index, &entry.payload));
                 busy = true;
                 if self.stopped.is_some() {
@@ -319,6 +328,12 @@ impl Inner {
             drop(self.raft.take_messages());
         }
         Ok(effects)
+    }
+
+    /// Takes the collections from the leader's Raft snapshot.
+    pub fn load_raft_snapshot(&mut self, me: u64) {
+        let applied = self.raft.log().iter().take(self.raft.applied as usize);
+        self.model.collections = unpatched::leaders_state(applied, me).collections;
     }
 
     fn note_soft_state(&mut self) {
@@ -356,7 +371,16 @@ impl Inner {
             Payload::Op(op) => {
                 self.enable(op);
                 let before = Holders::of(op, &self.model);
-                let done = self.model.apply(op, me);
+                let mut done = self.model.apply(op, me);
+                let conf = &self.raft.conf;
+                let replays = !conf.voters.contains(&me) && !conf.learners.contains(&me);
+                if let (Ok(effects), true) = (&mut done, self.unpatched && replays) {
+                    effects.extend(unpatched::abort_unrelated_transfers(
+                        &mut self.model,
+                        op,
+                        me,
+                    ));
+                }
                 let after = Holders::of(op, &self.model);
                 self.fences.note(index, before, after);
                 done

@@ -48,6 +48,8 @@ pub struct Settings {
     pub recovers: bool,
     /// Whether it has the patch `write-fence`.
     pub fence: bool,
+    /// Whether it has the faults of [`super::unpatched`].
+    pub unpatched: bool,
     /// What collections get that are created without a number.
     pub collection: CollectionDefaults,
     /// No more collections are created.
@@ -192,6 +194,7 @@ pub fn parse(
             1_u32,
         )? > 0,
         fence: read(env, "STANDIN_FENCE", true)?,
+        unpatched: read(env, "STANDIN_UNPATCHED", false)?,
         max_collections: optional(env, "QDRANT__STORAGE__MAX_COLLECTIONS")?,
         recovery_mode: get("QDRANT__STORAGE__RECOVERY_MODE").map(Into::into),
         collection: CollectionDefaults {

@@ -65,6 +65,12 @@ fn view(me: u64, inner: &Inner) -> Value {
     })
 }
 
+pub(super) async fn recover(State(api): State<Api>) -> Response {
+    let me = api.node.id;
+    api.node.change(|inner| inner.load_raft_snapshot(me));
+    timed(async { Ok(true) }).await
+}
+
 pub(super) async fn remove_peer(
     State(api): State<Api>,
     Path(id): Path<u64>,

@@ -84,6 +84,7 @@ pub(super) async fn telemetry(State(api): State<Api>, Query(asked): Query<Detail
             .filter(|_| asked.details_level >= 2)
         {
             fields.insert("collections".into(), described.into());
+            fields.insert("snapshots".into(), recoveries(&api.node).into());
         }
         let features = json!({"recovery_mode": api.node.settings.recovery_mode.is_some()});
         let features = (asked.details_level >= 1).then_some(features);
@@ -91,6 +92,16 @@ pub(super) async fn telemetry(State(api): State<Api>, Query(asked): Query<Detail
         Ok(json!({"id": api.node.id.to_string(), "app": app, "collections": collections}))
     })
     .await
+}
+
+fn recoveries(node: &Node) -> Vec<Value> {
+    node.read(|inner| {
+        let names = inner.model.collections.keys();
+        let running = |name| inner.recoveries.iter().filter(|of| *of == name).count();
+        names
+            .map(|name| json!({"id": name, "running_snapshot_recovery": running(name)}))
+            .collect()
+    })
 }
 
 fn with_shards(name: &str, there: &Collection, node: &Node) -> Value {

@@ -75,6 +75,7 @@ pub fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
         .route("/readyz", get(readyz))
         .route("/telemetry", get(collections::telemetry))
         .route("/cluster", get(cluster::status))
+        .route("/cluster/recover", post(cluster::recover))
         .route("/cluster/peer/{id}", delete(cluster::remove_peer))
         .route("/cluster/metadata/keys", get(cluster::keys))
         .route(
@@ -137,6 +138,10 @@ pub fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
         .route(
             "/collections/{name}/shards/{shard}/snapshots/recover",
             put(snapshots::recover),
+        )
+        .route(
+            "/collections/{name}/snapshots/recover",
+            put(snapshots::recover_collection),
         )
         .layer(middleware::from_fn_with_state(api.clone(), check_key))
         .layer(DefaultBodyLimit::max(32 << 20))

@@ -130,6 +130,27 @@ pub(super) async fn recover(
     .await
 }
 
+/// Telemetry counts the recovery from the start of its download (upstream snapshots/recover.rs). The
+/// stand-in has no format for collection snapshots, so every file is invalid.
+pub(super) async fn recover_collection(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    Json(request): Json<Value>,
+) -> Response {
+    timed(async {
+        let request: Recover = body(request)?;
+        api.node.change(|inner| inner.recoveries.push(name.clone()));
+        let fetched = fetch(&api, &request).await;
+        api.node.change(|inner| {
+            let at = inner.recoveries.iter().position(|other| *other == name);
+            at.map(|at| inner.recoveries.remove(at))
+        });
+        fetched?;
+        Err::<bool, _>(ApiError::bad_input("Invalid collection snapshot"))
+    })
+    .await
+}
+
 async fn fetch(api: &Api, request: &Recover) -> Result<Bytes, ApiError> {
     let Recover {
         location, api_key, ..

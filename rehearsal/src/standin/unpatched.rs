@@ -1,0 +1,53 @@
+//! Two faults of an unpatched Qdrant that the entrypoint repairs; `STANDIN_UNPATCHED=true` switches them on.
+
+use super::model::{Effect, Model, Op, Transfer};
+use super::raft::message::{ConfChange, Entry, Payload};
+
+/// Whether applying this entry deadlocks on peer `me`: the source of a snapshot transfer holds the lock that
+/// a new shard key needs (upstream shards/transfer/snapshot.rs; patch `unlocked-transfers`).
+pub fn deadlocks(model: &Model, payload: &Payload, me: u64) -> bool {
+    let Payload::Op(Op::CreateShardKey { collection, .. }) = payload else {
+        return false;
+    };
+    let holds_lock = |transfer: &Transfer| transfer.from == me && transfer.method == "snapshot";
+    let collection = model.collections.get(collection);
+    collection.is_some_and(|collection| collection.transfers.iter().any(holds_lock))
+}
+
+/// What a newcomer does in addition while it replays the log. It does not know the peers' versions yet, so
+/// a dropped replica aborts its peer's transfers of *all* shards (upstream `handle_replica_changes`; patch
+/// `same-layout`).
+pub fn abort_unrelated_transfers(model: &mut Model, op: &Op, me: u64) -> Vec<Effect> {
+    let Op::DropReplica {
+        collection: name,
+        peer,
+        ..
+    } = op
+    else {
+        return Vec::new();
+    };
+    let Some(collection) = model.collections.get_mut(name) else {
+        return Vec::new();
+    };
+    let mut transfers = collection.transfers.clone();
+    transfers.retain(|transfer| [transfer.from, transfer.to].contains(peer));
+    let aborts = transfers.iter().flat_map(|t| collection.abort(name, t, me));
+    aborts.collect()
+}
+
+/// The state that the leader has after these entries, and would send as a Raft snapshot.
+pub fn leaders_state<'e>(applied: impl Iterator<Item = &'e Entry>, me: u64) -> Model {
+    let mut model = Model::default();
+    for entry in applied {
+        match &entry.payload {
+            // An entry that is refused changes nothing, here as on the leader.
+            Payload::Op(op) => drop(model.apply(op, me)),
+            Payload::Conf(
+                ConfChange::AddLearner { id, uri } | ConfChange::AddVoter { id, uri: Some(uri) },
+            ) => drop(model.peers.insert(*id, uri.clone())),
+            Payload::Conf(ConfChange::Remove { id }) => drop(model.remove_peer(*id, me)),
+            Payload::Conf(ConfChange::AddVoter { uri: None, .. }) | Payload::Empty => {}
+        }
+    }
+    model
+}
