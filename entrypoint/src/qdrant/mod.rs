@@ -262,11 +262,7 @@ impl Qdrant {
 
     /// Whether it can call peers with TLS and peers without.
     pub fn mixes_tls(&self) -> bool {
-        self.wants_mixed_tls
-            && self
-                .build
-                .as_ref()
-                .is_ok_and(|build| build.patches.contains("mixed-tls"))
+        self.wants_mixed_tls && self.has_patch("mixed-tls")
     }
 
     /// Whether it and the members that answer can call each other, whoever of them has TLS.
@@ -294,6 +290,12 @@ impl Qdrant {
     pub fn joined(&mut self) {
         self.joining = false;
         self.joins = Restarts::default();
+    }
+
+    /// Whether Qdrant names this patch of ours.
+    pub fn has_patch(&self, name: &str) -> bool {
+        let build = self.build.as_ref();
+        build.is_ok_and(|build| build.patches.contains(name))
     }
 
     /// The formed record in its key map is another one from now on.

@@ -38,6 +38,8 @@ pub struct Comparer {
     interval: Duration,
     pause: Duration,
     findings: Findings,
+    /// Qdrant repeats an interrupted write by itself (patch `ordered-writes`).
+    ordered_writes: bool,
     divergence: Divergence,
     /// So many comparisons are to come soon.
     soon: u32,
@@ -45,12 +47,18 @@ pub struct Comparer {
 
 impl Comparer {
     /// One that has compared nothing yet. `client` asks our own Qdrant.
-    pub fn new(client: Client, interval: Duration, findings: Findings) -> Self {
+    pub fn new(
+        client: Client,
+        interval: Duration,
+        ordered_writes: bool,
+        findings: Findings,
+    ) -> Self {
         Self {
             client,
             interval,
             pause: PAUSE,
             findings,
+            ordered_writes,
             divergence: Divergence::default(),
             soon: TO_FIND,
         }
@@ -169,7 +177,10 @@ impl Comparer {
             let client = peer_port_of(&self.client, info, *peer).ok()?;
             all.insert(*peer, ticks_of(&client, shard).await.ok()?);
         }
-        Some(all)
+        Some(match self.ordered_writes {
+            true => missing_writes::without_interrupted_writes(all),
+            false => all,
+        })
     }
 
     /// The number of points of each replica, if counting twice gives the same.

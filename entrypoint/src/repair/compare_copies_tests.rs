@@ -155,7 +155,8 @@ impl Bench {
         let (board, reader) = channel::channel(crate::http::control_port::tests::board());
         board.send_modify(|board| board.status.complete = true);
         let (post, posts) = channel::channel(Some(post_of_a_controller()));
-        let mut comparer = Comparer::new(client, Duration::from_secs(1), Findings::new(board));
+        let mut comparer =
+            Comparer::new(client, Duration::from_secs(1), false, Findings::new(board));
         comparer.pause = Duration::ZERO;
         Self {
             told,
@@ -218,6 +219,17 @@ async fn a_replica_with_the_newest_write_and_fewer_points_does_not_replace_the_m
         bench.marks(),
         [(1..).map(PeerId).zip(marks.map(Some)).collect()]
     );
+}
+
+#[tokio::test]
+async fn with_ordered_writes_one_tick_proves_nothing_and_two_do() {
+    let mut bench = Bench::new(3).await;
+    bench.comparer.ordered_writes = true;
+    bench.tell(|told| told.ticks[2] = 4);
+    assert_eq!(bench.looks(6).await, Value::Null);
+    bench.tell(|told| told.ticks[2] = 3);
+    let suspect = bench.looks(2).await;
+    assert_eq!(suspect["suspect"][0], "c/0: writes are missing on peer 3");
 }
 
 #[tokio::test]

@@ -85,6 +85,7 @@ impl Task {
         let comparer = Comparer::new(
             qdrant.client().clone(),
             config.divergence_interval,
+            qdrant.has_patch("ordered-writes"),
             findings.clone(),
         );
         let content = ContentVerifier::new(

@@ -6,7 +6,8 @@
 //! * A copy that is made has the ticks of its source, whichever way it is made (local_shard/snapshot.rs,
 //!   transfer/stream_records.rs: the cutoff).
 //! * After a restart the log is read again, and the ticks with it. Tick 0 is refused, and never remembered.
-//! * A write that a holder did not take makes its copy Dead, or was not acknowledged.
+//! * A write that a holder did not take makes its copy Dead, or was not acknowledged. The exception is an ordered
+//!   write that was repeated: [`without_interrupted_writes`].
 //!
 //! Equal ticks prove nothing: the next write of the same writer hides the ones before it. [`content`](super::content)
 //! finds what they hide.
@@ -64,6 +65,29 @@ pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -
         }
     }
     behind
+}
+
+/// The ticks without the differences that an interrupted ordered write explains.
+///
+/// A clock carries one write at a time. When the first replica or its term changes, that write can be on some
+/// replicas, and is repeated on all with another clock. The replicas then hold the same points and stay one tick
+/// apart, so that is no reason to replace one. If the write was not repeated, content verification finds it.
+pub fn without_interrupted_writes(
+    mut replicas: BTreeMap<PeerId, Ticks>,
+) -> BTreeMap<PeerId, Ticks> {
+    let mut newest = Ticks::new();
+    for (clock, tick) in replicas.values().flatten() {
+        let known = newest.entry(*clock).or_default();
+        *known = (*known).max(*tick);
+    }
+    for ticks in replicas.values_mut() {
+        for (clock, newest) in &newest {
+            if newest - ticks.get(clock).copied().unwrap_or(0) == 1 {
+                ticks.insert(*clock, *newest);
+            }
+        }
+    }
+    replicas
 }
 
 /// Whether at least half of the replicas are behind. Replacing them destroys the majority's content, so the

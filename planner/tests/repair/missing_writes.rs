@@ -15,6 +15,7 @@ use planner::repair::guard::{Refusal, may_rewrite};
 use planner::repair::memory::ControllerMemory;
 use planner::repair::missing_writes::{
     ComparedCopies, IncompleteCopies, MissingData, Ticks, behind, lacking, needs_counts, remember,
+    without_interrupted_writes,
 };
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
@@ -36,6 +37,17 @@ fn ticks(all: &[[u64; 2]]) -> BTreeMap<PeerId, Ticks> {
 
 fn counts(all: &[u64]) -> BTreeMap<PeerId, u64> {
     (1..).map(PeerId).zip(all.iter().copied()).collect()
+}
+
+#[test]
+fn an_interrupted_ordered_write_explains_one_tick_of_each_clock() {
+    let behind = |all: &[[u64; 2]]| {
+        let seen = without_interrupted_writes(ticks(all));
+        behind(&seen, &seen)
+    };
+    assert_eq!(behind(&[[5, 1], [4, 0], [4, 1]]), [].into());
+    assert_eq!(behind(&[[5, 1], [4, 1], [3, 1]]), [THREE].into());
+    assert_eq!(behind(&[[5, 2], [5, 0], [5, 2]]), [TWO].into());
 }
 
 #[test]

@@ -91,8 +91,9 @@ async fn run(world: &World) -> Result<(), Failure> {
     copy_all(&copy, &quarantined)?;
     back(world, older).await?;
     let leader = world.leader()?;
-    // The number of points stays the same.
-    write(&rest, &leader, 0..10, 2).await?;
+    // The number of points stays the same. One missing write could be an interrupted one.
+    write(&rest, &leader, 0..5, 2).await?;
+    write(&rest, &leader, 5..10, 2).await?;
     nothing_differs(world).await?;
     controller(&leader, true).await?;
     take_down(world, older, "its copy is as it was before the last writes").await;
