@@ -20,6 +20,8 @@ use crate::settings::Settings;
 const SHORTEST_STALL: Duration = Duration::from_secs(10);
 /// After this many Raft snapshots that did not correct the layout, the node is rebuilt.
 const SNAPSHOT_REQUESTS: u8 = 3;
+/// A stall that outlasts this many restarts, while the others apply the same entries, ends in a rebuild.
+const STALLED_RESTARTS: u32 = 2;
 /// Without healthy peers a stall may be one slow entry on all nodes, so the restart waits longer.
 const STALL_FACTOR_WITHOUT_PEERS: u32 = 3;
 /// The wait before a restart doubles at most this often.
@@ -233,7 +235,10 @@ impl HealthMemory {
             // serve, that works through them.
             (Fault::RecoveryMode, _) if peers_serve => restart_after(self.timeout / 2),
             (Fault::RecoveryMode, _) => Remedy::Wait,
-            (Fault::Stalled(_), _) if peers_serve => restart_after(self.timeout),
+            (Fault::Stalled(_), _) if peers_serve => match restart_after(self.timeout) {
+                Remedy::Restart if self.restarts >= STALLED_RESTARTS => Remedy::Rebuild,
+                remedy => remedy,
+            },
             (Fault::Stalled(_), _) => restart_after(self.timeout * STALL_FACTOR_WITHOUT_PEERS),
             // A leader cannot load a snapshot; a restart makes it a follower.
             (Fault::LayoutDiffers, Agreement::Outvoted { .. }) if leads => Remedy::Restart,

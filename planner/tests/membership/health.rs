@@ -147,6 +147,23 @@ fn a_node_that_stops_applying_entries_is_noticed_within_30_s_and_restarted() {
 }
 
 #[test]
+fn a_stall_that_restarts_do_not_end_is_rebuilt_only_while_the_others_serve() {
+    for others_serve in [true, false] {
+        let mut node = Node::new();
+        node.own.pending = 1;
+        node.others(|report| report.serves = others_serve);
+        for restarts in 0..3 {
+            assert!((0..1000).any(|_| node.round().action == Action::Kill));
+            let rebuilt = node.scene.memory.verdict.is_some();
+            assert_eq!(rebuilt, others_serve && restarts == 2, "{restarts}");
+            if !rebuilt {
+                node.restart();
+            }
+        }
+    }
+}
+
+#[test]
 fn a_stall_of_all_nodes_gets_more_time() {
     let mut node = Node::new();
     node.own.pending = 1;
