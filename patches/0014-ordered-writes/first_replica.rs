@@ -25,7 +25,7 @@ const INCOMPLETE: &str = "The write was not completed on all replicas";
 const DISPUTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What became of one attempt to replicate a write.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Attempt {
     /// An earlier attempt has passed the rate limiter.
     is_retry: bool,
@@ -33,6 +33,10 @@ struct Attempt {
     local_failure: Option<CollectionError>,
     /// The term is too old for an interrupted write to explain a disagreement about a point.
     dispute_is_final: bool,
+    /// Earlier attempts have failed on replicas that answer health checks, so those count as failed now.
+    failure_is_final: bool,
+    /// Replicas that did not take the write answer a health check.
+    answered_late: Cell<bool>,
     /// The replicas disagree about a point, and the write has to wait.
     disputed: Cell<bool>,
     /// It was sent to the replicas.
@@ -129,6 +133,31 @@ impl ShardReplicaSet {
         if ends.unwrap_or(false) { Err(point.error) } else { Ok(()) }
     }
 
+    /// Ends the current attempt before replicas are deactivated, if only the local one took it and this node may be at fault.
+    ///
+    /// # Errors
+    /// The failure of another replica. The write is retried.
+    pub(super) async fn check_own_isolation(
+        &self,
+        successes: &[(PeerId, UpdateResult)],
+        failures: &[(PeerId, CollectionError)],
+    ) -> CollectionResult<()> {
+        let unanswered: Vec<_> = failures.iter().filter(|(_, error)| may_be_unanswered(error)).collect();
+        let alone = matches!(successes, [(peer, _)] if *peer == self.this_peer_id());
+        let is_final = ATTEMPT.try_with(|attempt| attempt.failure_is_final);
+        let (true, Ok(is_final), Some((_, error))) = (alone, is_final, unanswered.first()) else {
+            return Ok(());
+        };
+        if self.is_cut_off().await {
+            return Err(error.clone());
+        }
+        if !is_final && self.one_is_back(unanswered.iter().map(|(peer, _)| *peer).collect()).await {
+            ATTEMPT.with(|attempt| attempt.answered_late.set(true));
+            return Err(error.clone());
+        }
+        Ok(())
+    }
+
     /// Applies a write on all replicas, after the earlier writes to its points. `forwarded_at` is the Raft entry that the
     /// forwarding node had applied.
     ///
@@ -167,7 +196,7 @@ impl ShardReplicaSet {
 
         let give_up_at = Instant::now() + RETRY_FOR;
         let (mut unsettled, mut local_failure, mut retries) = (None, None, 0);
-        let mut was_sent = false;
+        let (mut was_sent, mut late_answers) = (false, 0);
         loop {
             self.decided().await?;
             let term = self.own_term(order).await?;
@@ -180,12 +209,14 @@ impl ShardReplicaSet {
                 is_retry: was_sent,
                 local_failure: local_failure.clone(),
                 dispute_is_final: order.terms.age() >= DISPUTE_TIMEOUT || Instant::now() >= give_up_at,
+                failure_is_final: late_answers > 1,
                 ..Attempt::default()
             };
             let update = raft_position::with_order(Order::Replicated(term), self.update_all(write));
-            let outcome = |done: &Attempt| (done.sent.get(), done.unanswered.get(), done.disputed.get(), done.rejection.take());
-            let attempted = ATTEMPT.scope(attempt, async { (update.await, ATTEMPT.with(outcome)) });
-            let (result, (sent, unanswered, disputed, rejection)) = attempted.await;
+            let (result, done) = ATTEMPT.scope(attempt, async { (update.await, ATTEMPT.with(Attempt::clone)) }).await;
+            let (sent, unanswered, disputed) = (done.sent.get(), done.unanswered.get(), done.disputed.get());
+            late_answers += usize::from(done.answered_late.get());
+            let rejection = done.rejection.into_inner();
             let superseded = result.as_ref().is_err_and(is_superseded);
             if unanswered || superseded {
                 order.terms.end(term);

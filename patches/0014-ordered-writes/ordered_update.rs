@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use api::grpc::raft_position::{self, Order, Ticket};
 use common::counter::hardware_accumulator::HwMeasurementAcc;
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::ShardReplicaSet;
 use super::first_replica::may_be_unanswered;
@@ -27,12 +25,6 @@ pub(super) const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// How long a node waits for a Raft entry that another has applied.
 const CATCH_UP: Duration = Duration::from_secs(10);
-
-/// How long a health check may take of a replica that is to take over.
-const SUCCESSOR_CHECK: Duration = Duration::from_secs(1);
-
-/// The same of a first replica that has just failed. It adds to every failover.
-const LAST_CHECK: Duration = Duration::from_millis(100);
 
 pub(super) fn backoff(retries: u32) -> Duration {
     Duration::from_millis(5 << retries.min(6))
@@ -140,31 +132,15 @@ impl ShardReplicaSet {
         unless_silent(&remote, raft_position::with_order(Order::Forwarded(ticket), forward)).await
     }
 
-    async fn answers(&self, peer: PeerId, within: Duration) -> bool {
-        match self.remote(peer).await {
-            Some(remote) => matches!(timeout(within, remote.health_check()).await, Ok(Ok(()))),
-            None => peer == self.this_peer_id(),
-        }
-    }
-
     /// Proposes an unreachable first replica as Dead, under the condition of an unordered write: as many other replicas
-    /// answer as a write needs. A node that is cut off itself therefore deactivates none.
+    /// answer as a write needs. A node that is cut off itself deactivates none.
     async fn fail_over(&self, first: PeerId, applied: u64, error: &CollectionError) {
         let replicas = self.peers();
         let factor = self.collection_config.read().await.params.write_consistency_factor;
         let needed = (factor.get() as usize).min(replicas.len());
         let others = replicas.keys().filter(|peer| **peer != first && self.peer_can_be_source_of_truth(**peer));
-        let mut checks: FuturesUnordered<_> = others.map(|peer| self.answers(*peer, SUCCESSOR_CHECK)).collect();
-        let mut answered = 0;
-        while answered < needed {
-            let Some(answers) = checks.next().await else {
-                return;
-            };
-            answered += usize::from(answers);
-        }
-        drop(checks);
-        // One that answers now may have failed because this node was cut off.
-        if self.answers(first, LAST_CHECK).await {
+        let (successors, cut_off) = tokio::join!(self.reaches(others.copied().collect(), needed), self.is_cut_off());
+        if !successors || cut_off || self.one_is_back(vec![first]).await {
             return;
         }
         // It may have been rebuilt since it failed.

@@ -28,6 +28,8 @@ mod auth;
 mod concurrent_clients;
 #[path = "conformance/consensus.rs"]
 mod consensus;
+#[path = "conformance/crash_recovery.rs"]
+mod crash_recovery;
 #[path = "conformance/describing.rs"]
 mod describing;
 #[path = "conformance/founding.rs"]

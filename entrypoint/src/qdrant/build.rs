@@ -21,7 +21,7 @@ const LONGEST: Duration = Duration::from_secs(10);
 const LARGEST: u64 = 4 << 10;
 
 /// What each patch gives that a Qdrant without it lacks; the marker itself gives nothing.
-const GIVES: [(&str, &str); 17] = [
+const GIVES: [(&str, &str); 18] = [
     (
         "no-accidental-founder",
         "an empty disk founds a second cluster whenever nobody tells it of the first; only this entrypoint keeps it from that",
@@ -86,6 +86,10 @@ const GIVES: [(&str, &str); 17] = [
     (
         "hidden-canary",
         "clients that list the collections see the canary for a second",
+    ),
+    (
+        "durable-writes",
+        "a crash of Qdrant can lose acknowledged writes on its replicas, until content verification repairs them from the others",
     ),
 ];
 

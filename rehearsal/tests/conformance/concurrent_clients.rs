@@ -12,7 +12,7 @@ use crate::subject::{Lab, Node, s, until};
 const CLUSTER: &str = "/collections/c/cluster";
 const POINTS: u64 = 100;
 
-fn lacks(lab: &Lab, patch: &str) -> bool {
+pub fn lacks(lab: &Lab, patch: &str) -> bool {
     let lacks = !lab.has_patch(patch);
     if lacks {
         eprintln!("skipped: this Qdrant does not have the patch {patch}");
@@ -120,6 +120,29 @@ async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     assert!(early.is_err(), "{early:?}");
     assert!(states.values().all(|state| state == "Active"), "{states:?}");
     assert!(write.await);
+}
+
+/// To each node it looks as if it were cut off while the two others are frozen.
+async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
+    if lacks(&lab, "ordered-writes") {
+        return;
+    }
+    let nodes = lab.cluster(3).await;
+    nodes[0].create(1, 3, 10).await;
+    for (at, alone) in nodes.iter().enumerate() {
+        let others = [&nodes[(at + 1) % 3], &nodes[(at + 2) % 3]];
+        assert!(upsert(alone, 0, 0).await);
+        others.iter().for_each(|node| node.pause());
+        let mut write = Box::pin(upsert(alone, 0, 1));
+        // Long enough for a failed attempt.
+        let early = tokio::time::timeout(s(4), &mut write).await;
+        others.iter().for_each(|node| node.resume());
+        assert!(early.is_err(), "{early:?}");
+        assert!(write.await);
+        // A deactivation would have been decided before the write was acknowledged.
+        let states = alone.replicas().await.unwrap();
+        assert!(states.values().all(|state| state == "Active"), "{states:?}");
+    }
 }
 
 /// Leaves point 0 as an upsert does that has reached only `holders`. Returns the status of a payload change.
@@ -258,6 +281,7 @@ crate::behaviours!(
     contended_writes_leave_equal_replicas,
     writes_go_on_when_the_first_replica_freezes,
     a_first_replica_stays_active_if_too_few_others_answer,
+    a_node_that_reaches_no_other_deactivates_none,
     a_point_on_one_replica_deactivates_no_majority,
     a_point_on_most_replicas_can_be_changed,
     an_update_with_a_missing_id_changes_all_other_points,

@@ -1,0 +1,49 @@
+//! Tells a replica that has failed from one that this node could not reach because it was cut off itself.
+//!
+//! A failure report is repeated until Raft takes it. One from a cut-off node would deactivate a healthy replica on its return.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use tokio::time::timeout;
+
+use super::ShardReplicaSet;
+use crate::shards::remote_shard::RemoteShard;
+use crate::shards::shard::PeerId;
+
+/// How long a health check may take of a peer that has not failed.
+const CHECK: Duration = Duration::from_secs(1);
+
+/// The same of a peer that has just failed. It adds to every failover.
+const LAST_CHECK: Duration = Duration::from_millis(200);
+
+impl ShardReplicaSet {
+    async fn answers(&self, peer: PeerId, within: Duration) -> bool {
+        if peer == self.this_peer_id() {
+            return true;
+        }
+        let remote = RemoteShard::new(self.shard_id, self.collection_id.clone(), peer, self.channel_service.clone());
+        matches!(timeout(within, remote.health_check()).await, Ok(Ok(())))
+    }
+
+    /// Whether `needed` of these peers answer.
+    pub(super) async fn reaches(&self, peers: Vec<PeerId>, needed: usize) -> bool {
+        let checks: FuturesUnordered<_> = peers.into_iter().map(|peer| self.answers(peer, CHECK)).collect();
+        checks.filter(|answers| std::future::ready(*answers)).take(needed).count().await == needed
+    }
+
+    /// Whether fewer than half of the peers answer. Raft could not take a report of this node then.
+    pub(super) async fn is_cut_off(&self) -> bool {
+        let peers: Vec<PeerId> = self.channel_service.id_to_address.read().keys().copied().collect();
+        let half = peers.len().div_ceil(2);
+        !self.reaches(peers, half).await
+    }
+
+    /// Whether one of these failed peers answers now: this node may just have returned.
+    pub(super) async fn one_is_back(&self, failed: Vec<PeerId>) -> bool {
+        let checks = failed.into_iter().map(|peer| self.answers(peer, LAST_CHECK));
+        join_all(checks).await.contains(&true)
+    }
+}

@@ -1,0 +1,30 @@
+//! Flushes all segments before a schema change after which earlier writes cannot be replayed.
+
+use segment::common::operation_error::OperationResult;
+use shard::operations::{CollectionUpdateOperations, FieldIndexOperations, VectorNameOperations};
+
+/// v1.18 takes a `bool` for the mode. Later releases have a type of this name, which then shadows it.
+#[allow(dead_code)]
+struct FlushMode;
+
+#[allow(dead_code, non_upper_case_globals)]
+impl FlushMode {
+    const Sync: bool = true;
+}
+
+pub(super) fn before(
+    segments: &shard::segment_holder::SegmentHolder,
+    operation: &CollectionUpdateOperations,
+) -> OperationResult<()> {
+    #[allow(unused_imports)]
+    use shard::segment_holder::*;
+
+    if matches!(
+        operation,
+        CollectionUpdateOperations::VectorNameOperation(VectorNameOperations::DeleteVectorName(_))
+            | CollectionUpdateOperations::FieldIndexOperation(FieldIndexOperations::CreateIndex(_))
+    ) {
+        segments.flush_all(FlushMode::Sync, false)?;
+    }
+    Ok(())
+}

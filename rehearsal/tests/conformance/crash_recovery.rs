@@ -1,0 +1,81 @@
+//! What the patch `durable-writes` guarantees after `kill -9`. Each test is skipped without it.
+
+use serde_json::{Value, json};
+
+use crate::concurrent_clients::lacks;
+use crate::subject::{Lab, Node, s, until};
+
+const UPSERT: &str = "/collections/c/points?wait=true";
+
+fn vector() -> Value {
+    json!({"size": 1, "distance": "Dot"})
+}
+
+async fn with_collection(lab: &Lab, flush_interval_sec: u64) -> Node {
+    let node = lab.founder().await;
+    let optimizers = json!({"flush_interval_sec": flush_interval_sec,
+        "default_segment_number": 2, "indexing_threshold": 0});
+    let config = json!({"vectors": vector(), "optimizers_config": optimizers});
+    node.put("/collections/c", config).await.result();
+    node
+}
+
+async fn upsert(node: &Node, ids: std::ops::Range<u64>) {
+    let points: Vec<_> = ids.map(|id| json!({"id": id, "vector": [1]})).collect();
+    node.put(UPSERT, json!({"points": points})).await.result();
+}
+
+async fn count_after_a_crash(lab: &Lab, mut node: Node, filter: Value) -> Value {
+    node.kill();
+    let node = lab.node(1).start();
+    node.leads_itself().await;
+    let count = node.post("/collections/c/points/count", json!({"filter": filter}));
+    count.await.result()["count"].clone()
+}
+
+async fn a_point_survives_the_deletion_of_its_named_vector(lab: Lab) {
+    if lacks(&lab, "durable-writes") {
+        return;
+    }
+    let node = with_collection(&lab, 600).await;
+    let named = "/collections/c/vectors/x?wait=true";
+    node.put(named, json!({"dense": vector()})).await.result();
+    let point = json!({"id": 0, "vector": {"": [1], "x": [1]}});
+    node.put(UPSERT, json!({"points": [point]})).await.result();
+    node.delete(named).await.result();
+    assert_eq!(count_after_a_crash(&lab, node, json!({})).await, 1);
+}
+
+async fn a_large_update_survives_flushes_beside_it(lab: Lab) {
+    const POINTS: u64 = 30_000;
+    if lacks(&lab, "durable-writes") {
+        return;
+    }
+    let node = with_collection(&lab, 0).await;
+    upsert(&node, 0..POINTS).await;
+    let change = json!({"payload": {"n": 1}, "points": (0..POINTS).collect::<Vec<_>>()});
+    let changed = node.post("/collections/c/points/payload?wait=true", change);
+    changed.await.result();
+    // Writes to the other segment move the start of the log past that update.
+    let log = node
+        .spec
+        .dir
+        .join("storage/collections/c/0/wal/first-index");
+    upsert(&node, POINTS..POINTS + 1).await;
+    upsert(&node, POINTS + 1..POINTS + 2).await;
+    until("the update has left the log", s(30), async || {
+        let text = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
+        let first: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        // After an empty entry, the upsert and the update.
+        let past = first["ack_index"].as_u64() > Some(2);
+        past.then_some(()).ok_or(text)
+    })
+    .await;
+    let filter = json!({"must": [{"key": "n", "match": {"value": 1}}]});
+    assert_eq!(count_after_a_crash(&lab, node, filter).await, POINTS);
+}
+
+crate::behaviours!(
+    a_point_survives_the_deletion_of_its_named_vector,
+    a_large_update_survives_flushes_beside_it,
+);
