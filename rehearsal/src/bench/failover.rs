@@ -12,6 +12,8 @@ use crate::report::figures::Spread;
 use crate::world::Plan;
 
 const NODES: usize = 3;
+/// The entrypoint's default, which decides how long an election takes.
+const TICK_MS: u64 = 50;
 const WEIGHT: Weight = Weight {
     dimensions: 64,
     payload: 0,
@@ -40,11 +42,18 @@ pub async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
 async fn measure(plan: &Plan, leads: bool, signal: Signal) -> Result<f64> {
     // The first replica is on the highest peer id, and the node that bootstraps leads.
     let (peer_ids, first) = match leads {
-        true => (vec![3, 2, 1], 0),
-        false => (vec![1, 2, 3], 2),
+        true => ([3, 2, 1], 0),
+        false => ([1, 2, 3], 2),
     };
     let mut cluster = Bench::new(&plan.qdrant, 1)?;
-    cluster.peer_ids = peer_ids;
+    let env = |id: u64| {
+        let tick = (
+            "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS",
+            TICK_MS.to_string(),
+        );
+        vec![("QDRANT__CLUSTER__PEER_ID", id.to_string()), tick]
+    };
+    cluster.env = peer_ids.map(env).into();
     cluster.form(NODES).await?;
     let (direct, host) = (Direct::new()?, cluster.hosts().swap_remove(1));
     direct.create(&host, "c", WEIGHT, 1, NODES).await?;

@@ -43,8 +43,8 @@ pub(crate) struct Bench<'a> {
     /// How many were ever started: places go round the zones.
     started: usize,
     pub(super) nodes: Vec<Node>,
-    /// The peer ids of the first nodes; the others draw their own.
-    pub(super) peer_ids: Vec<u64>,
+    /// Further variables of the first nodes, in the order of their start.
+    pub(super) env: Vec<Vec<(&'static str, String)>>,
 }
 
 impl Drop for Bench<'_> {
@@ -104,7 +104,7 @@ impl<'a> Bench<'a> {
             zones,
             started: 0,
             nodes: Vec::new(),
-            peer_ids: Vec::new(),
+            env: Vec::new(),
         })
     }
 
@@ -160,15 +160,13 @@ impl<'a> Bench<'a> {
         let founder = bootstrap
             .is_none()
             .then(|| ("QDRANT_FOUNDER", "true".to_owned()));
-        let peer_id = self.peer_ids.get(number);
-        let peer_id = peer_id.map(|id| ("QDRANT__CLUSTER__PEER_ID", id.to_string()));
         let launch = Launch {
             program: self.qdrant.program.clone(),
             args,
             env: env
                 .into_iter()
                 .chain(founder)
-                .chain(peer_id)
+                .chain(self.env.get(number).cloned().unwrap_or_default())
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
             log: self.folder.path().join(format!("{address}.log")),
