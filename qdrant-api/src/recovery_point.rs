@@ -4,12 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use http::Method;
-
 use crate::client::Client;
-use crate::error::{Error, ErrorKind};
-use crate::protobuf::{bytes_field, message, nested, number, number_field, repeated};
-use crate::request::Request;
+use crate::error::Error;
+use crate::grpc::messages::{GetShardRecoveryPointRequest, GetShardRecoveryPointResponse};
 
 /// The newest tick of each clock. A writer, named by its peer id, has one clock for each write that it has
 /// under way at a time.
@@ -26,34 +23,31 @@ impl Client {
         collection: &str,
         shard_id: u32,
     ) -> Result<RecoveryPoint, Error> {
-        let service = "qdrant.CollectionsInternal";
-        let request = Request::new(Method::POST, &[service, "GetShardRecoveryPoint"]);
-        let answer = self
-            .send(request.grpc(&question(collection, shard_id)))
-            .await?;
-        read(&answer.body).ok_or_else(|| answer.asked.failed(ErrorKind::NotTheMessage))
+        let method = ["qdrant.CollectionsInternal", "GetShardRecoveryPoint"];
+        let request = GetShardRecoveryPointRequest {
+            collection_name: collection.to_owned(),
+            shard_id,
+        };
+        self.call(method, &request, clocks).await
     }
 }
 
-fn question(collection: &str, shard_id: u32) -> Vec<u8> {
-    let name = bytes_field(1, collection.as_bytes());
-    [name, number_field(2, shard_id.into())].concat()
-}
-
-fn read(body: &[u8]) -> Option<RecoveryPoint> {
-    let clocks = repeated(nested(message(body)?, 1)?, 1)?;
-    let clock = |clock| {
-        let id = u32::try_from(number(clock, 2)?).ok()?;
-        Some(((number(clock, 1)?, id), number(clock, 3)?))
-    };
-    clocks.into_iter().map(clock).collect()
+fn clocks(response: GetShardRecoveryPointResponse) -> Option<RecoveryPoint> {
+    let clocks = response.recovery_point?.clocks.into_iter();
+    let clocks = clocks.map(|clock| ((clock.peer_id, clock.clock_id), clock.clock_tick));
+    Some(clocks.collect())
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use prost::Message;
 
     use super::*;
+
+    fn read(body: &[u8]) -> Option<RecoveryPoint> {
+        crate::grpc::decode(body).and_then(clocks)
+    }
 
     /// Two clocks and the time that it took, as Qdrant v1.19.0 writes them.
     const ANSWER: &[u8] = &[
@@ -75,7 +69,11 @@ mod tests {
 
     #[test]
     fn a_question_names_the_shard() {
-        assert_eq!(question("ab", 300), [10, 2, b'a', b'b', 16, 172, 2]);
+        let request = GetShardRecoveryPointRequest {
+            collection_name: "ab".to_owned(),
+            shard_id: 300,
+        };
+        assert_eq!(request.encode_to_vec(), [10, 2, b'a', b'b', 16, 172, 2]);
     }
 
     proptest! {

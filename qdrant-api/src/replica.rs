@@ -1,35 +1,26 @@
 //! Calls that concern exactly one replica: a page of its points, its update queue, and overwriting its points
 //! with another replica's.
 //!
-//! Only the page has a REST route. The other calls need a client [for the internal port](Client::at).
-//! Upstream: src/actix/api/local_shard_api.rs, and points_internal_service.proto,
-//! collections_internal_service.proto and points.proto in lib/api/src/grpc/proto.
+//! They need a client [for the internal port](Client::at). REST also has a page of one replica, but Qdrant takes
+//! several times as long to write its vectors as JSON.
 
 use std::num::NonZeroU32;
 
-use http::Method;
-use serde::Deserialize;
-use serde_json::json;
+use prost::Message;
 
-use crate::error::ErrorKind;
-use crate::protobuf::{bytes_field, message, nested, number, number_field, repeated};
-use crate::request::Request;
-use crate::{Client, Error, PointId, WholePoint, answer};
+use crate::grpc::messages::{self, ALL};
+use crate::{Client, Error, PointId, WholePoint};
 
 const POINTS: &str = "qdrant.PointsInternal";
-/// `UpdateStatus.Completed`.
-const COMPLETED: u64 = 2;
 
 /// Consecutive points of one replica, with payloads and vectors.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct ReplicaPage {
     /// In order of their ids.
     pub points: Vec<WholePoint>,
     /// The first id of the next page; `None` after the last page.
-    #[serde(default)]
     pub next_page_offset: Option<PointId>,
     /// The size of Qdrant's response.
-    #[serde(skip)]
     pub bytes: usize,
 }
 
@@ -45,18 +36,17 @@ pub struct UpdateQueue {
 /// Points as one replica held them. They stay in Qdrant's encoding, so no number is rounded on the way.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredPoints {
-    /// Encoded `PointStruct` messages.
-    present: Vec<Vec<u8>>,
-    /// Encoded `PointId` messages of the points that the replica did not hold.
-    absent: Vec<Vec<u8>>,
+    present: Vec<messages::PointStruct>,
+    /// The points that the replica did not hold.
+    absent: Vec<messages::PointId>,
 }
 
 impl Client {
     /// Reads up to `limit` points of this node's replica, from `offset` on. It costs one unit of strict mode's
-    /// `read_rate_limit`, whatever the limit.
+    /// `read_rate_limit`, whatever the limit; its `max_query_limit` does not apply.
     ///
     /// # Errors
-    /// [`Error`]; 400 above strict mode's `max_query_limit`, 500 when the node holds no replica of the shard.
+    /// [`Error`]; also when the node holds no replica of the shard.
     pub async fn scroll_replica(
         &self,
         collection: &str,
@@ -64,20 +54,15 @@ impl Client {
         offset: Option<&PointId>,
         limit: NonZeroU32,
     ) -> Result<ReplicaPage, Error> {
-        let body =
-            json!({"offset": offset, "limit": limit, "with_payload": true, "with_vector": true});
-        let response = self
-            .send(
-                Request::for_shard(Method::POST, collection, shard, &["points", "scroll"])
-                    .json(&body),
-            )
-            .await?;
-        let page = answer::parse(response.code, &response.body);
-        let page = page.map_err(|kind| response.asked.failed(kind))?;
-        Ok(ReplicaPage {
-            bytes: response.body.len(),
-            ..page
-        })
+        let request = messages::ScrollPoints {
+            collection_name: collection.to_owned(),
+            offset: offset.map(messages::PointId::new),
+            limit: limit.get(),
+            with_payload: ALL,
+            with_vectors: ALL,
+        };
+        self.call([POINTS, "Scroll"], &for_shard(shard, &request), page)
+            .await
     }
 
     /// The update queue of this node's replica.
@@ -86,15 +71,17 @@ impl Client {
     /// [`Error`]; also when the node holds no replica of the shard.
     pub async fn update_queue(&self, collection: &str, shard: u32) -> Result<UpdateQueue, Error> {
         let method = ["qdrant.CollectionsInternal", "Get"];
-        let read = |response: &[u8]| {
-            let queue = nested(nested(response, 1)?, 12)?;
+        let request = messages::GetCollectionInfoRequest {
+            collection_name: collection.to_owned(),
+        };
+        let read = |response: messages::GetCollectionInfoResponse| {
+            let queue = response.result?.update_queue?;
             Some(UpdateQueue {
-                length: number(queue, 1)?,
-                deferred_points: number(queue, 2)?,
+                length: queue.length,
+                deferred_points: queue.deferred_points,
             })
         };
-        self.call_replica(method, collection, shard, &[], read)
-            .await
+        self.call(method, &for_shard(shard, &request), read).await
     }
 
     /// Reads these points from this node's replica, for [`Client::overwrite_points`].
@@ -107,12 +94,14 @@ impl Client {
         shard: u32,
         ids: &[PointId],
     ) -> Result<StoredPoints, Error> {
-        let ids: Vec<Vec<u8>> = ids.iter().map(encode_id).collect();
-        let mut request: Vec<u8> = ids.iter().flat_map(|id| bytes_field(2, id)).collect();
-        let enable = number_field(1, 1);
-        request.extend([bytes_field(4, &enable), bytes_field(5, &enable)].concat());
-        let read = |response: &[u8]| stored(response, ids);
-        self.call_replica([POINTS, "Get"], collection, shard, &request, read)
+        let request = messages::GetPoints {
+            collection_name: collection.to_owned(),
+            ids: ids.iter().map(messages::PointId::new).collect(),
+            with_payload: ALL,
+            with_vectors: ALL,
+        };
+        let read = |response| stored(response, request.ids.clone());
+        self.call([POINTS, "Get"], &for_shard(shard, &request), read)
             .await
     }
 
@@ -128,70 +117,74 @@ impl Client {
         shard: u32,
         points: &StoredPoints,
     ) -> Result<(), Error> {
-        let list = |field, all: &[Vec<u8>]| -> Vec<u8> {
-            all.iter().flat_map(|one| bytes_field(field, one)).collect()
+        let completed = |response: messages::PointsOperationResponseInternal| {
+            (response.result?.status == messages::COMPLETED).then_some(())
         };
-        let wait = number_field(2, 1);
-        let completed =
-            |response: &[u8]| (number(nested(response, 1)?, 2)? == COMPLETED).then_some(());
         if !points.present.is_empty() {
-            let request = [wait.clone(), list(3, &points.present)].concat();
-            self.call_replica([POINTS, "Upsert"], collection, shard, &request, completed)
+            let request = messages::UpsertPoints {
+                collection_name: collection.to_owned(),
+                wait: true,
+                points: points.present.clone(),
+            };
+            self.call([POINTS, "Upsert"], &for_shard(shard, &request), completed)
                 .await?;
         }
         if !points.absent.is_empty() {
-            let selector = bytes_field(1, &list(1, &points.absent));
-            let request = [wait, bytes_field(3, &selector)].concat();
-            self.call_replica([POINTS, "Delete"], collection, shard, &request, completed)
+            let ids = points.absent.clone();
+            let request = messages::DeletePoints {
+                collection_name: collection.to_owned(),
+                wait: true,
+                points: Some(messages::PointsSelector {
+                    points: Some(messages::PointsIdsList { ids }),
+                }),
+            };
+            self.call([POINTS, "Delete"], &for_shard(shard, &request), completed)
                 .await?;
         }
         Ok(())
     }
+}
 
-    /// Each internal request wraps a public one, whose first field is the collection, and adds the shard.
-    async fn call_replica<T>(
-        &self,
-        method: [&str; 2],
-        collection: &str,
-        shard: u32,
-        other_fields: &[u8],
-        read: impl FnOnce(&[u8]) -> Option<T>,
-    ) -> Result<T, Error> {
-        let public = [&bytes_field(1, collection.as_bytes()), other_fields].concat();
-        let internal = [bytes_field(1, &public), number_field(2, shard.into())].concat();
-        let response = self
-            .send(Request::new(Method::POST, &method).grpc(&internal))
-            .await?;
-        let result = message(&response.body).and_then(read);
-        result.ok_or_else(|| response.asked.failed(ErrorKind::NotTheMessage))
+fn for_shard(shard: u32, request: &impl Message) -> messages::ForShard {
+    messages::ForShard {
+        request: request.encode_to_vec(),
+        shard_id: Some(shard),
     }
 }
 
-fn encode_id(id: &PointId) -> Vec<u8> {
-    match id {
-        PointId::Num(number) => number_field(1, *number),
-        PointId::Uuid(uuid) => bytes_field(2, uuid.as_bytes()),
-    }
+fn page(response: messages::ScrollResponse) -> Option<ReplicaPage> {
+    let bytes = response.encoded_len();
+    let next_page_offset = match response.next_page_offset {
+        Some(next) => Some(next.into_rest()?),
+        None => None,
+    };
+    let points = response.result.into_iter();
+    let points = points.map(messages::RetrievedPoint::into_rest);
+    Some(ReplicaPage {
+        points: points.collect::<Option<_>>()?,
+        next_page_offset,
+        bytes,
+    })
 }
 
-/// Turns each `RetrievedPoint` into a `PointStruct`. They differ in the number of the payload field only:
-/// `VectorsOutput` is encoded like `Vectors`.
-fn stored(response: &[u8], mut absent: Vec<Vec<u8>>) -> Option<StoredPoints> {
-    let no_vectors = bytes_field(2, &[]);
+fn stored(
+    response: messages::GetResponse,
+    mut absent: Vec<messages::PointId>,
+) -> Option<StoredPoints> {
+    let no_vectors = messages::VectorsOutput {
+        vector: None,
+        vectors: Some(messages::NamedVectorsOutput::default()),
+    };
     let mut present = Vec::new();
-    for retrieved in repeated(response, 1)? {
-        let id = nested(retrieved, 1)?;
+    for point in response.result {
+        let id = point.id?;
         // An id that was not asked for in this spelling would be written and then deleted.
-        absent.swap_remove(absent.iter().position(|asked| asked == id)?);
-        let mut point = bytes_field(1, id);
-        for entry in repeated(retrieved, 2)? {
-            point.extend(bytes_field(3, entry));
-        }
-        point.extend(bytes_field(
-            4,
-            repeated(retrieved, 4)?.pop().unwrap_or(&no_vectors),
-        ));
-        present.push(point);
+        absent.swap_remove(absent.iter().position(|asked| *asked == id)?);
+        present.push(messages::PointStruct {
+            id: Some(id),
+            payload: point.payload,
+            vectors: point.vectors.unwrap_or_else(|| no_vectors.encode_to_vec()),
+        });
     }
     Some(StoredPoints { present, absent })
 }

@@ -219,20 +219,21 @@ async fn digests(
     State(shared): State<Shared>,
     Json(request): Json<digest::PageRequest>,
 ) -> Response {
-    if shared.board.borrow().status.peer_id != Some(request.peer) {
+    let (peer, uri) = {
+        let status = &shared.board.borrow().status;
+        (status.peer_id, status.uri.parse())
+    };
+    if peer != Some(request.peer) {
         return (
             StatusCode::CONFLICT,
             format!("This task is not peer {}\n", request.peer),
         )
             .into_response();
     }
-    match digest::page(&shared.qdrant, &request).await {
+    let page = async { anyhow::Ok(digest::page(&shared.qdrant.at(uri?), &request).await?) };
+    match page.await {
         Ok(page) => Json(page).into_response(),
-        Err(error) => (
-            StatusCode::BAD_GATEWAY,
-            format!("{}\n", crate::log::chain(&error)),
-        )
-            .into_response(),
+        Err(error) => (StatusCode::BAD_GATEWAY, format!("{error:#}\n")).into_response(),
     }
 }
 

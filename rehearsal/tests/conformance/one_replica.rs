@@ -14,7 +14,7 @@ pub fn client(node: &Node, port: u16) -> Client {
 
 async fn content(node: &Node) -> Vec<WholePoint> {
     let limit = NonZeroU32::new(10).unwrap();
-    client(node, 6333)
+    client(node, 6335)
         .scroll_replica("c", 0, None, limit)
         .await
         .unwrap()
@@ -66,23 +66,48 @@ async fn an_overwrite_changes_one_replica_and_no_clock(lab: Lab) {
     assert!(target.update_queue("c", 1).await.is_err());
 }
 
-async fn strict_mode_limits_the_page_of_a_replica(lab: Lab) {
+async fn strict_mode_does_not_limit_the_page_of_a_replica(lab: Lab) {
     let node = lab.founder().await;
     let strict = json!({"enabled": true, "max_query_limit": 2});
     let config = json!({"vectors": {"size": 1, "distance": "Dot"}, "strict_mode_config": strict});
     node.put("/collections/c?timeout=10", config).await.result();
     node.write(0..5).await;
-    let client = client(&node, 6333);
-    let page = async |limit| {
-        client
-            .scroll_replica("c", 0, None, NonZeroU32::new(limit).unwrap())
-            .await
+    let client = client(&node, 6335);
+    let page = async |offset: Option<PointId>| {
+        let page = client.scroll_replica("c", 0, offset.as_ref(), NonZeroU32::new(3).unwrap());
+        let page = page.await.unwrap();
+        (page.points.len(), page.next_page_offset)
     };
-    assert_eq!(page(2).await.unwrap().next_page_offset, Some(2.into()));
-    assert_eq!(page(3).await.unwrap_err().code(), Some(400));
+    assert_eq!(page(None).await, (3, Some(3.into())));
+    assert_eq!(page(Some(3.into())).await, (2, None));
+}
+
+async fn a_page_holds_the_points_as_rest_shows_them(lab: Lab) {
+    let node = lab.founder().await;
+    let dense = json!({"size": 2, "distance": "Dot"});
+    let multi =
+        json!({"size": 2, "distance": "Dot", "multivector_config": {"comparator": "max_sim"}});
+    let config = json!({"vectors": {"d": dense, "m": multi}, "sparse_vectors": {"s": {}}, "shard_number": 1});
+    node.put("/collections/c?timeout=10", config).await.result();
+    let vector = json!({
+        "d": [0.5, -2.0],
+        "m": [[1.0, 2.0], [3.0, 4.0]],
+        "s": {"indices": [0, 1 << 30], "values": [0.25, 8.0]},
+    });
+    let deep = (0..50).fold(json!(1), |inner, _| json!({"in": inner}));
+    let payload = json!({"n": -3, "x": 0.25, "list": [null, false, "", [], {}], "deep": deep});
+    let points = json!([
+        {"id": 0, "vector": vector, "payload": payload},
+        {"id": "5c56c793-69f3-4fbf-87e6-c4bf54c28c26", "vector": {}, "payload": {}},
+    ]);
+    let write = node.put("/collections/c/points?wait=true", json!({"points": points}));
+    write.await.result();
+    let expected: Vec<WholePoint> = serde_json::from_value(points).unwrap();
+    assert_eq!(content(&node).await, expected);
 }
 
 crate::behaviours!(
     an_overwrite_changes_one_replica_and_no_clock,
-    strict_mode_limits_the_page_of_a_replica
+    strict_mode_does_not_limit_the_page_of_a_replica,
+    a_page_holds_the_points_as_rest_shows_them
 );

@@ -19,7 +19,7 @@ pub const ROUTE: &str = "/v1/digests";
 /// The timeout for one page.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most points in one page.
-pub(super) const MAX_POINTS: u32 = 512;
+const MAX_POINTS: u32 = 512;
 
 /// For each vector name whose values Qdrant may re-encode: the resulting error, relative to the vector's length.
 pub(super) type Tolerances = BTreeMap<String, f64>;
@@ -44,13 +44,13 @@ pub struct PageDigest {
     /// A hash of all digests of the page.
     pub(super) hash: u64,
     pub(super) count: usize,
-    /// The size of the points as JSON.
+    /// The size of Qdrant's response.
     pub(super) bytes: usize,
     pub(super) next: Option<PointId>,
     pub(super) points: Vec<(PointId, PointDigest)>,
 }
 
-/// Reads and hashes one page. `client` asks our own Qdrant.
+/// Reads and hashes one page. `client` is for the internal port of our own Qdrant.
 ///
 /// # Errors
 /// Qdrant refused or failed.

@@ -20,8 +20,8 @@ use super::{ContentVerifier, Replicas, throttle};
 use crate::observe::host_of;
 use crate::repair::compare_copies::ticks_of;
 
-/// The size of a page as JSON that the reader aims at: a few milliseconds of work.
-const PAGE_BYTES: usize = 256 << 10;
+/// The size of a page that the reader aims at: a search that meets one waits about a millisecond.
+const PAGE_BYTES: usize = 64 << 10;
 /// The points in the first page, while their size is unknown.
 const FIRST_LIMIT: usize = 16;
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -200,9 +200,7 @@ impl Reader {
         if let Some(last) = self.last_read {
             tokio::time::sleep_until(last + rules.gap).await;
         }
-        let limit = u32::try_from(self.limit)
-            .unwrap_or(u32::MAX)
-            .min(rules.max_points);
+        let limit = u32::try_from(self.limit).unwrap_or(u32::MAX);
         let requests = replicas.iter().map(|(peer, uri)| {
             let request = PageRequest {
                 peer: *peer,

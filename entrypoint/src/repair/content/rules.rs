@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::digest::{MAX_POINTS, Tolerances};
+use super::digest::Tolerances;
 
 /// Qdrant normalises a cosine vector again when it moves the point to another segment or streams it to another
 /// replica, with instructions that depend on the CPU.
@@ -19,8 +19,6 @@ const RATE_SHARE: f64 = 0.05;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Rules {
     pub tolerances: Tolerances,
-    /// The most points in one page.
-    pub max_points: u32,
     /// The least time between two pages of one shard.
     pub gap: Duration,
 }
@@ -42,12 +40,12 @@ impl Rules {
             vectors.filter_map(|(name, params)| Some((name.to_owned(), tolerance(params)?)));
         let strict = config.get("strict_mode_config");
         let strict = strict.filter(|strict| strict.get("enabled") == Some(&Value::Bool(true)));
-        let limit = |name| u32::try_from(strict?.get(name)?.as_u64()?.max(1)).ok();
+        let rate = strict.and_then(|strict| strict.get("read_rate_limit")?.as_u64());
+        let rate = rate.and_then(|rate| u32::try_from(rate.max(1)).ok());
         let gap = |per_minute| Duration::from_secs_f64(60.0 / (f64::from(per_minute) * RATE_SHARE));
         Self {
             tolerances: tolerances.collect(),
-            max_points: limit("max_query_limit").map_or(MAX_POINTS, |most| most.min(MAX_POINTS)),
-            gap: limit("read_rate_limit").map_or(Duration::ZERO, gap),
+            gap: rate.map_or(Duration::ZERO, gap),
         }
     }
 }
@@ -89,11 +87,11 @@ mod tests {
     }
 
     #[test]
-    fn strict_mode_bounds_the_size_and_rate_of_pages_while_it_is_enabled() {
-        for (enabled, expected) in [(true, (50, 2)), (false, (MAX_POINTS, 0))] {
-            let strict = json!({"enabled": enabled, "max_query_limit": 50, "read_rate_limit": 600});
+    fn strict_mode_bounds_the_rate_of_pages_while_it_is_enabled() {
+        for (enabled, expected) in [(true, 2), (false, 0)] {
+            let strict = json!({"enabled": enabled, "read_rate_limit": 600});
             let rules = Rules::of(&json!({"strict_mode_config": strict}));
-            assert_eq!((rules.max_points, rules.gap.as_secs()), expected);
+            assert_eq!(rules.gap.as_secs(), expected);
         }
     }
 }

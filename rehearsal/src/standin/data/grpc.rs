@@ -1,12 +1,12 @@
-//! Qdrant's internal gRPC calls that read or write one replica, for points with dense vectors (upstream
-//! lib/api/src/grpc/proto).
+//! Qdrant's internal gRPC calls that read or write one replica (upstream lib/api/src/grpc/proto). Only points
+//! with dense vectors are written.
 
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
 use super::clocks::Ticks;
-use super::protobuf::{Fields, bytes, number};
+use super::protobuf::{Fields, bytes, number, varint};
 use super::remote::{PointId, ReadRequest, Select, UpsertRequest};
 use super::store;
 use crate::standin::error::ApiError;
@@ -62,6 +62,26 @@ pub async fn call(
                 .ok_or_else(invalid)?
                 .concat());
         }
+        // Strict mode does not check internal requests.
+        ("qdrant.PointsInternal", "Scroll") => {
+            let offset = request.nested(3).and_then(|id| decode_id(&id));
+            let limit = request.number(4).unwrap_or(10);
+            let limit = usize::try_from(limit).map_err(ApiError::service)?;
+            let found = node.shards.read(&ReadRequest {
+                collection,
+                shard_id,
+                select: Select::Range(offset, limit + 1),
+            })?;
+            let fields = found.points.iter().enumerate().map(|(nth, point)| {
+                Some(if nth < limit {
+                    bytes(2, &encode_point(point)?)
+                } else {
+                    bytes(1, &encode_id(point)?)
+                })
+            });
+            let fields = fields.collect::<Option<Vec<_>>>();
+            return Ok(fields.ok_or_else(invalid)?.concat());
+        }
         ("qdrant.PointsInternal", "Upsert") => request.all(3).map(decode_point).collect(),
         ("qdrant.PointsInternal", "Delete") => {
             let list = request.nested(3).and_then(|selector| selector.nested(1));
@@ -109,12 +129,16 @@ fn decode_id(id: &Fields<'_>) -> Option<PointId> {
         .or_else(|| id.text(2).map(PointId::Text))
 }
 
-/// A `RetrievedPoint`.
-fn encode_point(point: &Value) -> Option<Vec<u8>> {
-    let id = match store::id_of(point).ok()? {
+fn encode_id(point: &Value) -> Option<Vec<u8>> {
+    Some(match store::id_of(point).ok()? {
         PointId::Number(id) => number(1, id),
         PointId::Text(id) => bytes(2, id.as_bytes()),
-    };
+    })
+}
+
+/// A `RetrievedPoint`.
+fn encode_point(point: &Value) -> Option<Vec<u8>> {
+    let id = encode_id(point)?;
     let payload = match point.get("payload").and_then(Value::as_object) {
         Some(payload) => encode_map(2, payload, encode_value)?,
         None => Vec::new(),
@@ -141,15 +165,27 @@ fn decode_point(message: &[u8]) -> Option<Value> {
     Some(json!({"id": id, "vector": vector, "payload": payload}))
 }
 
+/// A `VectorOutput`.
 fn encode_vector(vector: &Value) -> Option<Vec<u8>> {
-    let components = vector
-        .as_array()?
-        .iter()
-        .map(|x| Some((x.as_f64()? as f32).to_le_bytes()));
-    Some(bytes(
-        101,
-        &bytes(1, &components.collect::<Option<Vec<_>>>()?.concat()),
-    ))
+    if let Some(indices) = vector.get("indices") {
+        let indices = indices.as_array()?.iter();
+        let indices: Option<Vec<_>> = indices.map(|index| Some(varint(index.as_u64()?))).collect();
+        let fields = [floats(vector.get("values")?)?, bytes(2, &indices?.concat())];
+        return Some(bytes(102, &fields.concat()));
+    }
+    let items = vector.as_array()?;
+    if items.first().is_some_and(Value::is_array) {
+        let dense = items.iter().map(|dense| Some(bytes(1, &floats(dense)?)));
+        return Some(bytes(103, &dense.collect::<Option<Vec<_>>>()?.concat()));
+    }
+    Some(bytes(101, &floats(vector)?))
+}
+
+/// The first field of a dense or sparse vector.
+fn floats(list: &Value) -> Option<Vec<u8>> {
+    let components = list.as_array()?.iter();
+    let components = components.map(|x| Some((x.as_f64()? as f32).to_le_bytes()));
+    Some(bytes(1, &components.collect::<Option<Vec<_>>>()?.concat()))
 }
 
 fn decode_vector(vector: &Fields<'_>) -> Option<Value> {

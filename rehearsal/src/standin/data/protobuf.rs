@@ -21,7 +21,8 @@ pub fn frame(message: &[u8]) -> Vec<u8> {
     [&[0][..], &length.to_be_bytes(), message].concat()
 }
 
-fn varint(mut number: u64) -> Vec<u8> {
+/// An element of a packed list of integers.
+pub fn varint(mut number: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
