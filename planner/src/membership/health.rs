@@ -57,6 +57,8 @@ pub struct HealthMemory {
     process: ProcessHealth,
     /// Restarts since Qdrant was last healthy for a loss timeout.
     restarts: u32,
+    /// Those of them that were for a stall.
+    stalled_restarts: u32,
     snapshot_requests: u8,
 }
 
@@ -142,6 +144,7 @@ impl HealthMemory {
             Remedy::RequestRaftSnapshot => decision.action = Action::RequestRaftSnapshot,
             Remedy::Restart => {
                 self.restarts += 1;
+                self.stalled_restarts += u32::from(matches!(fault, Fault::Stalled(_)));
                 decision.action = Action::Kill;
             }
             Remedy::Rebuild => {
@@ -158,7 +161,7 @@ impl HealthMemory {
             self.process = ProcessHealth::default();
         }
         if seen.disk.label.is_none() {
-            (self.restarts, self.snapshot_requests) = (0, 0);
+            (self.restarts, self.stalled_restarts, self.snapshot_requests) = (0, 0, 0);
         }
     }
 
@@ -206,7 +209,7 @@ impl HealthMemory {
             self.snapshot_requests = 0;
         }
         if fault.is_none() && process.lasted >= settings.loss_timeout {
-            self.restarts = 0;
+            (self.restarts, self.stalled_restarts) = (0, 0);
         }
     }
 
@@ -236,7 +239,7 @@ impl HealthMemory {
             (Fault::RecoveryMode, _) if peers_serve => restart_after(self.timeout / 2),
             (Fault::RecoveryMode, _) => Remedy::Wait,
             (Fault::Stalled(_), _) if peers_serve => match restart_after(self.timeout) {
-                Remedy::Restart if self.restarts >= STALLED_RESTARTS => Remedy::Rebuild,
+                Remedy::Restart if self.stalled_restarts >= STALLED_RESTARTS => Remedy::Rebuild,
                 remedy => remedy,
             },
             (Fault::Stalled(_), _) => restart_after(self.timeout * STALL_FACTOR_WITHOUT_PEERS),

@@ -164,6 +164,18 @@ fn a_stall_that_restarts_do_not_end_is_rebuilt_only_while_the_others_serve() {
 }
 
 #[test]
+fn restarts_for_recovery_mode_do_not_hasten_the_rebuild_of_a_stall() {
+    let mut node = Node::new();
+    for recovery_mode in [true, true, false] {
+        node.own.recovery_mode = recovery_mode;
+        node.own.pending = u64::from(!recovery_mode);
+        assert!((0..1000).any(|_| node.round().action == Action::Kill));
+        assert!(node.scene.memory.verdict.is_none());
+        node.restart();
+    }
+}
+
+#[test]
 fn a_stall_of_all_nodes_gets_more_time() {
     let mut node = Node::new();
     node.own.pending = 1;

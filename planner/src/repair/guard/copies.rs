@@ -321,9 +321,14 @@ pub(super) fn may_raise_factor(
     name: &CollectionName,
     factor: u32,
 ) -> Result<(), Refusal> {
-    match told_factor(view, name)? < factor {
-        true => Ok(()),
-        false => Err(Refusal::FactorReached),
+    if told_factor(view, name)? >= factor {
+        return Err(Refusal::FactorReached);
+    }
+    // A user may be recovering a snapshot on a peer that cannot be asked. New replicas would stay empty.
+    let mut peers = view.peers.iter();
+    match peers.find(|(id, peer)| !view.alive(**id) && !peer.liveness.is_dead()) {
+        Some((id, _)) => Err(Refusal::Unsettled(*id)),
+        None => Ok(()),
     }
 }
 

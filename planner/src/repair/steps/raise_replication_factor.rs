@@ -9,11 +9,6 @@ pub(crate) fn raise_replication_factors(round: &mut PlanBuilder<'_>) -> bool {
     let Some(wanted) = round.settings.wanted_factor else {
         return false;
     };
-    // A user may be recovering a snapshot on the peer that cannot be asked. New replicas would stay empty.
-    let mut peers = view.peers.iter();
-    if peers.any(|(id, peer)| !view.alive(*id) && !peer.liveness.is_dead()) {
-        return false;
-    }
     // Fewer tasks cannot hold more copies; when more come, it is raised again.
     let tasks = view.wanted_tasks.unwrap_or(0).max(round.facts.seats.len());
     let factor = wanted.min(u32::try_from(tasks).unwrap_or(u32::MAX));
