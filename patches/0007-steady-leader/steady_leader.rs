@@ -2,7 +2,7 @@
 //!
 //! Owns which of Raft's options say so, and that nobody else learns our term by them.
 
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use raft::{Config, Raft, Storage};
 
 /// `config`, with which a node asks whether it would be elected before it calls an election.
@@ -29,9 +29,17 @@ pub fn is_of_a_former_cluster<T: Storage>(raft: &Raft<T>, message: &Message) -> 
     earlier && raft.prs().get(message.from).is_none()
 }
 
+/// Whether `message` is a snapshot from before the one that this node has requested.
+///
+/// While a request is open, the library loads any snapshot and discards the log after it. The leader may have counted those
+/// entries as stored here, and its next heartbeat would make the library panic.
+pub fn is_an_outdated_snapshot<T: Storage>(raft: &Raft<T>, message: &Message) -> bool {
+    message.get_msg_type() == MessageType::MsgSnapshot
+        && message.get_snapshot().get_metadata().index < raft.pending_request_snapshot
+}
+
 #[cfg(test)]
 mod tests {
-    use raft::eraftpb::MessageType;
     use raft::storage::MemStorage;
     use raft::{RawNode, StateRole};
 
@@ -127,6 +135,47 @@ mod tests {
         // Without it nobody leads until the next election.
         let [_, after] = before_and_after(|config| config);
         assert_eq!(after, (0, 0));
+    }
+
+    /// The third node stores an entry and requests a snapshot. Then it receives a delayed one, and a heartbeat.
+    fn delayed_snapshot(drop_outdated: bool) {
+        let mut nodes: Vec<_> = (1..=NODES).map(|id| node(id, kept)).collect();
+        nodes[0].campaign().unwrap();
+        talk(&mut nodes, None);
+        let mut delayed = Message {
+            msg_type: MessageType::MsgSnapshot as i32,
+            from: 1,
+            to: 3,
+            term: nodes[0].raft.term,
+            ..Default::default()
+        };
+        delayed.set_snapshot(nodes[0].store().snapshot(0, 3).unwrap());
+        assert!(!is_an_outdated_snapshot(&nodes[2].raft, &delayed));
+
+        nodes[0].propose(vec![], vec![1]).unwrap();
+        let append = settle(&mut nodes[0]).into_iter().find(|message| message.to == 3);
+        nodes[2].step(append.unwrap()).unwrap();
+        let stored = settle(&mut nodes[2]).pop();
+        nodes[0].step(stored.unwrap()).unwrap();
+        nodes[2].request_snapshot().unwrap();
+        if !(drop_outdated && is_an_outdated_snapshot(&nodes[2].raft, &delayed)) {
+            nodes[2].step(delayed).unwrap();
+        }
+        nodes[0].ping();
+        let heartbeat = settle(&mut nodes[0]).into_iter().rfind(|message| message.to == 3);
+        nodes[2].step(heartbeat.unwrap()).unwrap();
+        assert_eq!(nodes[2].raft.raft_log.committed, 2);
+    }
+
+    #[test]
+    fn a_delayed_snapshot_discards_no_stored_entry() {
+        delayed_snapshot(true);
+    }
+
+    #[test]
+    #[should_panic(expected = "to_commit 2 is out of range [last_index 1]")]
+    fn the_library_alone_panics_after_a_delayed_snapshot() {
+        delayed_snapshot(false);
     }
 
     #[test]

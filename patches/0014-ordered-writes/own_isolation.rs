@@ -34,11 +34,11 @@ impl ShardReplicaSet {
         checks.filter(|answers| std::future::ready(*answers)).take(needed).count().await == needed
     }
 
-    /// Whether fewer than half of the peers answer. Raft could not take a report of this node then.
+    /// Whether no majority of the peers answers. Raft could not take a report of this node then.
     pub(super) async fn is_cut_off(&self) -> bool {
         let peers: Vec<PeerId> = self.channel_service.id_to_address.read().keys().copied().collect();
-        let half = peers.len().div_ceil(2);
-        !self.reaches(peers, half).await
+        let majority = peers.len() / 2 + 1;
+        !self.reaches(peers, majority).await
     }
 
     /// Whether one of these failed peers answers now: this node may just have returned.
