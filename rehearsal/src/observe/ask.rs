@@ -86,7 +86,7 @@ pub async fn figure(client: &reqwest::Client, task: &Task, figure: &str) -> Opti
 ///
 /// # Errors
 /// The task refuses, or is unreachable.
-pub async fn pause(task: &Task, paused: bool) -> reqwest::Result<()> {
+pub async fn pause(task: &Task, paused: bool) -> anyhow::Result<()> {
     let url = format!("http://{}:{CONTROL}/v1/pause", task.address);
     let pause = serde_json::json!({"owner": "rehearsal", "reason": "a test", "seconds": 60});
     let request = match paused {
@@ -96,7 +96,11 @@ pub async fn pause(task: &Task, paused: bool) -> reqwest::Result<()> {
     let request = request
         .timeout(timing::REST)
         .header("api-key", &task.api_key);
-    request.send().await?.error_for_status().map(drop)
+    let response = request
+        .send()
+        .await
+        .and_then(reqwest::Response::error_for_status);
+    anyhow::Context::context(response, "pause or resume the controller").map(drop)
 }
 
 /// Has a canary run; gives the answer as it is.

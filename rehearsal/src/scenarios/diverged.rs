@@ -95,7 +95,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     write(&rest, &leader, 0..5, 2).await?;
     write(&rest, &leader, 5..10, 2).await?;
     nothing_differs(world).await?;
-    controller(&leader, true).await?;
+    ask::pause(&leader, true).await?;
     take_down(world, older, "its copy is as it was before the last writes").await;
     std::fs::remove_dir_all(&copy).context("remove the copy")?;
     std::fs::rename(&quarantined, &copy).context("put the older copy in place")?;
@@ -116,7 +116,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     // So that the copy which is made anew is not held against the controller.
     world.repairing.harm(older);
     world.kill(other, "it holds all writes").await?;
-    controller(&leader, false).await?;
+    ask::pause(&leader, false).await?;
     let watcher = world.watcher()?;
     let transfer = || {
         let look = watcher.latest();
@@ -145,13 +145,6 @@ async fn run(world: &World) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Pauses the controller, or lets it go on.
-async fn controller(task: &Task, paused: bool) -> Result<(), Failure> {
-    Ok(ask::pause(task, paused)
-        .await
-        .context("pause or resume the controller")?)
 }
 
 /// The alarm about it, whoever has it.

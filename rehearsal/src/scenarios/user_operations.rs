@@ -80,13 +80,8 @@ impl<'w> User<'w> {
             target,
             since: world.timeline.now(),
         };
-        user.pause(true).await?;
+        ask::pause(&user.leader, true).await?;
         Ok(user)
-    }
-
-    async fn pause(&self, paused: bool) -> Result<(), Failure> {
-        let answer = ask::pause(&self.leader, paused).await;
-        Ok(answer.context("pause or resume the controller")?)
     }
 
     async fn get(&self, task: &Task, path: &str) -> anyhow::Result<Value> {
@@ -133,7 +128,7 @@ impl<'w> User<'w> {
 
     /// Resumes the controller and waits until all nodes list all replicas as Active.
     async fn finish(&self) -> Result<(), Failure> {
-        self.pause(false).await?;
+        ask::pause(&self.leader, false).await?;
         let (world, what) = (self.world, "the user's operations");
         world.repaired(what, self.since, world.size()).await
     }
@@ -229,8 +224,7 @@ async fn recovery(world: &World) -> Result<(), Failure> {
 
 async fn user_is_left_alone(world: &World) -> Result<(), Failure> {
     let leader = world.leader()?;
-    let resumed = ask::pause(&leader, false).await;
-    resumed.context("resume the controller")?;
+    ask::pause(&leader, false).await?;
     let waits = || {
         let log = std::fs::read_to_string(&leader.log).ok()?;
         log.contains("is left alone").then_some(())

@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::standin::aliases::AliasChange;
 use crate::standin::error::ApiError;
 use crate::standin::keys::ShardKey;
+use crate::standin::raft::message::ConfChange;
 
 /// State of a replica, as Qdrant spells it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -227,6 +228,18 @@ impl Model {
         self.collections
             .values()
             .any(|c| c.shards.values().any(|r| r.contains_key(&peer)))
+    }
+
+    /// Applies a change of Raft's members to the address book.
+    pub fn apply_conf(&mut self, change: &ConfChange, me: u64) -> Vec<Effect> {
+        match change {
+            ConfChange::AddLearner { id, uri } | ConfChange::AddVoter { id, uri: Some(uri) } => {
+                self.peers.insert(*id, uri.clone());
+                Vec::new()
+            }
+            ConfChange::AddVoter { uri: None, .. } => Vec::new(),
+            ConfChange::Remove { id } => self.remove_peer(*id, me),
+        }
     }
 
     /// Forget a peer: its replicas, its transfers, its address. If it is `me`, everybody else's

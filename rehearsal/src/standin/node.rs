@@ -400,20 +400,13 @@ impl Inner {
     }
 
     fn apply_conf(&mut self, me: u64, change: &ConfChange) -> Vec<Effect> {
-        match change {
-            ConfChange::AddLearner { id, uri } | ConfChange::AddVoter { id, uri: Some(uri) } => {
-                self.model.peers.insert(*id, uri.clone());
-                Vec::new()
-            }
-            ConfChange::AddVoter { uri: None, .. } => Vec::new(),
-            ConfChange::Remove { id } => {
-                self.outboxes.remove(id);
-                if *id == me {
-                    self.stopped = Some(Stopped::Removed);
-                }
-                self.model.remove_peer(*id, me)
+        if let ConfChange::Remove { id } = change {
+            self.outboxes.remove(id);
+            if *id == me {
+                self.stopped = Some(Stopped::Removed);
             }
         }
+        self.model.apply_conf(change, me)
     }
 
     fn enable(&mut self, op: &super::model::Op) {

@@ -1,7 +1,7 @@
 //! Two faults of an unpatched Qdrant that the entrypoint repairs; `STANDIN_UNPATCHED=true` switches them on.
 
 use super::model::{Effect, Model, Op, Transfer};
-use super::raft::message::{ConfChange, Entry, Payload};
+use super::raft::message::{Entry, Payload};
 
 /// Whether applying this entry deadlocks on peer `me`: the source of a snapshot transfer holds the lock that
 /// a new shard key needs (upstream shards/transfer/snapshot.rs; patch `unlocked-transfers`).
@@ -42,11 +42,8 @@ pub fn leaders_state<'e>(applied: impl Iterator<Item = &'e Entry>, me: u64) -> M
         match &entry.payload {
             // An entry that is refused changes nothing, here as on the leader.
             Payload::Op(op) => drop(model.apply(op, me)),
-            Payload::Conf(
-                ConfChange::AddLearner { id, uri } | ConfChange::AddVoter { id, uri: Some(uri) },
-            ) => drop(model.peers.insert(*id, uri.clone())),
-            Payload::Conf(ConfChange::Remove { id }) => drop(model.remove_peer(*id, me)),
-            Payload::Conf(ConfChange::AddVoter { uri: None, .. }) | Payload::Empty => {}
+            Payload::Conf(change) => drop(model.apply_conf(change, me)),
+            Payload::Empty => {}
         }
     }
     model

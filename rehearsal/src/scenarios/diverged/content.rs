@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::super::prelude::*;
 use super::super::repairing::COLLECTION;
-use super::{FOUND, ONE_SHARD, controller, divergence, holder_tasks, nothing_differs};
+use super::{FOUND, ONE_SHARD, divergence, holder_tasks, nothing_differs};
 use crate::direct::Direct;
 use crate::observe::ask;
 use crate::observe::sample::Sample;
@@ -59,7 +59,7 @@ pub(super) async fn outvoted(world: &World) -> Result<(), Failure> {
     shard.repaired_under_writes(expected).await
 }
 
-/// No replica can be the source of a transfer. Strict mode allows only small pages.
+/// No replica can be the source of a transfer. Strict mode allows clients only small pages.
 pub(super) async fn each_outvoted(world: &World) -> Result<(), Failure> {
     let shard = Shard::create(world).await?;
     let [first, second, third] = &shard.holders;
@@ -115,7 +115,7 @@ pub(super) async fn no_majority(world: &World) -> Result<(), Failure> {
 pub(super) async fn contended(world: &World) -> Result<(), Failure> {
     let shard = Shard::create(world).await?;
     let leader = world.leader()?;
-    controller(&leader, true).await?;
+    ask::pause(&leader, true).await?;
     for (id, node) in (0..300).zip(0..) {
         tokio::try_join!(shard.write(node, [id], 2), shard.write(node + 1, [id], 4))?;
     }
@@ -138,7 +138,7 @@ pub(super) async fn contended(world: &World) -> Result<(), Failure> {
         ));
     }
     shard.expect_repairs(&format!("{differing} points differ after contended writes"));
-    controller(&leader, false).await?;
+    ask::pause(&leader, false).await?;
     shard
         .alarm(|alarm| alarm.contains("is outvoted on"))
         .await?;
@@ -196,7 +196,7 @@ impl<'w> Shard<'w> {
 
     async fn damage(&self, late_writes: &[(&Arc<Task>, &StoredPoints)]) -> Result<(), Failure> {
         let leader = self.world.leader()?;
-        controller(&leader, true).await?;
+        ask::pause(&leader, true).await?;
         self.expect_repairs("late writes put old values on single replicas");
         for (task, points) in late_writes {
             let written = internal(task)?
@@ -204,7 +204,7 @@ impl<'w> Shard<'w> {
                 .await;
             written.context("write to one replica")?;
         }
-        controller(&leader, false).await
+        Ok(ask::pause(&leader, false).await?)
     }
 
     fn expect_repairs(&self, why: &str) {
