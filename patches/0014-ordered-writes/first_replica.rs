@@ -133,7 +133,8 @@ impl ShardReplicaSet {
         if ends.unwrap_or(false) { Err(point.error) } else { Ok(()) }
     }
 
-    /// Ends the current attempt before replicas are deactivated, if only the local one took it and this node may be at fault.
+    /// Ends the current attempt before replicas that did not answer are deactivated, if this node may be at fault. Other
+    /// replicas may have answered just before it was cut off.
     ///
     /// # Errors
     /// The failure of another replica. The write is retried.
@@ -143,9 +144,8 @@ impl ShardReplicaSet {
         failures: &[(PeerId, CollectionError)],
     ) -> CollectionResult<()> {
         let unanswered: Vec<_> = failures.iter().filter(|(_, error)| may_be_unanswered(error)).collect();
-        let alone = matches!(successes, [(peer, _)] if *peer == self.this_peer_id());
         let is_final = ATTEMPT.try_with(|attempt| attempt.failure_is_final);
-        let (true, Ok(is_final), Some((_, error))) = (alone, is_final, unanswered.first()) else {
+        let (false, Ok(is_final), Some((_, error))) = (successes.is_empty(), is_final, unanswered.first()) else {
             return Ok(());
         };
         if self.is_cut_off().await {

@@ -145,6 +145,29 @@ async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
     }
 }
 
+/// The same when the second replica has confirmed the write, as if just before the cut.
+async fn a_node_in_a_minority_deactivates_none(lab: Lab) {
+    if lacks(&lab, "ordered-writes") {
+        return;
+    }
+    let nodes = lab.cluster(5).await;
+    nodes[0].create(1, 3, 10).await;
+    let (ids, replicas) = (peer_ids(&nodes).await, nodes[0].replicas().await.unwrap());
+    let mut sorted: Vec<_> = ids.iter().zip(&nodes).collect();
+    sorted.sort_by_key(|(id, _)| (replicas.contains_key(&(0, **id)), **id));
+    let (majority, first) = (&sorted[..3], sorted[4].1);
+    assert!(upsert(first, 0, 0).await);
+    majority.iter().for_each(|(_, node)| node.pause());
+    let mut write = Box::pin(upsert(first, 0, 1));
+    // Long enough for a failed attempt.
+    let early = tokio::time::timeout(s(4), &mut write).await;
+    majority.iter().for_each(|(_, node)| node.resume());
+    assert!(early.is_err(), "{early:?}");
+    assert!(write.await);
+    let states = first.replicas().await.unwrap();
+    assert!(states.values().all(|state| state == "Active"), "{states:?}");
+}
+
 /// Leaves point 0 as an upsert does that has reached only `holders`. Returns the status of a payload change.
 async fn change_a_point_of(nodes: &[Node], holders: usize) -> u16 {
     nodes[0].create(1, 3, 10).await;
@@ -282,6 +305,7 @@ crate::behaviours!(
     writes_go_on_when_the_first_replica_freezes,
     a_first_replica_stays_active_if_too_few_others_answer,
     a_node_that_reaches_no_other_deactivates_none,
+    a_node_in_a_minority_deactivates_none,
     a_point_on_one_replica_deactivates_no_majority,
     a_point_on_most_replicas_can_be_changed,
     an_update_with_a_missing_id_changes_all_other_points,
