@@ -38,6 +38,15 @@ pub fn is_an_outdated_snapshot<T: Storage>(raft: &Raft<T>, message: &Message) ->
         && message.get_snapshot().get_metadata().index < raft.pending_request_snapshot
 }
 
+/// Whether `message` appends entries that do not follow the index which it names.
+///
+/// Qdrant has the library batch appends, and it adds any entries to an append that has none yet. The follower would confirm
+/// entries that it lacks. The leader sends them again, as after any lost message.
+pub fn is_a_broken_append(message: &Message) -> bool {
+    let first = message.entries.first();
+    message.get_msg_type() == MessageType::MsgAppend && first.is_some_and(|first| first.index != message.index + 1)
+}
+
 #[cfg(test)]
 mod tests {
     use raft::storage::MemStorage;
@@ -176,6 +185,33 @@ mod tests {
     #[should_panic(expected = "to_commit 2 is out of range [last_index 1]")]
     fn the_library_alone_panics_after_a_delayed_snapshot() {
         delayed_snapshot(false);
+    }
+
+    #[test]
+    fn the_library_batches_a_broken_append_and_the_follower_catches_up_without_it() {
+        let mut nodes: Vec<_> = (1..=NODES).map(|id| node(id, kept)).collect();
+        nodes[0].set_batch_append(true);
+        nodes[0].campaign().unwrap();
+        talk(&mut nodes, None);
+        // The third node misses one entry and rejects the next.
+        nodes[0].propose(vec![], vec![1]).unwrap();
+        talk(&mut nodes, Some(3));
+        nodes[0].propose(vec![], vec![2]).unwrap();
+        for append in settle(&mut nodes[0]) {
+            assert!(!is_a_broken_append(&append));
+            nodes[append.to as usize - 1].step(append).unwrap();
+        }
+        // The commit makes the leader send an empty append, and the rejection adds the missed entry to it.
+        for answer in [settle(&mut nodes[1]), settle(&mut nodes[2])].concat() {
+            nodes[0].step(answer).unwrap();
+        }
+        let sent = settle(&mut nodes[0]);
+        assert!(sent.iter().filter(|message| message.to == 3).all(is_a_broken_append));
+        assert!(sent.iter().any(is_a_broken_append));
+
+        nodes[0].ping();
+        talk(&mut nodes, None);
+        assert_eq!(nodes[2].raft.raft_log.committed, 3);
     }
 
     #[test]
