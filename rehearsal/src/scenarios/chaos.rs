@@ -60,6 +60,7 @@ fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(super::returns::EVENTS);
     // Faults and deleted collections interrupt backups; the restore after each fault judges them.
     setup.allowed.events.extend([
+        "set.kept",
         "set.missed",
         "set.given_up",
         "set.incomplete",

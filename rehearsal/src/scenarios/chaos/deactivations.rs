@@ -61,6 +61,8 @@ impl Deactivations {
                         let host = self.tasks.get(peer).filter(|task| !touched.contains(task));
                         if replica.active() {
                             active.insert(id);
+                        } else if replica.state == "Initializing" {
+                            // Only a new replica is: a request that had timed out has created its key again.
                         } else if let Some(host) = host.filter(|_| before.contains(&id)) {
                             let detail = format!(
                                 "{name}/{shard} on t{host} (peer {peer}) went from Active to {} at {:.2}, \
@@ -122,8 +124,9 @@ mod tests {
     }
 
     #[test]
-    fn touched_nodes_aborted_transfers_and_replayed_states_are_not_reported() {
+    fn touched_nodes_aborted_transfers_new_replicas_and_replayed_states_are_not_reported() {
         assert_eq!(reports(&["Active", "Dead"], &[2], true), [""; 0]);
+        assert_eq!(reports(&["Active", "Initializing"], &[], true), [""; 0]);
         assert_eq!(reports(&["Recovery", "Dead"], &[], true), [""; 0]);
         assert_eq!(reports(&["Active", "Dead"], &[], false), [""; 0]);
     }
