@@ -117,7 +117,7 @@ COPY LICENSE /qdrant/
 WORKDIR /qdrant
 USER 1000:1000
 # Qdrant's init file would go into the working directory, which is read-only here.
-ENV TZ=Etc/UTC RUN_MODE=production QDRANT_INIT_FILE_PATH=/tmp/.qdrant-initialized
+ENV PATH=/qdrant:$PATH TZ=Etc/UTC RUN_MODE=production QDRANT_INIT_FILE_PATH=/tmp/.qdrant-initialized
 VOLUME ["/qdrant/storage", "/qdrant/storage.proof", "/qdrant/snapshots", "/tmp"]
 # REST, gRPC, peers, control. Only the first two and the control port's health checks belong to clients.
 EXPOSE 6333 6334 6335 6336

@@ -250,9 +250,9 @@ groups:
           severity: warning
           alarm: memory_high
         annotations:
-          summary: "Memory that cannot be given back is at 80 % of the limit (until it is below 75 % again)."
-          description: "At the limit the kernel ends Qdrant."
-          action: "Give the task more memory, add tasks, or keep vectors on disk."
+          summary: "Memory that cannot be given back, or the number of memory mappings, is at 80 % of its limit."
+          description: "At the limit the kernel ends Qdrant, or refuses to map its files."
+          action: "Give the task more memory, add tasks, or keep vectors on disk. For mappings use fewer collections or shards."
       - alert: QdrantMemoryFillsSoon
         expr: "max by (name) (entrypoint_alarm{name=\"memory_fills_soon\"}) == 1"
         for: 2m

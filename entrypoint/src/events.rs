@@ -75,6 +75,7 @@ events! {
     PROTECTION_REFUSED = "protection.refused": "ECS did not do what was asked about protection; it is asked again.";
     PROTECTION_LOST = "protection.lost": "Task protection has run out.";
     MEMBER_FORGOTTEN = "member.forgotten": "The controller has removed the store's record of a long dead task.";
+    MEMBER_STOPPED = "member.stopped": "The controller has told ECS to stop an unreachable task, in case it still runs.";
     MEMBER_KEPT = "member.kept": "The record of a long silent task stays in the store, and why.";
     BACKUP_ASKED = "set.asked": "Somebody has asked for a backup; the request waits for the controller.";
     BACKUP_REQUEST_DROPPED = "set.request_dropped": "A request for a backup was dropped, and why.";
@@ -124,7 +125,7 @@ events! {
     BACKUP_KEPT = "set.kept": "A backup that was to be deleted is still there, and why.";
     CANARY_FAILED = "canary.failed": "The canary failed: which step, on which node, and why.";
     CANARY_WELL = "canary.well": "The canary went well on every node again.";
-    STOPPING = "stopping": "A signal asked the task to stop.";
+    STOPPING = "stopping": "The task stops, after a signal or because its Qdrant hangs.";
     HANDED_OVER = "handover.done": "A stopping task is out of the cluster: nothing on it is missed.";
     HANDOVER_SHORT = "handover.short": "A task ends as a member of the cluster, and why; these shards are short of copies now.";
     STOPPED = "stopped": "The task ends, with this exit code.";

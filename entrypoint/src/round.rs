@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use planner::alarms::{AlarmName, Raised};
 use planner::backup::verify::plan::VerificationOrder;
-use planner::decision::{Action, Decision};
+use planner::decision::{Action, Decision, NotReady};
 use planner::ids::GenerationId;
 use planner::membership::health::{Fault, HealthMemory};
 use planner::membership::memory::{ElapsedTime, TaskMemory};
@@ -66,12 +66,19 @@ pub struct TaskParts {
     pub protection: Option<ProtectionKeeper>,
     /// Who asks what ECS wants; `None` where nobody may.
     pub wanted: Option<WantedByEcs>,
+    /// The ECS API, where it can be called.
+    pub ecs: Option<crate::aws::service_api::Api>,
     /// Who waits at its control port.
     pub waiting_tasks: WaitingTasks,
     /// Who notices that this process slept.
     pub wakefulness: Wakefulness,
     /// The backups in the store.
     pub backup_store: BackupStore,
+}
+
+enum Round {
+    Done { acted: bool },
+    Replace,
 }
 
 /// What one look came to.
@@ -136,11 +143,13 @@ pub(crate) struct BackupHandles {
 }
 
 impl Task {
-    /// Rounds without end.
-    pub async fn run(&mut self) -> std::convert::Infallible {
+    /// Reconciles until this task should be replaced: its Qdrant hangs, and the controller says that nothing is lost
+    /// with it. ECS ignores failed health checks during its grace period, which may have no end.
+    pub async fn run(&mut self) {
         loop {
             let pause = match self.round().await {
-                Ok(acted) => self.pause(acted),
+                Ok(Round::Replace) => return,
+                Ok(Round::Done { acted }) => self.pause(acted),
                 Err(error) => {
                     self.blind(&error);
                     self.config.heartbeat
@@ -230,7 +239,7 @@ impl Task {
             && self.health.fault().is_none()
     }
 
-    async fn round(&mut self) -> Result<bool, DiskError> {
+    async fn round(&mut self) -> Result<Round, DiskError> {
         self.board
             .send_modify(|board| board.turned = Instant::now());
         if self.disk.finish()? {
@@ -261,8 +270,12 @@ impl Task {
         if self.journal.decided(seen, decision, &record, alarms) {
             self.stirred = Instant::now();
         }
+        if decision.ready == Err(NotReady::Hangs) && self.identity.ecs_service.is_some() {
+            return Ok(Round::Replace);
+        }
         self.renew(seen, decision.renew_lease).await;
-        Ok(self.act(&decision.action, seen).await)
+        let acted = self.act(&decision.action, seen).await;
+        Ok(Round::Done { acted })
     }
 
     /// Sees everything once and decides upon it; what is to be done is not done here.

@@ -80,15 +80,17 @@ async fn live(config: Arc<Config>) -> anyhow::Result<i32> {
         }
     };
     tokio::pin!(reap);
-    let began = tokio::select! {
-        never = task.run() => match never {},
+    let signalled = "a signal asked the task to stop";
+    let why = tokio::select! {
+        () = task.run() => "Qdrant hangs and its replicas exist elsewhere; stopping so that ECS replaces this task",
         never = &mut reap => match never {},
-        _ = term.recv() => Instant::now(),
-        _ = int.recv() => Instant::now(),
+        _ = term.recv() => signalled,
+        _ = int.recv() => signalled,
     };
-    tracing::info!(event = events::STOPPING, "a signal asked the task to stop");
+    let began = Instant::now();
+    tracing::info!(event = events::STOPPING, "{why}");
     tokio::select! {
-        code = task.stop(began) => Ok(code),
+        code = task.stop(began, why) => Ok(code),
         never = &mut reap => match never {},
     }
 }
@@ -129,13 +131,10 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let budget = StopBudget::new(config.stop_timeout, config.stop_margin, config.stop_linger)
         .context("divide the stop time-out")?;
     let protection = protection(&config, http);
-    let wanted = match Api::new(&config, &identity) {
-        Ok(api) => Some(Wanted::start(api, config.ecs_poll)),
-        Err(why) => {
-            tracing::info!(event = events::WANTED_UNKNOWN, "it is not asked: {why}");
-            None
-        }
-    };
+    let ecs = Api::new(&config, &identity)
+        .inspect_err(|why| tracing::info!(event = events::WANTED_UNKNOWN, "it is not asked: {why}"))
+        .ok();
+    let wanted = ecs.clone().map(|api| Wanted::start(api, config.ecs_poll));
     let qdrant_client = ours.client().clone();
     let waiting_tasks = WaitingTasks::default();
     let file_server = FileServer::new(backup_store.clone());
@@ -154,6 +153,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         stop_budget: budget,
         protection,
         wanted,
+        ecs,
         waiting_tasks: waiting_tasks.clone(),
         wakefulness,
         backup_store,

@@ -165,9 +165,9 @@ alarms! {
         "Writes will be refused.",
         "See what is written; give a larger disk, or add tasks, before it is full.";
     MemoryHigh = "memory_high", Warning,
-        "Memory that cannot be given back is at 80 % of the limit (until it is below 75 % again).",
-        "At the limit the kernel ends Qdrant.",
-        "Give the task more memory, add tasks, or keep vectors on disk.";
+        "Memory that cannot be given back, or the number of memory mappings, is at 80 % of its limit.",
+        "At the limit the kernel ends Qdrant, or refuses to map its files.",
+        "Give the task more memory, add tasks, or keep vectors on disk. For mappings use fewer collections or shards.";
     MemoryFillsSoon = "memory_fills_soon", Warning,
         "At the pace of the last hour the memory limit is reached within six hours.",
         "The kernel will end Qdrant.",

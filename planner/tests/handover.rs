@@ -85,6 +85,7 @@ struct Scene {
     collections: Collections,
     held: bool,
     lingers: bool,
+    backup_is_due: bool,
     handover: HandOver,
 }
 
@@ -135,6 +136,7 @@ impl Scene {
             collections: Observed::Known(BTreeMap::new()),
             held: false,
             lingers: false,
+            backup_is_due: false,
             handover: HandOver::default(),
         };
         for n in [2, 3] {
@@ -212,6 +214,7 @@ impl Scene {
             collections: &self.collections,
             held: self.held,
             lingers: self.lingers,
+            backup_is_due: self.backup_is_due,
             passed: STEP,
         };
         self.handover.verdict(&settings(), look)
@@ -475,6 +478,25 @@ fn an_only_copy_is_waited_for_when_it_should_have_others() {
         (scene.look(), scene.short()),
         (HandOverDecision::Wait, vec![])
     );
+}
+
+#[test]
+fn a_move_of_the_only_replica_yields_to_a_final_backup() {
+    let mut scene = Scene::new();
+    scene.backup_is_due = true;
+    scene.seen.disk.voters = peers([1, 2]);
+    assert_eq!(scene.look(), HandOverDecision::Wait, "others have replicas");
+    scene.copies(1, &[(1, true), (2, false)]);
+    scene.moves(true);
+    assert_eq!(
+        scene.look(),
+        HandOverDecision::GiveUp(HandOverHopeless::TooSlow)
+    );
+    scene.backup_is_due = false;
+    assert_eq!(scene.look(), HandOverDecision::Wait);
+    scene.backup_is_due = true;
+    scene.seen.disk.voters = peers([1, 2, 3]);
+    assert_eq!(scene.look(), HandOverDecision::Wait, "a majority goes on");
 }
 
 #[test]

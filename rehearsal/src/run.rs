@@ -169,6 +169,10 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         report.outcome = Outcome::Skipped("it is about the real Qdrant: give --qdrant PATH".into());
         return report;
     }
+    if setup.standin && !plan.qdrant.standin {
+        report.outcome = Outcome::Skipped("it needs the stand-in: give --qdrant standin".into());
+        return report;
+    }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let installed = |name: &str| std::env::split_paths(&path).any(|at| at.join(name).exists());
     if let Some(name) = setup.programs.iter().find(|name| !installed(name)) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 
 use crate::ecs::deployment::Percent;
+use crate::ecs::rollback::Rollback;
 use crate::ecs::{Policy, agent, api};
 use crate::timing;
 use crate::verdict::{Allowed, Failure};
@@ -65,6 +66,8 @@ pub struct Setup {
     pub least: usize,
     /// Whether it says something about the real Qdrant alone.
     pub real: bool,
+    /// Whether it needs a behaviour that only the stand-in can be given.
+    pub standin: bool,
     /// Programs that it runs.
     pub programs: &'static [&'static str],
     /// Whether it needs a second, older Qdrant.
@@ -94,6 +97,10 @@ const POLICY: Policy = Policy {
     rebalancing: false,
     grace: timing::GRACE,
     stop: timing::STOP,
+    rollback: Rollback {
+        failures: None,
+        unready: None,
+    },
     agent: agent::Mode::Ecs,
     api: api::Mode::Answers,
 };
@@ -119,6 +126,7 @@ impl Setup {
             breakable_qdrant: false,
             least: 2,
             real: false,
+            standin: false,
             programs: &[],
             older: false,
             released: false,

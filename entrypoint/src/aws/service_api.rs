@@ -1,20 +1,23 @@
-//! Asks the ECS API what it wants of our service.
+//! Asks the ECS API what it wants of our service, and has it stop a task.
 //!
-//! `DescribeServices` of our own service, signed with the credentials of the task role. The calls
+//! `DescribeServices`, `DescribeTasks` and `StopTask`, signed with the credentials of the task role. The calls
 //! block; whoever makes one does so on a thread for that.
 //! <https://docs.aws.amazon.com/AmazonECS/latest/APIReference/API_DescribeServices.html>
 
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings, sign};
 use aws_sigv4::sign::v4;
-use planner::records::WantedService;
+use planner::ids::TaskId;
+use planner::records::{Deployments, WantedService};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::partition::endpoint;
 use crate::config::{Auto, Config, Printable, Secret, Word};
+use crate::events;
 use crate::identity::Identity;
 
 /// One question, also with a slow name server before it.
@@ -22,6 +25,8 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// A service is described in some ten kilobytes, its last hundred events included.
 const LONGEST: u64 = 1024 * 1024;
 const TARGET: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
+const DESCRIBE_TASKS: &str = "AmazonEC2ContainerServiceV20141113.DescribeTasks";
+const STOP_TASK: &str = "AmazonEC2ContainerServiceV20141113.StopTask";
 const CONTENT_TYPE: &str = "application/x-amz-json-1.1";
 /// Where ECS serves the credentials of the task role.
 const CREDENTIALS_HOST: &str = "http://169.254.170.2";
@@ -35,6 +40,9 @@ pub struct Api {
     region: String,
     cluster: String,
     service: String,
+    task: String,
+    /// The deployment that launched this task, once ECS has said it or has denied the call.
+    deployment: Arc<OnceLock<Option<String>>>,
 }
 
 /// Where credentials come from.
@@ -117,6 +125,7 @@ struct Bounds {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Deployment {
+    id: Option<String>,
     status: String,
     task_definition: String,
     rollout_state: Option<String>,
@@ -169,24 +178,78 @@ impl Api {
                 .ecs_service
                 .clone()
                 .ok_or("task metadata names no service")?,
+            task: identity
+                .task_arn
+                .clone()
+                .unwrap_or_else(|| identity.task.clone()),
+            deployment: Arc::default(),
         })
     }
 
     /// What ECS wants of the service. Blocks, for some seconds at most.
     pub fn wanted(&self) -> Result<WantedService, ApiError> {
+        let request = json!({"cluster": self.cluster, "services": [self.service]});
+        let (status, text) = self.call(TARGET, &request.to_string())?;
+        read(status, &text, &self.service, self.own_deployment())
+    }
+
+    /// Without it revisions alone tell deployments apart, so a failure only means that it is asked again.
+    fn own_deployment(&self) -> Option<String> {
+        if self.deployment.get().is_none() {
+            match self.describe_own_task() {
+                Ok(id) => _ = self.deployment.set(Some(id)),
+                Err(ApiError::Refused(why)) if why.starts_with("AccessDenied") => {
+                    tracing::info!(
+                        event = events::WANTED_UNKNOWN,
+                        "Allow ecs:DescribeTasks, or forced deployments are slow: {why}"
+                    );
+                    _ = self.deployment.set(None);
+                }
+                Err(error) => tracing::debug!("This task's deployment is not known yet: {error}"),
+            }
+        }
+        self.deployment.get()?.clone()
+    }
+
+    fn describe_own_task(&self) -> Result<String, ApiError> {
+        let request = json!({"cluster": self.cluster, "tasks": [self.task]});
+        let (status, text) = self.call(DESCRIBE_TASKS, &request.to_string())?;
+        if status != 200 {
+            return Err(refusal(status, &text));
+        }
+        let described: serde_json::Value =
+            serde_json::from_str(&text).map_err(|error| strange(error.to_string()))?;
+        // For the task of a service this is the id of its deployment.
+        let id = described
+            .pointer("/tasks/0/startedBy")
+            .and_then(|id| id.as_str());
+        id.map(str::to_owned)
+            .ok_or_else(|| strange("it does not list this task".to_owned()))
+    }
+
+    /// Stops a task of our ECS cluster, which loses its disk. One that has ended is no error. Blocks.
+    pub fn stop_task(&self, task: &TaskId, reason: &str) -> Result<(), ApiError> {
+        let request = json!({"cluster": self.cluster, "task": task, "reason": reason});
+        match self.call(STOP_TASK, &request.to_string())? {
+            (200, _) => Ok(()),
+            // ECS forgets a task about an hour after its end.
+            (400, text) if text.contains("task was not found") => Ok(()),
+            (status, text) => Err(refusal(status, &text)),
+        }
+    }
+
+    fn call(&self, target: &str, body: &str) -> Result<(u16, String), ApiError> {
         let keys = self.keys()?;
         let url = format!("{}/", self.endpoint);
-        let body = json!({"cluster": self.cluster, "services": [self.service]}).to_string();
         let mut request = self
             .agent
             .post(&url)
             .header("content-type", CONTENT_TYPE)
-            .header("x-amz-target", TARGET);
-        for (name, value) in self.signature(&keys, &url, &body, SystemTime::now())? {
+            .header("x-amz-target", target);
+        for (name, value) in self.signature(&keys, &url, target, body, SystemTime::now())? {
             request = request.header(name, value);
         }
-        let (status, text) = answer(request.send(&body)).map_err(ApiError::Unreachable)?;
-        read(status, &text, &self.service)
+        answer(request.send(body)).map_err(ApiError::Unreachable)
     }
 
     fn keys(&self) -> Result<Keys, ApiError> {
@@ -219,6 +282,7 @@ impl Api {
         &self,
         keys: &Keys,
         url: &str,
+        target: &str,
         body: &str,
         now: SystemTime,
     ) -> Result<Vec<(String, String)>, ApiError> {
@@ -235,7 +299,7 @@ impl Api {
             .build()
             .map_err(|error| failed(&error))?
             .into();
-        let headers = [("content-type", CONTENT_TYPE), ("x-amz-target", TARGET)];
+        let headers = [("content-type", CONTENT_TYPE), ("x-amz-target", target)];
         let body = SignableBody::Bytes(body.as_bytes());
         let request = SignableRequest::new("POST", url, headers.into_iter(), body)
             .map_err(|error| failed(&error))?;
@@ -277,17 +341,30 @@ fn answer(
     Ok((answer.status().as_u16(), text))
 }
 
+fn strange(what: String) -> ApiError {
+    ApiError::Strange(Printable::new(&what).as_str().to_owned())
+}
+
+fn refusal(status: u16, text: &str) -> ApiError {
+    let Ok(refusal) = serde_json::from_str::<Refusal>(text) else {
+        return strange(format!("status {status} and no reason"));
+    };
+    // Some names come with the name of their model before them.
+    let kind = refusal.kind.rsplit('#').next().unwrap_or_default();
+    let message = refusal.message.unwrap_or_default();
+    let said = format!("{kind}: {message}");
+    ApiError::Refused(Printable::new(&said).as_str().to_owned())
+}
+
 /// What an answer says of the service with this name.
-fn read(status: u16, text: &str, name: &str) -> Result<WantedService, ApiError> {
-    let strange = |what: String| ApiError::Strange(Printable::new(&what).as_str().to_owned());
+fn read(
+    status: u16,
+    text: &str,
+    name: &str,
+    own: Option<String>,
+) -> Result<WantedService, ApiError> {
     if status != 200 {
-        let refusal: Refusal = serde_json::from_str(text)
-            .map_err(|_| strange(format!("status {status} and no reason")))?;
-        // Some names come with the name of their model before them.
-        let kind = refusal.kind.rsplit('#').next().unwrap_or_default();
-        let message = refusal.message.unwrap_or_default();
-        let said = format!("{kind}: {message}");
-        return Err(ApiError::Refused(Printable::new(&said).as_str().to_owned()));
+        return Err(refusal(status, text));
     }
     let described: Described =
         serde_json::from_str(text).map_err(|error| strange(error.to_string()))?;
@@ -332,6 +409,9 @@ fn read(status: u16, text: &str, name: &str) -> Result<WantedService, ApiError> 
         revision: revision.to_owned(),
         tasks: service.desired_count,
         full: full(service, primary).unwrap_or(false),
+        deployments: (primary.id.clone())
+            .zip(own)
+            .map(|(primary, own)| Deployments { primary, own }),
     })
 }
 

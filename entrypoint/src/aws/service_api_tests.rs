@@ -79,12 +79,52 @@ async fn ask(api: Api) -> Result<WantedService, ApiError> {
 }
 
 #[tokio::test]
+async fn it_asks_once_which_deployment_has_launched_this_task() {
+    // One body serves as the answer to both calls.
+    let body = r#"{"tasks":[{"startedBy":"ecs-svc/1"}],"services":[{"serviceName":"vectors","status":"ACTIVE",
+        "desiredCount":6,"deployments":[{"id":"ecs-svc/2","status":"PRIMARY","taskDefinition":"a:task-definition/q:1"}]}]}"#;
+    let (api, seen) = api(200, body, (200, KEYS)).await;
+    for _ in 0..2 {
+        let ids = ask(api.clone()).await.unwrap().deployments.unwrap();
+        assert_eq!(
+            (ids.own.as_str(), ids.primary.as_str()),
+            ("ecs-svc/1", "ecs-svc/2")
+        );
+    }
+    let seen = seen.lock().unwrap();
+    let targets: Vec<_> = seen
+        .iter()
+        .map(|(headers, _)| &headers["x-amz-target"])
+        .collect();
+    assert_eq!(targets, [TARGET, DESCRIBE_TASKS, TARGET]);
+}
+
+#[tokio::test]
+async fn stopping_a_task_that_ecs_has_forgotten_is_no_error() {
+    let forgotten =
+        r#"{"__type":"InvalidParameterException","message":"The referenced task was not found."}"#;
+    let denied = r#"{"__type":"AccessDeniedException","message":"not authorized"}"#;
+    for (status, body, stopped) in [
+        (200, "{}", true),
+        (400, forgotten, true),
+        (400, denied, false),
+    ] {
+        let (api, seen) = api(status, body, (200, KEYS)).await;
+        let stop = tokio::task::spawn_blocking(move || api.stop_task(&"a1".into(), "why"));
+        assert_eq!(stop.await.unwrap().is_ok(), stopped, "{body}");
+        let (headers, request) = seen.lock().unwrap().pop().unwrap();
+        assert_eq!(headers["x-amz-target"], STOP_TASK);
+        assert!(request.contains(r#""task":"a1""#), "{request}");
+    }
+}
+
+#[tokio::test]
 async fn it_asks_for_our_service_signed_and_reads_the_primary_deployment() {
     let (api, seen) = api(200, SERVICE, (200, KEYS)).await;
     let wanted = ask(api).await.unwrap();
     assert_eq!((wanted.revision.as_str(), wanted.tasks), ("qdrant:17", 6));
     let seen = seen.lock().unwrap();
-    let [(headers, body)] = seen.as_slice() else {
+    let [(headers, body), _own_task] = seen.as_slice() else {
         panic!("{seen:?}");
     };
     assert_eq!(
@@ -149,7 +189,7 @@ async fn nobody_there_is_unreachable() {
 #[test]
 fn what_is_not_one_active_service_of_our_name_is_strange() {
     let strange = |text: &str| {
-        let answer = read(200, text, "vectors");
+        let answer = read(200, text, "vectors", None);
         assert!(
             matches!(answer, Err(ApiError::Strange(_))),
             "{text}: {answer:?}"
@@ -180,10 +220,15 @@ fn what_is_not_one_active_service_of_our_name_is_strange() {
         strange(&SERVICE[..at]);
     }
     assert!(matches!(
-        read(503, "busy", "vectors"),
+        read(503, "busy", "vectors", None),
         Err(ApiError::Strange(_))
     ));
-    let none = read(200, &SERVICE.replace("Count\":6", "Count\":0"), "vectors");
+    let none = read(
+        200,
+        &SERVICE.replace("Count\":6", "Count\":0"),
+        "vectors",
+        None,
+    );
     assert_eq!(none.unwrap().tasks, 0);
 }
 
@@ -200,16 +245,16 @@ fn a_deployment_that_failed_or_does_not_roll_says_nothing_of_the_revision() {
         SERVICE.replacen("\"runningCount\":5", &with, 1)
     };
     for text in [&failed, &by("BLUE_GREEN"), &by("CANARY")] {
-        let answer = read(200, text, "vectors");
+        let answer = read(200, text, "vectors", None);
         assert!(
             matches!(answer, Err(ApiError::Undecided { tasks: 6, .. })),
             "{answer:?}"
         );
         // That nobody is wanted any more is true in any case.
         let none = text.replace("Count\":6", "Count\":0");
-        assert_eq!(read(200, &none, "vectors").unwrap().tasks, 0);
+        assert_eq!(read(200, &none, "vectors", None).unwrap().tasks, 0);
     }
-    assert!(read(200, &by("ROLLING"), "vectors").is_ok());
+    assert!(read(200, &by("ROLLING"), "vectors", None).is_ok());
 }
 
 #[test]
@@ -267,7 +312,10 @@ fn the_signature_covers_the_body_and_the_time() {
     let api = Api::new(&config(&entries), &identity()).unwrap();
     let keys = api.keys().unwrap();
     let at = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-    let sign = |body, at| api.signature(&keys, "https://ecs/", body, at).unwrap();
+    let sign = |body, at| {
+        api.signature(&keys, "https://ecs/", TARGET, body, at)
+            .unwrap()
+    };
     assert_eq!(sign("{}", at), sign("{}", at));
     assert_ne!(sign("{}", at), sign("{ }", at));
     assert_ne!(sign("{}", at), sign("{}", at + Duration::from_secs(1)));
@@ -291,7 +339,9 @@ fn it_is_full_when_one_task_has_to_end_before_another_can_begin() {
             "deploymentConfiguration": {"maximumPercent": maximum, "minimumHealthyPercent": 83},
             "deployments": [deployment("PRIMARY", 17, new), deployment("ACTIVE", 16, old)],
         }]});
-        read(200, &described.to_string(), "vectors").unwrap().full
+        read(200, &described.to_string(), "vectors", None)
+            .unwrap()
+            .full
     };
     assert!(full(100, (6, 0), (0, 0)));
     assert!(full(100, (4, 0), (2, 0)));
@@ -305,5 +355,5 @@ fn it_is_full_when_one_task_has_to_end_before_another_can_begin() {
     // Nothing is missing.
     assert!(!full(100, (0, 0), (6, 0)));
     // An answer that does not say it all.
-    assert!(!read(200, SERVICE, "vectors").unwrap().full);
+    assert!(!read(200, SERVICE, "vectors", None).unwrap().full);
 }

@@ -22,7 +22,8 @@ use planner::records::backup::{
 use planner::records::{DataLabel, NodeDetails};
 use planner::repair::cluster_view::{ClusterView, ServiceView};
 use planner::shutdown::final_backup::of_several::ClosedNode;
-use planner::shutdown::final_backup::{self, NoFinalBackup};
+use planner::shutdown::final_backup::{self, FinalBackupWay, NoFinalBackup};
+use planner::shutdown::hand_over::is_only_on;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
@@ -61,8 +62,8 @@ pub struct FinalBackup<'a> {
     pub party: &'a Party,
     /// Where the others hear which backup it is.
     pub board: &'a channel::Sender<Board>,
-    /// Nobody reaches our Qdrant, its peers neither: every copy has to be ours, and we take them here and now.
-    pub alone: bool,
+    /// Unless it is made together, nobody reaches our Qdrant, and we take our replicas here and now.
+    pub way: FinalBackupWay,
     /// What our disk says.
     pub label: &'a DataLabel,
     /// Its shards go into the backup repository.
@@ -141,7 +142,7 @@ impl FinalBackup<'_> {
                 .find(|missing| final_backup::may_be_had(&view, &there.name, missing))?;
             Some(format!("{} cannot be complete: {missing}", there.name))
         });
-        if let Some(lacks) = lacks.filter(|_| !self.alone) {
+        if let Some(lacks) = lacks.filter(|_| self.way == FinalBackupWay::Together) {
             return Err(lacks);
         }
         if plan.format == REPOSITORY_FORMAT {
@@ -175,7 +176,7 @@ impl FinalBackup<'_> {
             generation: source.generation.clone(),
             peer: self.peer,
         };
-        if self.alone {
+        if self.way != FinalBackupWay::Together {
             worker.take_all(&call).await;
         }
         let mut parts = Vec::new();
@@ -208,7 +209,7 @@ impl FinalBackup<'_> {
                 .iter()
                 .any(|missing| final_backup::may_be_had(&view, &there.name, missing))
         });
-        if let Some(lacks) = lacks.filter(|_| !self.alone) {
+        if let Some(lacks) = lacks.filter(|_| self.way == FinalBackupWay::Together) {
             let missing = lacks.missing.first();
             let why = missing.map_or_else(String::new, |missing| format!(": {missing}"));
             return Err(format!("{} is not complete{why}", lacks.name));
@@ -229,9 +230,11 @@ impl FinalBackup<'_> {
     async fn view(&self) -> Result<ClusterView, String> {
         let collections = loop {
             let collections = observe_cluster::copies(self.client).await;
-            let all = match self.alone {
-                true => final_backup::all_here(&collections, self.peer),
-                false => final_backup::all_known(&collections).map(drop),
+            let all = match self.way {
+                FinalBackupWay::Alone => final_backup::all_here(&collections, self.peer),
+                FinalBackupWay::Together | FinalBackupWay::Unmoved => {
+                    final_backup::all_known(&collections).map(drop)
+                }
             };
             match all {
                 Ok(()) => break collections,
@@ -269,8 +272,14 @@ impl FinalBackup<'_> {
     async fn described(&self, view: &ClusterView) -> CollectionDescriptions {
         loop {
             let described = describe(self.client, view).await;
-            let unread = |there: &Observed<_>| matches!(there, Observed::Unknown(_));
-            if !described.values().any(unread) {
+            let needed = |name| {
+                let ours = view
+                    .collection(name)
+                    .is_some_and(|there| is_only_on(there, self.peer));
+                ours || self.way != FinalBackupWay::Unmoved
+            };
+            let mut all = described.iter();
+            if !all.any(|(name, there)| matches!(there, Observed::Unknown(_)) && needed(name)) {
                 return described;
             }
             tokio::time::sleep(AGAIN).await;

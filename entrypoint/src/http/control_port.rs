@@ -191,6 +191,11 @@ async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static str) {
 
 async fn readyz(State(shared): State<Shared>) -> (StatusCode, String) {
     let board = shared.board.borrow();
+    // Its last decision is outdated, and only the load balancer's alarm would say so.
+    if !board.is_alive(shared.patience) {
+        let reason = "the reconcile loop has stopped\n".to_owned();
+        return (StatusCode::SERVICE_UNAVAILABLE, reason);
+    }
     let code = match board.status.ready {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,

@@ -128,6 +128,7 @@ pub fn post_of_a_controller() -> ControllerPlace {
         peers: BTreeMap::new(),
         outside: Default::default(),
         wanted_revision: None,
+        deployment: None,
         told: false,
         full: false,
         restoring: false,

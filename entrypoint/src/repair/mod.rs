@@ -82,6 +82,8 @@ pub struct ControllerPlace {
     pub outside: BTreeMap<TaskId, WaitingTask>,
     /// The wanted `family:revision`, when it is known.
     pub wanted_revision: Option<String>,
+    /// The id of the primary deployment.
+    pub deployment: Option<String>,
     /// How many tasks the service is meant to have.
     pub wanted_tasks: usize,
     /// ECS itself says so.

@@ -131,6 +131,7 @@ pub(super) async fn survey_of(
         losses: BTreeSet::new(),
         service: ServiceView {
             wanted_revision: post.wanted_revision.clone(),
+            deployment: post.deployment.clone(),
             told: post.told,
             full: post.full,
             complete: cluster_identity.is_some_and(|cluster_identity| cluster_identity.complete),

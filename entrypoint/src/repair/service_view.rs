@@ -51,6 +51,8 @@ pub struct Wanted {
     pub told: bool,
     /// And that it has no room to start a task of that revision before another ends.
     pub full: bool,
+    /// The id of the primary deployment.
+    pub deployment: Option<String>,
 }
 
 /// What the ECS API told a task, ourselves first; else the word of the task that ECS created last: it
@@ -78,6 +80,7 @@ pub fn wanted<'a>(
             tasks: Some(told.tasks),
             told: true,
             full: told.full,
+            deployment: told.deployments.as_ref().map(|ids| ids.primary.clone()),
         };
     }
     // The newest task may be of the very revision that failed.
@@ -87,6 +90,7 @@ pub fn wanted<'a>(
             tasks: Some(tasks),
             told: true,
             full: false,
+            deployment: None,
         };
     }
     match all.last() {
@@ -95,12 +99,14 @@ pub fn wanted<'a>(
             tasks: newest.size.or(details.size),
             told: false,
             full: false,
+            deployment: None,
         },
         _ => Wanted {
             revision: None,
             tasks: details.size,
             told: false,
             full: false,
+            deployment: None,
         },
     }
 }
@@ -152,6 +158,7 @@ mod tests {
             tasks: Some(tasks),
             told,
             full: false,
+            deployment: None,
         }
     }
 
@@ -184,6 +191,7 @@ mod tests {
                 revision,
                 tasks,
                 full: false,
+                deployments: None,
             })
         };
         newer.wanted = told("app:8", 4);

@@ -1,5 +1,5 @@
-//! Removes the records of killed tasks from the store, when `planner::membership::stale_records`
-//! permits it.
+//! Stops unreachable tasks and removes their records from the store, when
+//! `planner::membership::stale_records` permits it.
 //!
 //! A loop of its own beside the controller's, for the store may be slow. It works only while our
 //! Qdrant leads, and looks for itself at everything that it acts upon.
@@ -9,14 +9,17 @@ use std::time::{Duration, Instant};
 
 use planner::ids::{PeerId, TaskId};
 use planner::membership::stale_records::{
-    HeartbeatWatch, PATIENCE, RemovalEvidence, may_remove_record,
+    HeartbeatWatch, PATIENCE, RemovalEvidence, may_remove_record, may_stop_task,
 };
+use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::records::MemberRecord;
 use qdrant_api::{Client, Cluster};
 use tokio::sync::watch as channel;
 
-use super::{ControllerPlace, pause};
+use super::observe_cluster::LOSSES_KEY;
+use super::{ControllerPlace, pause, remembered_lists};
+use crate::aws::service_api::Api;
 use crate::config::RepairMode;
 use crate::discovery::Prober;
 use crate::events;
@@ -33,6 +36,9 @@ pub struct StaleRecordRemover {
     client: Client,
     ledger: StoreRecords,
     prober: Prober,
+    ecs: Option<Api>,
+    /// The tasks that ECS was told to stop.
+    stopped: BTreeSet<TaskId>,
     mode: RepairMode,
     loss_timeout: Duration,
     heartbeats: HeartbeatWatch,
@@ -46,6 +52,7 @@ impl StaleRecordRemover {
         client: Client,
         ledger: StoreRecords,
         prober: Prober,
+        ecs: Option<Api>,
         mode: RepairMode,
         loss_timeout: Duration,
     ) -> Self {
@@ -53,6 +60,8 @@ impl StaleRecordRemover {
             client,
             ledger,
             prober,
+            ecs,
+            stopped: BTreeSet::new(),
             mode,
             loss_timeout,
             heartbeats: HeartbeatWatch::default(),
@@ -95,9 +104,13 @@ impl StaleRecordRemover {
         let step = step.filter(|step| *step <= self.every() * 2);
         let (store, own) = self.ledger.census().await;
         self.heartbeats.observe(step, &store, own);
-        let still = self.heartbeats.still_for(self.loss_timeout * PATIENCE, FEW);
-        self.kept
-            .retain(|task, _| still.iter().any(|(at, ..)| at == task));
+        let mut still = self.heartbeats.still_for(self.loss_timeout, usize::MAX);
+        let is_still = |task: &TaskId| still.iter().any(|(at, ..)| at == task);
+        self.kept.retain(|task, _| is_still(task));
+        self.stopped.retain(is_still);
+        let expired = self.loss_timeout * PATIENCE;
+        still.retain(|(task, _, for_)| *for_ >= expired || self.ecs_for(task).is_some());
+        still.truncate(FEW);
         if still.is_empty() || self.mode != RepairMode::Act || self.paused().await {
             return;
         }
@@ -108,6 +121,11 @@ impl StaleRecordRemover {
         for (task, record, for_) in still {
             self.consider(&task, &record, for_, &commits).await;
         }
+    }
+
+    /// The API, unless this task was stopped already.
+    fn ecs_for(&self, task: &TaskId) -> Option<&Api> {
+        self.ecs.as_ref().filter(|_| !self.stopped.contains(task))
     }
 
     /// What cannot be read may be a pause.
@@ -129,6 +147,7 @@ impl StaleRecordRemover {
             Ok(cluster_identity) => Observed::Known(cluster_identity),
             Err(why) => Observed::Unknown(why),
         };
+        let losses = losses(&self.client).await;
         let (store, _) = self.ledger.census().await;
         let evidence = RemovalEvidence {
             record,
@@ -139,6 +158,19 @@ impl StaleRecordRemover {
             commits,
             there: &there,
         };
+        if let Some(ecs) = self.ecs_for(task) {
+            let stopped = match may_stop_task(self.loss_timeout, task, evidence, &losses) {
+                Ok(()) => stop(ecs.clone(), task.clone(), still).await,
+                Err(refused) => Err(anyhow::anyhow!("{refused}")),
+            };
+            match stopped {
+                Ok(()) => _ = self.stopped.insert(task.clone()),
+                Err(why) => self.keep(task, format!("The task is not stopped: {why:#}")),
+            }
+            if still < self.loss_timeout * PATIENCE {
+                return;
+            }
+        }
         if let Err(why) = may_remove_record(self.loss_timeout, task, evidence) {
             self.keep(task, why.to_string());
             return;
@@ -162,6 +194,30 @@ impl StaleRecordRemover {
             tracing::info!(event = events::MEMBER_KEPT, task = name, "{why}");
             self.kept.insert(task.clone(), why);
         }
+    }
+}
+
+async fn stop(ecs: Api, task: TaskId, still: Duration) -> anyhow::Result<()> {
+    let reason = format!(
+        "Unreachable for {} s and removed from the Qdrant cluster",
+        still.as_secs()
+    );
+    tokio::task::spawn_blocking(move || {
+        ecs.stop_task(&task, &reason)?;
+        tracing::info!(
+            event = events::MEMBER_STOPPED,
+            task = task.to_string(),
+            "{reason}"
+        );
+        Ok(())
+    })
+    .await?
+}
+
+async fn losses(client: &Client) -> Observed<BTreeSet<ShardRef>> {
+    match remembered_lists::read::<ShardRef>(client, LOSSES_KEY).await {
+        Ok(losses) => Observed::Known(losses.into_iter().collect()),
+        Err(error) => Observed::Unknown(chain(&error)),
     }
 }
 

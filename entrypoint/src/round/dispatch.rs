@@ -109,6 +109,7 @@ impl Task {
                 peers,
                 outside,
                 wanted_revision: wanted.revision,
+                deployment: wanted.deployment,
                 told: wanted.told,
                 full: wanted.full,
                 restoring,

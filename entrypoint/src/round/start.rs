@@ -37,6 +37,7 @@ impl Task {
             stop_budget,
             protection,
             wanted,
+            ecs,
             waiting_tasks,
             wakefulness,
             backup_store,
@@ -77,6 +78,7 @@ impl Task {
             qdrant.client().clone(),
             ledger.beside(),
             observer.prober().clone(),
+            ecs,
             config.heal,
             config.loss_timeout,
         );

@@ -34,6 +34,10 @@ use crate::store::records::Depth;
 /// Between two questions to a Qdrant that starts.
 const AGAIN: Duration = Duration::from_millis(50);
 
+/// Qdrant does not end while a frozen peer keeps a connection open. After this long it is killed; its log has
+/// every acknowledged write.
+const PEER_GRACE: Duration = Duration::from_secs(3);
+
 /// How the hand-over came to nothing.
 pub(crate) struct FailedHandOver {
     /// Why.
@@ -91,7 +95,10 @@ impl Task {
         self.controller.abort();
         self.backups = None;
         match way {
-            FinalBackupWay::Alone => self.make_final_backup_alone(began, &label, interval).await,
+            FinalBackupWay::Alone | FinalBackupWay::Unmoved => {
+                self.make_final_backup_alone(began, &label, interval, way)
+                    .await
+            }
             FinalBackupWay::Together => {
                 self.make_final_backup_together(began, &label, interval)
                     .await
@@ -104,14 +111,18 @@ impl Task {
         began: Instant,
         label: &DataLabel,
         interval: Interval,
+        way: FinalBackupWay,
     ) -> Option<FinalBackupResult> {
         let budget = self.stop_budget;
         tracing::info!(event = events::FINAL_BACKUP, "writes are shut out now");
         // It drops its clients' connections: what it acknowledged it has, and nothing else counts.
-        let grace = budget.grace(began.elapsed());
+        let grace = match self.disk.look().is_ok_and(|disk| disk.voters.len() > 1) {
+            true => budget.grace(began.elapsed()).min(PEER_GRACE),
+            false => budget.grace(began.elapsed()),
+        };
         let first = self.qdrant.stop(Signal::SIGINT, grace).await?;
         let left = budget.hand_over_left(began.elapsed());
-        let made = match timeout(left, self.apart(label, interval, left)).await {
+        let made = match timeout(left, self.apart(label, interval, way, left)).await {
             Ok(made) => made,
             Err(_) => Err("the time to SIGKILL leaves no more for it".to_owned()),
         };
@@ -141,6 +152,7 @@ impl Task {
         &mut self,
         label: &DataLabel,
         interval: Interval,
+        way: FinalBackupWay,
         left: Duration,
     ) -> Result<(BackupManifest, Result<SoleVoter, String>), String> {
         // Nobody else asks it, and every answer that is missed costs the backup.
@@ -164,7 +176,7 @@ impl Task {
                 peer,
                 party: &Party::from([(peer, ourselves)]),
                 board: &self.board,
-                alone: true,
+                way,
                 label,
                 repository: self.config.uses_repository(),
                 storage: self.config.qdrant.storage_path.clone(),

@@ -16,6 +16,7 @@ use planner::records::DataLabel;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::records::backup::{BackupManifest, BackupOrigin};
+use planner::shutdown::final_backup::FinalBackupWay;
 use planner::shutdown::final_backup::of_several::{
     ClosedNode, Participants, SharedBackupDecision, SharedBackupWaits, SharedShutdown,
 };
@@ -110,7 +111,9 @@ impl Task {
                     event = events::FINAL_BACKUP_WAITS,
                     "the only other one is dead, and all copies are here: the final backup is made alone"
                 );
-                let alone = self.make_final_backup_alone(began, label, interval).await;
+                let alone = self
+                    .make_final_backup_alone(began, label, interval, FinalBackupWay::Alone)
+                    .await;
                 return alone.map(|alone| FinalBackupResult {
                     stopped: better(first, Some(alone.stopped)),
                     ..alone
@@ -354,7 +357,7 @@ async fn make(making: Making) -> (Result<BackupManifest, String>, Failed) {
         peer: *peer,
         party: &making.party.peers,
         board: &making.board,
-        alone: false,
+        way: FinalBackupWay::Together,
         label: &making.label,
         repository: making.repository,
         storage: making.storage,

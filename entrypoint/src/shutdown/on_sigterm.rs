@@ -4,7 +4,7 @@
 //! While the others take over, the rounds go on without doing anything: the node report tells that
 //! we are ending, and where our Qdrant leads, the controller beside it goes on as well.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use planner::decision::Action;
@@ -15,6 +15,7 @@ use planner::shutdown::hand_over::{
 };
 use tokio::time::timeout;
 
+use crate::backup::retention_settings;
 use crate::config::RepairMode;
 use crate::decision_log;
 use crate::events;
@@ -39,14 +40,14 @@ impl Task {
     /// Ends in order: keep serving for `linger` while the copies are handed over, leave Raft, then ask Qdrant, then
     /// SIGKILL at the margin. Returns the exit code of the task: that of Qdrant; 0 when it was not running, or was
     /// killed where it stood still because the others list it no more, as it should be.
-    pub async fn stop(&mut self, began: Instant) -> i32 {
+    pub async fn stop(&mut self, began: Instant, why: &str) -> i32 {
         self.ending = true;
         // A stream that is open would hold up the end of Qdrant.
         self.calls.end();
         self.orders.end();
         self.board.send_modify(|board| {
             board.status.phase = "stopping".to_owned();
-            board.status.reason = "a signal asked the task to stop".to_owned();
+            board.status.reason = why.to_owned();
             board.status.since = Timestamp::now();
             board.status.ready = false;
             board.status.ready_reason = "stopping".to_owned();
@@ -120,6 +121,8 @@ impl Task {
     async fn hand_over(&mut self, began: Instant) -> Ended {
         let left = |began: Instant, task: &Self| task.stop_budget.hand_over_left(began.elapsed());
         let held = self.config.heal == RepairMode::DryRun || self.paused().await;
+        let backups = retention_settings(&self.config).is_some();
+        let half = self.stop_budget.hand_over_left(Duration::ZERO) / 2;
         let mut handover = HandOver::default();
         let mut last = None;
         while !left(began, self).is_zero() {
@@ -133,6 +136,7 @@ impl Task {
                 collections: &collections,
                 held,
                 lingers: !self.stop_budget.in_raft_left(began.elapsed()).is_zero(),
+                backup_is_due: backups && left(began, self) <= half,
                 passed: looked.passed,
             };
             let verdict = handover.verdict(&self.settings, look);
@@ -232,7 +236,10 @@ impl Task {
         if why == Some(&HandOverHopeless::NoPeer) {
             return;
         }
-        let expected = why.is_some_and(HandOverHopeless::is_the_end_of_all);
+        let (timed_out, expected) = (
+            why.is_none(),
+            why.is_some_and(HandOverHopeless::is_the_end_of_all),
+        );
         let why = why.map_or_else(|| "the time for it is over".to_owned(), ToString::to_string);
         let unread = match collections {
             Observed::Unknown(why) => Some(why.as_str()),
@@ -241,6 +248,14 @@ impl Task {
         let short = hand_over::short_shards(&self.settings, seen, collections);
         let shards: Vec<_> = short.iter().map(ShortShard::to_string).collect();
         let shards = shards.join(", ");
+        let last = short.iter().find(|short| short.elsewhere == 0);
+        if let Some(ShortShard { shard, .. }) = last.filter(|_| timed_out) {
+            tracing::error!(
+                event = events::FINAL_BACKUP_FAILED,
+                shards,
+                "The task stops with the only replica of shard {shard}; restore it from the newest backup"
+            );
+        }
         match expected {
             true => tracing::info!(event = events::HANDOVER_SHORT, shards, unread, "{why}"),
             false => tracing::warn!(event = events::HANDOVER_SHORT, shards, unread, "{why}"),

@@ -59,6 +59,7 @@ pub struct Sampler {
     disks: Disks,
     began: Instant,
     memory: Capacity,
+    mappings: Capacity,
     storage: Capacity,
     /// The kills that were counted first, and when their number last rose.
     killed: Option<(u64, Option<Instant>)>,
@@ -87,6 +88,7 @@ impl Sampler {
             disks: Disks::new(places),
             began: Instant::now(),
             memory: Capacity::default(),
+            mappings: Capacity::default(),
             storage: Capacity::default(),
             killed: None,
         }
@@ -97,15 +99,20 @@ impl Sampler {
         loop {
             crate::heap::give_back();
             let pid = self.board.borrow().status.child.get("pid").cloned();
+            let pid = pid.and_then(|pid| pid.as_u64());
             let vitals = Vitals {
                 memory: self.cgroup.memory(),
                 cpu: self.cgroup.cpu(),
                 disks: self.disks.look().await,
-                qdrant: pid.and_then(|pid| Process::look(pid.as_u64()?)),
+                qdrant: pid.and_then(Process::look),
                 network: Network::look(),
                 oom_kills: self.kills.oom_kills(),
             };
-            let alarms = self.alarms(&vitals);
+            let mut alarms = self.alarms(&vitals);
+            alarms.extend(
+                pid.and_then(process::mappings)
+                    .and_then(|level| self.mappings_alarm(level)),
+            );
             // Nobody waits for this: the next round says it.
             self.board.send_if_modified(|board| {
                 board.status.vitals = vitals;
@@ -163,6 +170,12 @@ impl Sampler {
         alarms
     }
 
+    fn mappings_alarm(&mut self, level: Level) -> Option<Raised> {
+        let text = "Qdrant uses 80 % of the memory mappings that vm.max_map_count allows: use fewer collections or shards, or add tasks";
+        let high = self.mappings.observe(self.began.elapsed(), level).high;
+        high.then(|| Raised::new(AlarmName::MemoryHigh, text))
+    }
+
     fn was_killed(&mut self, kills: Option<u64>) -> bool {
         let Some(kills) = kills else { return false };
         let (count, last) = self.killed.get_or_insert((kills, None));
@@ -195,6 +208,20 @@ fn temporary(config: &Config) -> PathBuf {
 mod tests {
     use super::*;
     use crate::http::control_port::tests::{board, config};
+
+    #[tokio::test]
+    async fn memory_mappings_are_counted_and_raise_an_alarm_near_their_limit() {
+        let own = process::mappings(std::process::id().into()).unwrap();
+        assert!(own.used > 3 && own.used < own.size, "{own:?}");
+        let mut sampler = Sampler::new(&config(&[]), watch::channel(board()).0);
+        let mut raised = |used| {
+            sampler
+                .mappings_alarm(Level { used, size: 65_530 })
+                .map(|alarm| alarm.name)
+        };
+        assert_eq!(raised(52_000), None);
+        assert_eq!(raised(53_000), Some(AlarmName::MemoryHigh));
+    }
 
     #[tokio::test]
     async fn disk_memory_and_kills_raise_their_alarms() {

@@ -1,7 +1,9 @@
 //! What `/proc` says of Qdrant's process and of this container's network.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 
+use planner::capacity::Level;
 use serde::{Deserialize, Serialize};
 
 /// Qdrant's process.
@@ -38,6 +40,19 @@ impl Process {
                 .map(|kilobytes| kilobytes.saturating_mul(1024)),
         })
     }
+}
+
+/// The memory mappings of a process, and `vm.max_map_count`, which Fargate fixes at 65,530.
+pub fn mappings(pid: u64) -> Option<Level> {
+    let maps = BufReader::new(fs::File::open(format!("/proc/{pid}/maps")).ok()?);
+    let mut lines = maps.split(b'\n');
+    let limit = fs::read_to_string("/proc/sys/vm/max_map_count").ok()?;
+    Some(Level {
+        used: lines
+            .try_fold(0, |count, line| line.map(|_| count + 1))
+            .ok()?,
+        size: limit.trim().parse().ok()?,
+    })
 }
 
 /// Bytes over all interfaces but the loopback.

@@ -7,12 +7,16 @@
 //! task that wakes after all writes its record again with its next heartbeat.
 //!
 //! The records cannot stay for ever, because a list of the store has a limited length.
+//!
+//! Before that the task itself is stopped, in case it is only frozen or cut off: with the templates' endless
+//! grace period ECS would never replace it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::destruction::Refused;
 use crate::ids::{PeerId, TaskId};
+use crate::names::ShardRef;
 use crate::observation::{Probe, Store};
 use crate::observed::Observed;
 use crate::records::{ClusterIdentity, MemberRecord};
@@ -94,6 +98,34 @@ pub fn may_remove_record(
     task: &TaskId,
     seen: RemovalEvidence<'_>,
 ) -> Result<(), Refused> {
+    is_gone(loss_timeout.saturating_mul(PATIENCE), task, seen)
+}
+
+/// May ECS be told to stop this task, which deletes its disk? `losses` are the shards that are recorded as lost.
+pub fn may_stop_task(
+    loss_timeout: Duration,
+    task: &TaskId,
+    seen: RemovalEvidence<'_>,
+    losses: &Observed<BTreeSet<ShardRef>>,
+) -> Result<(), Refused> {
+    is_gone(loss_timeout, task, seen)?;
+    let ours = seen.cluster_identity.known().and_then(Option::as_ref);
+    let ours = ours.map(|identity| &identity.generation);
+    let generation = seen.record.generation.as_ref();
+    let why = if seen.record.quarantined {
+        "it holds quarantined data"
+    } else if generation.is_some() && generation != ours {
+        "it belongs to an earlier generation, and may hold writes that this one lacks"
+    } else if !losses.known().is_some_and(BTreeSet::is_empty) {
+        "it may hold the only replica of a lost shard"
+    } else {
+        return Ok(());
+    };
+    Err(Refused(why.to_owned()))
+}
+
+/// Whether the task has been unreachable for `silence`, and is no peer of our cluster.
+fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Result<(), Refused> {
     fn known<'a, T>(what: &str, seen: &'a Observed<T>) -> Result<&'a T, Refused> {
         match seen {
             Observed::Known(seen) => Ok(seen),
@@ -130,7 +162,7 @@ pub fn may_remove_record(
     {
         return refuse("it belongs to a newer generation".to_owned());
     }
-    if seen.still < loss_timeout.saturating_mul(PATIENCE) {
+    if seen.still < silence {
         return refuse("it has not been silent for long enough".to_owned());
     }
     let listed = known("the peers of our Qdrant", seen.listed)?;

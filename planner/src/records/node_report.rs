@@ -21,6 +21,18 @@ pub struct WantedService {
     /// no room for one beside the tasks that run: one of them has to end first.
     #[serde(default)]
     pub full: bool,
+    /// Absent where the task role may not call `DescribeTasks`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deployments: Option<Deployments>,
+}
+
+/// The ids of two deployments of the service. They can differ although their revisions are the same.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Deployments {
+    /// The one that ECS rolls out.
+    pub primary: String,
+    /// The one that launched the task.
+    pub own: String,
 }
 
 /// How task scale-in protection stands for one task.

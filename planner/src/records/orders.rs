@@ -65,7 +65,7 @@ pub struct DrainOrder {
 pub enum DrainReason {
     /// There are more tasks than wanted.
     Surplus,
-    /// It is of another revision than the wanted one, and there is one more task than wanted.
+    /// It belongs to an earlier deployment, and there is one more task than wanted.
     Revision,
     /// ECS says that protected tasks block its deployment, and nothing newer is here.
     Blocked,
@@ -85,7 +85,7 @@ impl fmt::Display for DrainReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Surplus => "there are more tasks than wanted",
-            Self::Revision => "it is not of the wanted revision",
+            Self::Revision => "a newer deployment replaces it",
             Self::Blocked => "protected tasks block the deployment",
         })
     }

@@ -42,6 +42,8 @@ pub struct ClusterView {
 pub struct ServiceView {
     /// The wanted `family:revision`, when it is known.
     pub wanted_revision: Option<String>,
+    /// The id of the primary deployment, when it is known.
+    pub deployment: Option<String>,
     /// The number of tasks that are wanted was told by ECS itself. Otherwise it is what a configuration
     /// said when its task began, which nobody changes when the service is scaled.
     pub told: bool,
@@ -67,6 +69,19 @@ pub struct ServiceView {
     pub extra: ExtraCopies,
     /// The collections whose factor is the one that Qdrant told last, since it does not answer that now.
     pub remembered: BTreeSet<CollectionName>,
+}
+
+impl ServiceView {
+    /// Whether the primary deployment replaces this task; `None` while a revision is unknown.
+    pub fn is_outdated(&self, task: &NodeDetails) -> Option<bool> {
+        let other_revision = task.revision.as_ref()? != self.wanted_revision.as_ref()?;
+        let own = task
+            .wanted
+            .as_ref()
+            .and_then(|told| told.deployments.as_ref());
+        let ids = own.zip(self.deployment.as_ref());
+        Some(other_revision || ids.is_some_and(|(ids, primary)| ids.own != *primary))
+    }
 }
 
 /// A task that answers and is no peer.

@@ -7,7 +7,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use crate::ids::PeerId;
+use crate::ids::{PeerId, TaskId};
 use crate::names::ShardRef;
 use crate::records::{DrainOrder, Grant};
 use crate::repair::action::RepairAction;
@@ -39,6 +39,7 @@ pub struct ControllerMemory {
     wedged: Duration,
     surplus: Option<Duration>,
     blocked: Option<Duration>,
+    kept_by_ecs: Vec<TaskId>,
 }
 
 /// The permission that is out.
@@ -105,6 +106,9 @@ impl ControllerMemory {
         self.alive = alive;
         let more = view.limit().is_some_and(|limit| alive > limit);
         self.surplus = more.then(|| lasted(self.surplus, step));
+        if view.limit().is_some_and(|limit| view.peers.len() <= limit) {
+            self.kept_by_ecs.clear();
+        }
         self.observe_orders(step, view);
         let tried = self.tried();
         for (action, failures) in &mut self.failures {
@@ -222,6 +226,10 @@ impl ControllerMemory {
             self.fail(settings, &RepairAction::Grant(grant.clone()));
         }
         if let RepairAction::EndDrain(leaving) = &action {
+            if leaving.released && self.leaving().0 >= settings.release_timeout {
+                self.kept_by_ecs.retain(|task| *task != leaving.task);
+                self.kept_by_ecs.push(leaving.task.clone());
+            }
             let again = DrainOrder {
                 released: false,
                 ..leaving.clone()
@@ -308,6 +316,11 @@ impl ControllerMemory {
     pub fn leaving(&self) -> (Duration, Duration) {
         let leaving = self.leaving.as_ref();
         leaving.map_or_else(Default::default, |(_, age, unseen)| (*age, *unseen))
+    }
+
+    /// The tasks that ECS did not stop after their drain, the latest last, since there are too many tasks.
+    pub fn kept_by_ecs(&self) -> &[TaskId] {
+        &self.kept_by_ecs
     }
 
     /// For how long copies have been missing and nothing was under way for them.

@@ -17,7 +17,7 @@ use crate::observed::Observed;
 use crate::records::Stage;
 use crate::records::backup::missing::Missing;
 use crate::repair::cluster_view::{ClusterView, Collection};
-use crate::shutdown::hand_over::{Collections, HandOverHopeless};
+use crate::shutdown::hand_over::{Collections, HandOverHopeless, can_save_alone};
 
 /// What is known when the hand-over has come to nothing.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +43,8 @@ pub enum FinalBackupWay {
     Alone,
     /// With the others that end.
     Together,
+    /// By this task alone, while the only other one goes on. Collections that have moved there are recorded as missing.
+    Unmoved,
 }
 
 /// Why no final backup is made.
@@ -111,10 +113,16 @@ impl fmt::Display for NoFinalBackup {
 /// Why not.
 pub fn decide_final_backup(look: FinalBackupInput<'_>) -> Result<FinalBackupWay, NoFinalBackup> {
     let seen = look.seen;
+    let us = match &seen.child {
+        Child::Running(Observed::Known(qdrant)) => Some(qdrant.peer_id),
+        _ => seen.disk.peer_id,
+    };
+    let only_here = us.is_some_and(|us| can_save_alone(seen, look.collections, us));
     let ends = match look.futile {
         HandOverHopeless::NoPeer => false,
         // Nobody else has any of these, whoever goes on.
-        HandOverHopeless::OnlyCopies(_) => true,
+        HandOverHopeless::OnlyCopies(_) | HandOverHopeless::TooSlow => true,
+        HandOverHopeless::NoConsensus => only_here,
         other => other.is_the_end_of_all(),
     };
     let label = seen.disk.label.as_ref();
@@ -129,11 +137,9 @@ pub fn decide_final_backup(look: FinalBackupInput<'_>) -> Result<FinalBackupWay,
     let Some(label) = label.filter(|_| ends) else {
         return Err(NoFinalBackup::NotTheEnd);
     };
-    let us = match &seen.child {
-        Child::Running(Observed::Known(qdrant)) => Some(qdrant.peer_id),
-        Child::Running(Observed::Unknown(_)) => seen.disk.peer_id,
-        Child::Stopped | Child::Resting(_) => return Err(NoFinalBackup::NotTheEnd),
-    };
+    if !matches!(seen.child, Child::Running(_)) {
+        return Err(NoFinalBackup::NotTheEnd);
+    }
     if !look.backups {
         return Err(NoFinalBackup::Off);
     }
@@ -148,6 +154,7 @@ pub fn decide_final_backup(look: FinalBackupInput<'_>) -> Result<FinalBackupWay,
         (Err(NoFinalBackup::Empty), _) => return Err(NoFinalBackup::Empty),
         // Also who has no copy has a vote, and who has all of them may be seen so by itself alone.
         (_, HandOverHopeless::AllEnd) => FinalBackupWay::Together,
+        (Err(_), _) | (_, HandOverHopeless::NoConsensus) if only_here => FinalBackupWay::Unmoved,
         // It is asked again when nobody reaches it, and a Qdrant that knows nobody else disturbs nobody.
         (Ok(()), _) | (Err(NoFinalBackup::Unread(_)), HandOverHopeless::Alone) => {
             FinalBackupWay::Alone

@@ -17,7 +17,7 @@ use crate::names::{CollectionName, ShardRef};
 use crate::observation::{Child, Observation, Probe, Qdrant};
 use crate::observed::Observed;
 use crate::records::{NodeReport, NodeState, Stage};
-use crate::repair::cluster_view::Collection;
+use crate::repair::cluster_view::{Collection, Shard};
 use crate::settings::{ELECTION, Settings};
 
 /// What our own Qdrant says of all collections.
@@ -34,6 +34,8 @@ pub struct HandOverInput<'a> {
     pub held: bool,
     /// Clients are still answered here, and nothing is taken over meanwhile.
     pub lingers: bool,
+    /// Backups are on, and a final backup would need the time that is left.
+    pub backup_is_due: bool,
     /// The time since the last look.
     pub passed: Duration,
 }
@@ -69,6 +71,8 @@ pub enum HandOverHopeless {
     Held,
     /// These shards are here alone, and nobody takes them.
     OnlyCopies(BTreeSet<ShardRef>),
+    /// Collections that exist only here have not moved in time.
+    TooSlow,
 }
 
 impl fmt::Display for HandOverHopeless {
@@ -80,6 +84,9 @@ impl fmt::Display for HandOverHopeless {
             Self::AllEnd => f.write_str("every other member is being stopped too"),
             Self::NoConsensus => f.write_str("the cluster cannot decide anything"),
             Self::Held => f.write_str("the controller is paused, or only plans"),
+            Self::TooSlow => {
+                f.write_str("the only replicas have not moved in half of the stop timeout")
+            }
             Self::OnlyCopies(shards) => {
                 write!(f, "only copies are here, and nobody takes them:")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
@@ -180,6 +187,10 @@ fn decide_hand_over(settings: &Settings, look: HandOverInput<'_>) -> HandOverDec
     if look.held {
         return HandOverDecision::GiveUp(HandOverHopeless::Held);
     }
+    let saves = can_save_alone(seen, look.collections, us) && !is_half_moved(look.collections, us);
+    if look.backup_is_due && !look.lingers && saves {
+        return HandOverDecision::GiveUp(HandOverHopeless::TooSlow);
+    }
     let alone: Vec<ShortShard> = short_shards(settings, seen, look.collections)
         .into_iter()
         .filter(|short| short.elsewhere == 0)
@@ -193,11 +204,39 @@ fn decide_hand_over(settings: &Settings, look: HandOverInput<'_>) -> HandOverDec
     HandOverDecision::Wait
 }
 
+/// Whether the only Active replica of every shard of the collection is on this peer.
+pub fn is_only_on(collection: &Collection, peer: PeerId) -> bool {
+    let mut shards = collection.shards.values();
+    !collection.shards.is_empty() && shards.all(|shard| is_only_holder(shard, peer))
+}
+
+fn is_only_holder(shard: &Shard, peer: PeerId) -> bool {
+    let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
+    active.map(|(holder, _)| *holder).eq([peer])
+}
+
+/// Whether a backup of this peer alone saves a collection. Only with at most two voters: a majority without this
+/// peer would go on creating collections and backups, which this one would contradict.
+pub(crate) fn can_save_alone(seen: &Observation, collections: &Collections, us: PeerId) -> bool {
+    seen.disk.voters.len() <= 2 && known(collections).any(|collection| is_only_on(collection, us))
+}
+
+/// Whether a collection is partly here alone and partly elsewhere. Only the end of its move saves it.
+fn is_half_moved(collections: &Collections, us: PeerId) -> bool {
+    known(collections).any(|collection| {
+        let mut shards = collection.shards.values();
+        shards.any(|shard| is_only_holder(shard, us)) && !is_only_on(collection, us)
+    })
+}
+
+fn known(collections: &Collections) -> impl Iterator<Item = &Collection> {
+    let all = collections.known().into_iter().flatten();
+    all.filter_map(|(_, collection)| collection.known())
+}
+
 /// A copy on this peer is being brought to another.
 fn is_source(collections: &Collections, us: PeerId) -> bool {
-    let known = collections.known().into_iter().flatten();
-    let mut known = known.filter_map(|(_, there)| there.known());
-    known.any(|there| there.transfers.iter().any(|transfer| transfer.from == us))
+    known(collections).any(|there| there.transfers.iter().any(|transfer| transfer.from == us))
 }
 
 /// Every other peer that our Qdrant lists says that it is being stopped.

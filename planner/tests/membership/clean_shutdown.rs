@@ -535,7 +535,10 @@ fn a_final_backup_is_made_where_every_copy_is_and_nothing_else_speaks_against_it
             |w| *w == NoFinalBackup::NotTheEnd,
         ),
         (
-            |e| e.futile = HandOverHopeless::NoConsensus,
+            |e| {
+                e.futile = HandOverHopeless::NoConsensus;
+                e.scene.seen.disk.voters = [1, 2, 3].map(PeerId).into();
+            },
             |w| *w == NoFinalBackup::NotTheEnd,
         ),
         (
@@ -671,6 +674,34 @@ fn several_that_all_end_make_it_together_whoever_has_the_copies() {
         let mut ending = together(copies(&[1, 2]));
         change(&mut ending);
         assert_eq!(ending.wanted(), Err(why));
+    }
+}
+
+#[test]
+fn what_has_not_moved_in_time_is_backed_up_although_others_go_on() {
+    for futile in [
+        HandOverHopeless::TooSlow,
+        HandOverHopeless::NoConsensus,
+        HandOverHopeless::NobodyAnswers,
+    ] {
+        let mut ending = ending();
+        ending.futile = futile;
+        let (Observed::Known(all), Observed::Known(moved)) =
+            (&mut ending.collections, copies(&[2]))
+        else {
+            panic!("they are known")
+        };
+        all.extend(
+            moved
+                .into_values()
+                .map(|collection| ("moved".into(), collection)),
+        );
+        assert_eq!(ending.wanted(), Ok(FinalBackupWay::Unmoved));
+        ending.collections = copies(&[1, 2]);
+        assert!(
+            ending.wanted().is_err(),
+            "another peer has every replica too"
+        );
     }
 }
 

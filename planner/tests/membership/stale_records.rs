@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::membership::stale_records::{
-    HeartbeatWatch, PATIENCE, RemovalEvidence, may_remove_record,
+    HeartbeatWatch, PATIENCE, RemovalEvidence, may_remove_record, may_stop_task,
 };
+use planner::names::{ShardId, ShardRef};
 use planner::observation::{Generation, Probe, Store};
 use planner::observed::Observed;
 use planner::records::{
@@ -142,8 +143,8 @@ impl Case {
         }
     }
 
-    fn asked(&self) -> Result<(), String> {
-        let evidence = RemovalEvidence {
+    fn evidence(&self) -> RemovalEvidence<'_> {
+        RemovalEvidence {
             record: &self.record,
             still: self.still,
             store: &self.store,
@@ -151,8 +152,11 @@ impl Case {
             listed: &self.listed,
             commits: &self.commits,
             there: &self.there,
-        };
-        may_remove_record(LOSS, &task(), evidence).map_err(|why| why.0)
+        }
+    }
+
+    fn asked(&self) -> Result<(), String> {
+        may_remove_record(LOSS, &task(), self.evidence()).map_err(|why| why.0)
     }
 }
 
@@ -282,4 +286,36 @@ fn a_few_at_a_time_and_the_longest_silent_first() {
         .map(|(task, ..)| task)
         .collect();
     assert_eq!(first, [task(), "a".into()]);
+}
+
+#[test]
+fn an_unreachable_task_is_stopped_only_if_its_disk_holds_nothing_that_is_missing() {
+    let stops = |change: fn(&mut Case), losses| {
+        let mut case = Case::good();
+        case.still = LOSS;
+        change(&mut case);
+        if let Observed::Known(store) = &mut case.store {
+            store.members.insert(task(), case.record.clone());
+        }
+        may_stop_task(LOSS, &task(), case.evidence(), &losses).is_ok()
+    };
+    let none = || Observed::Known(BTreeSet::new());
+    assert!(stops(|_| (), none()));
+    let refusals: [fn(&mut Case); 6] = [
+        |case| case.still = LOSS - STEP,
+        |case| case.record.quarantined = true,
+        |case| case.record.generation = Some(generation(0)),
+        |case| case.record.peer_id = Some(PeerId(2)),
+        |case| case.there = answering("dead"),
+        |case| case.commits = Observed::Known(false),
+    ];
+    for (nth, change) in refusals.into_iter().enumerate() {
+        assert!(!stops(change, none()), "{nth}");
+    }
+    let lost = ShardRef {
+        collection: "c".into(),
+        shard: ShardId(0),
+    };
+    assert!(!stops(|_| (), Observed::Known([lost].into())));
+    assert!(!stops(|_| (), Observed::Unknown("timeout".to_owned())));
 }

@@ -1,7 +1,9 @@
 //! Whom ECS may end: the precondition of emptying a task, and what its copies may move onto.
 
 use planner::ids::{PeerId, TaskId};
-use planner::records::{DrainOrder, DrainReason, Grant, GrantKind, Protection};
+use planner::records::{
+    Deployments, DrainOrder, DrainReason, Grant, GrantKind, Protection, WantedService,
+};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::ClusterView;
 use planner::repair::guard::Refusal;
@@ -318,6 +320,77 @@ fn a_surplus_has_to_last_before_anybody_goes() {
         memory.observe(&settings, half, &view);
         assert_eq!(go(&memory, &view), expected, "{memory:?}");
     }
+}
+
+/// Five tasks of one revision, created in the order of their ids, where four are wanted.
+fn one_revision() -> ClusterView {
+    let mut view = good();
+    view.service.complete = true;
+    for (id, peer) in &mut view.peers {
+        peer.details.revision = Some("app:2".to_owned());
+        peer.details.created = Some(id.0);
+        peer.zone = None;
+    }
+    view
+}
+
+fn next_drain(memory: &mut ControllerMemory, view: &ClusterView) -> DrainOrder {
+    let settings = ControllerSettings::default();
+    for _ in 0..2 {
+        memory.observe(&settings, settings.backoff_longest, view);
+    }
+    let mut actions = plan_repairs(&settings, memory, view).actions.into_iter();
+    let order = actions.find_map(|planned| match planned.action {
+        RepairAction::Drain(order) => Some(order),
+        _ => None,
+    });
+    order.unwrap()
+}
+
+#[test]
+fn a_deployment_of_the_same_revision_replaces_the_tasks_of_other_deployments() {
+    let mut view = one_revision();
+    let next = |view: &ClusterView| next_drain(&mut ControllerMemory::default(), view);
+    assert_eq!(next(&view), leaving(FIVE, DrainReason::Surplus));
+    for (id, peer) in &mut view.peers {
+        let deployments = Deployments {
+            primary: "new".to_owned(),
+            own: if *id == FIVE { "new" } else { "old" }.to_owned(),
+        };
+        peer.details.wanted = Some(WantedService {
+            revision: "app:2".to_owned(),
+            tasks: 4,
+            full: false,
+            deployments: Some(deployments),
+        });
+    }
+    view.service.deployment = Some("new".to_owned());
+    assert_eq!(next(&view), leaving(FOUR, DrainReason::Revision));
+    let newcomer = RepairAction::Drain(leaving(FIVE, DrainReason::Revision));
+    assert_eq!(may(&view, newcomer), Err(Refusal::NoReason));
+    // A rollback makes the earlier deployment primary again.
+    view.service.deployment = Some("old".to_owned());
+    assert_eq!(next(&view), leaving(FIVE, DrainReason::Revision));
+}
+
+#[test]
+fn after_a_task_that_ecs_did_not_stop_every_other_is_tried_from_the_oldest_on() {
+    let (settings, mut memory) = (ControllerSettings::default(), ControllerMemory::default());
+    let view = one_revision();
+    let mut drained = Vec::new();
+    for _ in 0..6 {
+        let mut order = next_drain(&mut memory, &view);
+        drained.push(order.peer.0);
+        order.released = true;
+        let mut waiting = view.clone();
+        waiting.service.orders.leaving = Some(order.clone());
+        for _ in 0..2 {
+            memory.observe(&settings, settings.release_timeout, &waiting);
+        }
+        memory.begin(&settings, RepairAction::EndDrain(order));
+    }
+    // The controller runs on peer 1.
+    assert_eq!(drained, [5, 2, 3, 4, 1, 5]);
 }
 
 /// While all are of one revision ECS stops any that is not protected, as soon as one more than wanted

@@ -122,6 +122,14 @@ impl Agent {
         there.then(|| format!("http://{}/api/{id}", self.at))
     }
 
+    /// Lets this much time pass for every protection that is in force.
+    pub fn skip(&self, time: Duration) {
+        let now = Instant::now();
+        for until in lock(&self.shared.protected).values_mut() {
+            *until = now + until.saturating_duration_since(now).saturating_sub(time);
+        }
+    }
+
     /// Whether the task with this ARN is protected now.
     pub fn protects(&self, arn: &str) -> bool {
         self.shared.left(arn).is_some()

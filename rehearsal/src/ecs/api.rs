@@ -1,6 +1,7 @@
-//! The one call of the ECS API that a task makes, `DescribeServices`, and the task's credentials.
+//! The calls of the ECS API that a task makes, `DescribeServices`, `DescribeTasks` and `StopTask`, and the task's credentials.
 //! Owns: the answers. Must not: change the service, or verify a signature.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
@@ -22,6 +23,11 @@ use crate::lock;
 const CREDENTIALS: &str = "/credentials";
 /// What `X-Amz-Target` must say.
 const DESCRIBE: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
+const DESCRIBE_TASKS: &str = "AmazonEC2ContainerServiceV20141113.DescribeTasks";
+const STOP_TASK: &str = "AmazonEC2ContainerServiceV20141113.StopTask";
+
+/// Stops the task with this id; `None` if there is none.
+type StopTask = Box<dyn Fn(&str) -> Option<()> + Send>;
 
 /// How the API behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +45,8 @@ pub enum Mode {
 /// One deployment of the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deployment {
+    /// Its number.
+    pub id: u32,
     /// Revision of its task definition.
     pub revision: u32,
     /// How many it should have.
@@ -72,6 +80,10 @@ pub struct Api {
 struct Shared {
     mode: Mutex<Mode>,
     described: Mutex<Option<Description>>,
+    /// The deployment of each task, by its ARN.
+    launched: Mutex<HashMap<String, u32>>,
+    /// Without it the task role lacks that right.
+    stop_task: Mutex<Option<StopTask>>,
 }
 
 impl Api {
@@ -85,6 +97,8 @@ impl Api {
             shared: Arc::new(Shared {
                 mode: Mutex::new(Mode::Unreachable),
                 described: Mutex::default(),
+                launched: Mutex::default(),
+                stop_task: Mutex::default(),
             }),
             server: Mutex::default(),
         };
@@ -114,6 +128,14 @@ impl Api {
             })));
         }
         Ok(())
+    }
+
+    pub(super) fn launched(&self, arn: String, deployment: u32) {
+        lock(&self.shared.launched).insert(arn, deployment);
+    }
+
+    pub(super) fn on_stop_task(&self, stop: StopTask) {
+        *lock(&self.shared.stop_task) = Some(stop);
     }
 
     /// What it says from now on.
@@ -162,6 +184,9 @@ struct Asked {
     cluster: Option<String>,
     #[serde(default)]
     services: Vec<String>,
+    task: Option<String>,
+    #[serde(default)]
+    tasks: Vec<String>,
 }
 
 async fn call(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: String) -> Response {
@@ -173,13 +198,13 @@ async fn call(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Strin
         let body = json!({"__type": name, "message": why});
         (StatusCode::BAD_REQUEST, Json(body)).into_response()
     };
+    let target = header("x-amz-target").unwrap_or_default();
     match (mode, asked) {
         // A connection that was open before the listener closed.
         (Mode::Unreachable | Mode::Absent, _) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
-        _ if header("x-amz-target") != Some(DESCRIBE) => bad(
-            "UnknownOperationException",
-            "only DescribeServices is known here",
-        ),
+        _ if ![DESCRIBE, DESCRIBE_TASKS, STOP_TASK].contains(&target) => {
+            bad("UnknownOperationException", "this call is not simulated")
+        }
         _ if !signed || header("x-amz-date").is_none() => bad(
             "MissingAuthenticationTokenException",
             "the request is not signed",
@@ -189,6 +214,28 @@ async fn call(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Strin
             "the task role is not authorized to perform: ecs:DescribeServices",
         ),
         (Mode::Answers, Err(_)) => bad("SerializationException", "the body cannot be read"),
+        (Mode::Answers, Ok(asked)) if target == DESCRIBE_TASKS => {
+            let launched = lock(&shared.launched);
+            let task = |arn| {
+                Some(json!({"taskArn": arn, "startedBy": deployment_id(*launched.get(arn)?)}))
+            };
+            Json(json!({"tasks": asked.tasks.iter().filter_map(task).collect::<Vec<_>>()}))
+                .into_response()
+        }
+        (Mode::Answers, Ok(asked)) if target == STOP_TASK => match lock(&shared.stop_task).as_ref()
+        {
+            Some(stop) => match asked.task.and_then(|task| stop(&task)) {
+                Some(()) => Json(json!({"task": {"desiredStatus": "STOPPED"}})).into_response(),
+                None => bad(
+                    "InvalidParameterException",
+                    "The referenced task was not found.",
+                ),
+            },
+            None => bad(
+                "AccessDeniedException",
+                "the task role is not authorized to perform: ecs:StopTask",
+            ),
+        },
         (Mode::Answers, Ok(asked)) => match lock(&shared.described).as_ref() {
             Some(description) => Json(answer(description, &asked)).into_response(),
             None => bad("ClusterNotFoundException", "Cluster not found."),
@@ -222,6 +269,10 @@ fn answer(description: &Description, asked: &Asked) -> Value {
     json!({"services": services, "failures": failures})
 }
 
+fn deployment_id(number: u32) -> String {
+    format!("ecs-svc/{number:019}")
+}
+
 fn service(description: &Description) -> Value {
     let definition = |revision: u32| {
         let family = &description.service;
@@ -231,7 +282,7 @@ fn service(description: &Description) -> Value {
     let deployments = description.deployments.iter().enumerate();
     let deployments = deployments.map(|(at, deployment)| {
         json!({
-            "id": format!("ecs-svc/{:019}", deployment.revision),
+            "id": deployment_id(deployment.id),
             "status": if at == 0 { "PRIMARY" } else { "ACTIVE" },
             "taskDefinition": definition(deployment.revision),
             "desiredCount": deployment.desired,
@@ -276,7 +327,7 @@ mod tests {
             revision,
             desired,
             running: desired,
-            pending: 0,
+            ..Deployment::default()
         };
         Description {
             service: "qdrant".into(),

@@ -3,11 +3,12 @@
 //!
 //! After the Developer Guide: deployment-type-ecs (the percentages and their rounding, unhealthy
 //! tasks keep their revision), ecs_services (unhealthy tasks, surplus tasks at random),
-//! service-rebalancing, task-scale-in-protection.
+//! service-rebalancing, task-scale-in-protection, task-maintenance (a replacement runs, and need not be healthy,
+//! before a retired task is stopped).
 //!
 //! Where it says nothing, this takes what is worse for us: a task that is being stopped makes room for the
-//! next at once; protection does not save an unhealthy task, and is refused as soon as more tasks than
-//! desired would have it. Throttled launches and the circuit breaker are not modelled.
+//! next at once; protection saves neither an unhealthy nor a retired task, and is refused as soon as more tasks than
+//! desired would have it. Throttled launches are not modelled.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ pub struct Percent {
 pub struct Service {
     /// `desiredCount`.
     pub desired: usize,
-    /// Revision of the primary deployment.
+    /// The number of the primary deployment.
     pub primary: u32,
     /// Bounds of a deployment.
     pub percent: Percent,
@@ -61,14 +62,16 @@ pub enum Health {
 pub struct Seen {
     /// Task number.
     pub task: usize,
-    /// Revision of its task definition.
-    pub revision: u32,
+    /// The deployment that launched it. Two deployments can have the same task definition.
+    pub deployment: u32,
     /// Index of its zone.
     pub zone: usize,
     /// How it is.
     pub health: Health,
     /// Scale-in protection holds.
     pub protected: bool,
+    /// Fargate retires it.
+    pub retired: bool,
 }
 
 /// The service at one moment.
@@ -76,10 +79,10 @@ pub struct Seen {
 pub struct Snapshot {
     /// Its tasks.
     pub tasks: Vec<Seen>,
-    /// Revisions of tasks that were asked to stop or have ended so lately that their places are
+    /// Deployments of tasks that were asked to stop or have ended so lately that their places are
     /// not free yet.
     pub leaving: Vec<u32>,
-    /// Revisions, other than the primary one, of tasks that have failed and were not replaced yet.
+    /// Deployments, other than the primary one, of tasks that have failed and were not replaced yet.
     pub owed: Vec<u32>,
     /// Zones that take tasks now.
     pub zones: Vec<usize>,
@@ -94,6 +97,8 @@ pub enum Why {
     Deployment,
     /// There are more tasks than desired.
     Surplus,
+    /// Fargate retires it.
+    Retired,
 }
 
 impl std::fmt::Display for Why {
@@ -101,6 +106,7 @@ impl std::fmt::Display for Why {
         f.write_str(match self {
             Self::Unhealthy => "it is unhealthy",
             Self::Deployment => "the deployment goes on",
+            Self::Retired => "Fargate retires it",
             Self::Surplus => "more tasks run than desired",
         })
     }
@@ -109,10 +115,10 @@ impl std::fmt::Display for Why {
 /// One step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Start a task of this revision in this zone.
+    /// Start a task of this deployment in this zone.
     Launch {
-        /// Its revision.
-        revision: u32,
+        /// Its deployment.
+        deployment: u32,
         /// Its zone.
         zone: usize,
     },
@@ -131,6 +137,7 @@ pub fn next(service: &Service, snapshot: &Snapshot) -> Option<Step> {
     round
         .unhealthy()
         .or_else(|| round.above_ceiling())
+        .or_else(|| round.maintenance())
         .or_else(|| match round.old().next() {
             Some(_) => round.launch_owed(),
             None => None,
@@ -161,7 +168,7 @@ pub fn refuses(service: &Service, snapshot: &Snapshot, task: usize) -> bool {
         || snapshot
             .tasks
             .iter()
-            .any(|seen| seen.revision != service.primary);
+            .any(|seen| seen.deployment != service.primary);
     let others = snapshot.tasks.iter();
     let others = others.filter(|seen| seen.protected && seen.task != task);
     to_stop && others.count() + 1 > service.desired
@@ -179,7 +186,7 @@ impl<'a> Round<'a> {
 
     fn old(&self) -> impl Iterator<Item = &'a Seen> + use<'a> {
         let primary = self.service.primary;
-        self.tasks().filter(move |seen| seen.revision != primary)
+        self.tasks().filter(move |seen| seen.deployment != primary)
     }
 
     fn count(&self, health: Health) -> usize {
@@ -209,6 +216,21 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// One retired task at a time, and only while as many as desired are healthy.
+    fn maintenance(&self) -> Option<Step> {
+        let retired = self.tasks().find(|seen| seen.retired)?;
+        if self.count(Health::Healthy) < self.service.desired || !self.snapshot.leaving.is_empty() {
+            return None;
+        }
+        match self.snapshot.tasks.len() == self.service.desired && self.room() {
+            true => Some(Step::Launch {
+                deployment: self.service.primary,
+                zone: retired.zone,
+            }),
+            false => stop(vec![retired.task], Why::Retired),
+        }
+    }
+
     /// The desired count was lowered so far that no deployment could have so many tasks.
     fn above_ceiling(&self) -> Option<Step> {
         if self.snapshot.tasks.len() <= self.service.ceiling() {
@@ -220,25 +242,25 @@ impl<'a> Round<'a> {
             .or_else(|| self.crowded(self.tasks(), Why::Surplus))
     }
 
-    /// A task that failed during a deployment is replaced by one of its own revision.
+    /// A task that failed during a deployment is replaced by one of its own deployment.
     fn launch_owed(&self) -> Option<Step> {
-        let revision = *self.snapshot.owed.first()?;
+        let deployment = *self.snapshot.owed.first()?;
         let primary = self.service.primary;
         let done = self
             .tasks()
-            .filter(|seen| seen.revision == primary && seen.health == Health::Healthy);
+            .filter(|seen| seen.deployment == primary && seen.health == Health::Healthy);
         match self.room() && done.count() < self.service.desired {
-            true => self.launch_in_poorest(revision),
+            true => self.launch_in_poorest(deployment),
             false => None,
         }
     }
 
     fn launch(&self) -> Option<Step> {
         let primary = self.service.primary;
-        let counts = |seen: &&Seen| seen.revision == primary && seen.health != Health::Unhealthy;
+        let counts = |seen: &&Seen| seen.deployment == primary && seen.health != Health::Unhealthy;
         let there = self.tasks().filter(counts).count();
         let leaving = self.snapshot.leaving.iter();
-        let leaving = leaving.filter(|revision| **revision == primary).count();
+        let leaving = leaving.filter(|deployment| **deployment == primary).count();
         match there + leaving < self.service.desired && self.room() {
             true => self.launch_in_poorest(primary),
             false => None,
@@ -250,7 +272,7 @@ impl<'a> Round<'a> {
         let primary = self.service.primary;
         let done = self
             .tasks()
-            .filter(|seen| seen.revision == primary && seen.health == Health::Healthy);
+            .filter(|seen| seen.deployment == primary && seen.health == Health::Healthy);
         if done.count() >= self.service.desired {
             return self.crowded(self.old(), Why::Deployment);
         }
@@ -261,7 +283,7 @@ impl<'a> Round<'a> {
         // One that serves nobody is none the fewer, when its place is all that is missing.
         let arriving = self
             .tasks()
-            .any(|seen| seen.revision == primary && seen.health == Health::Pending);
+            .any(|seen| seen.deployment == primary && seen.health == Health::Pending);
         match arriving || self.room() {
             true => None,
             false => self.crowded(self.old().filter(|seen| !healthy(seen)), Why::Deployment),
@@ -311,11 +333,11 @@ impl<'a> Round<'a> {
         zones
     }
 
-    fn launch_in_poorest(&self, revision: u32) -> Option<Step> {
+    fn launch_in_poorest(&self, deployment: u32) -> Option<Step> {
         let zones = self.zones();
         let open = self.snapshot.zones.iter();
         let zone = *open.min_by_key(|zone| zones.get(zone).copied().unwrap_or(0))?;
-        Some(Step::Launch { revision, zone })
+        Some(Step::Launch { deployment, zone })
     }
 
     /// Stops one of these that is not protected, in the zone that has most tasks.

@@ -31,10 +31,11 @@ fn snapshot(letters: &str) -> Snapshot {
         };
         tasks.push(Seen {
             task,
-            revision: if "Oox".contains(letter) { 1 } else { 2 },
+            deployment: if "Oox".contains(letter) { 1 } else { 2 },
             zone: (task - 1) % 3,
             health,
             protected: false,
+            retired: false,
         });
     }
     Snapshot {
@@ -55,15 +56,16 @@ fn play(service: Service, begin: &str) -> (String, usize, usize) {
         fewest = fewest.min(healthy.count());
         most = most.max(world.tasks.len());
         match next(&service, &world) {
-            Some(Step::Launch { revision, zone }) => {
+            Some(Step::Launch { deployment, zone }) => {
                 number += 1;
                 moves.push('+');
                 world.tasks.push(Seen {
                     task: number,
-                    revision,
+                    deployment,
                     zone,
                     health: Health::Pending,
                     protected: false,
+                    retired: false,
                 });
             }
             Some(Step::Stop { candidates, .. }) => {
@@ -180,7 +182,7 @@ fn nothing_desired_stops_everything_healthy_or_not() {
 #[test]
 fn an_unhealthy_task_is_replaced_first_where_there_is_room() {
     let roomy = service(6, 100, 200);
-    let launch = |revision, zone| Some(Step::Launch { revision, zone });
+    let launch = |deployment, zone| Some(Step::Launch { deployment, zone });
     let stop = |candidates: &[usize]| {
         Some(Step::Stop {
             candidates: candidates.to_vec(),
@@ -223,7 +225,7 @@ fn an_old_task_that_failed_is_replaced_by_its_own_revision() {
     let rolling = service(6, 100, 117);
     let mut world = snapshot("OOOOOn");
     world.owed = vec![1];
-    let launch = |revision, zone| Some(Step::Launch { revision, zone });
+    let launch = |deployment, zone| Some(Step::Launch { deployment, zone });
     assert_eq!(next(&rolling, &world), launch(1, 0));
     world.leaving = vec![1];
     assert_eq!(next(&rolling, &world), None, "its place is not free yet");
@@ -244,7 +246,7 @@ fn zones_are_levelled_one_task_at_a_time_in_the_steady_state() {
         world
     };
     let launch = Step::Launch {
-        revision: 2,
+        deployment: 2,
         zone: 2,
     };
     let uneven = [0, 0, 0, 1, 1, 1];
@@ -276,4 +278,24 @@ fn zones_are_levelled_one_task_at_a_time_in_the_steady_state() {
     let mut closed = place(&uneven, 6);
     closed.zones = vec![0, 1];
     assert_eq!(next(&level, &closed), None);
+}
+
+#[test]
+fn a_retired_task_is_stopped_despite_protection_once_its_replacement_runs() {
+    let step = |letters| {
+        let mut world = snapshot(letters);
+        world.tasks[1].retired = true;
+        next(&service(3, 100, 134), &world)
+    };
+    let launch = Step::Launch {
+        deployment: 2,
+        zone: 1,
+    };
+    assert_eq!(step("N!N!N!"), Some(launch));
+    let stop = Step::Stop {
+        candidates: vec![2],
+        why: Why::Retired,
+    };
+    assert_eq!(step("N!N!N!n"), Some(stop));
+    assert_eq!(step("N!N!n"), None);
 }

@@ -17,16 +17,16 @@ use crate::timeline::Kind;
 use crate::timing;
 
 impl Shared {
-    /// Starts a task of this revision in this zone.
-    pub(super) async fn launch(self: &Arc<Self>, revision: u32, zone: usize) -> Result<()> {
-        let task = Arc::new(self.design(revision, zone)?);
+    /// Starts a task of this deployment in this zone.
+    pub(super) async fn launch(self: &Arc<Self>, deployment: u32, zone: usize) -> Result<()> {
+        let task = Arc::new(self.design(deployment, zone)?);
         std::fs::create_dir_all(task.disk.join("storage")).context("make a disk")?;
         std::fs::create_dir_all(task.disk.join("config")).context("make a disk")?;
         lock(&self.state).tasks.push(task.clone());
         self.names.register(&task.id, task.address);
-        let of = match revision {
+        let of = match task.revision {
             1 => String::new(),
-            _ => format!(" of revision {revision}"),
+            revision => format!(" of revision {revision}"),
         };
         let text = format!("launched{of} in zone {} at {}", task.zone, task.address);
         self.timeline.push(Kind::Ecs, &[task.number], text);
@@ -36,8 +36,9 @@ impl Shared {
     }
 
     /// Everything about a new task that is decided before it exists.
-    fn design(&self, revision: u32, zone: usize) -> Result<Task> {
+    fn design(&self, deployment: u32, zone: usize) -> Result<Task> {
         let mut state = lock(&self.state);
+        let revision = state.revision_of(deployment);
         let number = state.tasks.len() + 1;
         let id: String = (0..32)
             .map(|_| format!("{:x}", state.random.random_range(0..16u8)))
@@ -68,6 +69,7 @@ impl Shared {
         };
         let short = metadata::docker_id(&document);
         let agent = self.agent.publish(&short, &metadata::task_arn(&id));
+        self.api.launched(metadata::task_arn(&id), deployment);
         let uri = self.metadata.publish(document);
         let disk = self.definition.folder.join(format!("t{number}"));
         let made = state.revision(revision);
@@ -102,6 +104,7 @@ impl Shared {
             number,
             id,
             revision,
+            deployment,
             zone: letter,
             address,
             log: self.definition.folder.join(format!("t{number}.log")),

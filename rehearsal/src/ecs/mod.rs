@@ -16,6 +16,7 @@ mod launch;
 pub mod metadata;
 pub mod network;
 pub mod process;
+pub mod rollback;
 mod scheduler;
 pub mod task;
 
@@ -63,6 +64,8 @@ pub struct Policy {
     pub grace: Duration,
     /// `stopTimeout` of the container.
     pub stop: Duration,
+    /// When a deployment is taken back.
+    pub rollback: rollback::Rollback,
     /// How the agent endpoint behaves at first.
     pub agent: agent::Mode,
     /// How the ECS API behaves at first.
@@ -136,9 +139,14 @@ struct State {
     tasks: Vec<Arc<Task>>,
     /// Revision 1, 2, …
     revisions: Vec<Revision>,
+    /// The revision of deployment 1, 2, …
+    deployments: Vec<u32>,
+    /// The number of the primary deployment.
     primary: u32,
+    /// The tasks that Fargate retires.
+    retired: BTreeSet<usize>,
     policy: Policy,
-    /// Revisions of failed tasks of other deployments than the primary one.
+    /// The deployments, other than the primary one, of failed tasks.
     owed: Vec<u32>,
     /// Zones that take no tasks.
     shut: BTreeSet<usize>,
@@ -171,7 +179,9 @@ impl Ecs {
             closed: false,
             tasks: Vec::new(),
             revisions: vec![first],
+            deployments: vec![1],
             primary: 1,
+            retired: BTreeSet::new(),
             policy,
             owed: Vec::new(),
             shut: BTreeSet::new(),
@@ -232,14 +242,57 @@ impl Ecs {
         let text = format!("revision {revision} is rolled out");
         self.shared.timeline.push(Kind::Ecs, &[], text);
         let mut state = lock(&self.shared.state);
-        state.primary = revision;
-        state.owed.retain(|owed| *owed != revision);
+        let running = state.tasks.iter().filter(|task| task.ended().is_none());
+        let active = running.filter(|task| task.revision == revision);
+        let active = active.map(|task| task.deployment).max();
+        let primary = active.unwrap_or_else(|| state.new_deployment(revision));
+        state.primary = primary;
+        state.owed.retain(|owed| *owed != primary);
         drop(state);
         self.shared.wake.notify_one();
     }
 
+    /// Replaces all tasks by new ones of the same revision, as `--force-new-deployment` does.
+    pub fn force_deployment(&self) {
+        self.shared
+            .timeline
+            .push(Kind::Ecs, &[], "a new deployment is forced");
+        let mut state = lock(&self.shared.state);
+        let revision = state.revision_of(state.primary);
+        state.primary = state.new_deployment(revision);
+        drop(state);
+        self.shared.wake.notify_one();
+    }
+
+    /// Fargate retires every running task, one after the other.
+    pub fn retire_all(&self) {
+        self.shared
+            .timeline
+            .push(Kind::Ecs, &[], "Fargate retires all tasks");
+        let running = self.running();
+        lock(&self.shared.state)
+            .retired
+            .extend(running.iter().map(|task| task.number));
+        self.shared.wake.notify_one();
+    }
+
+    /// From now on the task role may call `StopTask`.
+    pub fn permit_stop_task(&self) {
+        let shared = Arc::downgrade(&self.shared);
+        self.shared.api.on_stop_task(Box::new(move |id| {
+            let shared = shared.upgrade()?;
+            let tasks = lock(&shared.state).tasks.clone();
+            let task = tasks.iter().find(|task| task.id == id)?;
+            if task.ended().is_none() {
+                shared.failed(task);
+                shared.stop(task, "another task called StopTask");
+            }
+            Some(())
+        }));
+    }
+
     /// Whether the service is in its steady state: as many tasks as desired, all of the primary
-    /// revision and healthy, and none that is being stopped.
+    /// deployment and healthy, and none that is retired or being stopped.
     ///
     /// # Errors
     /// What is not so yet.
@@ -250,11 +303,6 @@ impl Ecs {
     /// How many tasks are wanted.
     pub fn desired(&self) -> usize {
         lock(&self.shared.state).desired
-    }
-
-    /// The primary revision.
-    pub fn primary(&self) -> u32 {
-        lock(&self.shared.state).primary
     }
 
     /// Changes how the service is run; not the agent endpoint or the API.
@@ -406,7 +454,17 @@ impl Drop for Ecs {
 impl State {
     /// The primary revision.
     fn current(&self) -> Revision {
-        self.revision(self.primary)
+        self.revision(self.revision_of(self.primary))
+    }
+
+    fn revision_of(&self, deployment: u32) -> u32 {
+        let at = (deployment as usize).saturating_sub(1);
+        self.deployments.get(at).copied().unwrap_or_default()
+    }
+
+    fn new_deployment(&mut self, revision: u32) -> u32 {
+        self.deployments.push(revision);
+        u32::try_from(self.deployments.len()).unwrap_or(u32::MAX)
     }
 
     fn revision(&self, number: u32) -> Revision {

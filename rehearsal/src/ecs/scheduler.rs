@@ -10,7 +10,7 @@ use super::agent::Blocks;
 use super::api::{Deployment, Description};
 use super::deployment::{self, Health, Seen, Service, Snapshot, Step, Why};
 use super::task::Task;
-use super::{Shared, State, metadata};
+use super::{Shared, State, metadata, rollback};
 use crate::lock;
 use crate::timeline::Kind;
 use crate::timing;
@@ -19,7 +19,9 @@ use crate::timing;
 pub(super) async fn schedule(shared: Arc<Shared>) {
     let mut blocked = false;
     let mut deploying = false;
+    let mut watch = rollback::Watch::default();
     loop {
+        shared.roll_back_if_failed(&mut watch);
         while let Some(step) = shared.next() {
             if let Err(error) = shared.take(step).await {
                 let text = format!("cannot launch a task: {error:#}");
@@ -41,10 +43,10 @@ pub(super) async fn schedule(shared: Arc<Shared>) {
         let old = snapshot
             .tasks
             .iter()
-            .any(|seen| seen.revision != service.primary);
+            .any(|seen| seen.deployment != service.primary);
         if deploying && !old && shared.steady().is_ok() {
             deploying = false;
-            let text = format!("revision {} is deployed", service.primary);
+            let text = format!("deployment {} is complete", service.primary);
             shared.timeline.push(Kind::Ecs, &[], text);
         }
         deploying |= old;
@@ -56,6 +58,27 @@ pub(super) async fn schedule(shared: Arc<Shared>) {
 }
 
 impl Shared {
+    fn roll_back_if_failed(&self, watch: &mut rollback::Watch) {
+        let (service, snapshot) = self.look();
+        let mut state = lock(&self.state);
+        let own = state
+            .tasks
+            .iter()
+            .filter(|task| task.deployment == service.primary);
+        let failures = own
+            .filter(|task| task.ended().is_some() && task.stopping().is_none())
+            .count();
+        if let Some(earlier) = watch.observe(state.policy.rollback, &service, &snapshot, failures) {
+            state.primary = earlier;
+            state.owed.retain(|owed| *owed != earlier);
+            self.timeline.push(
+                Kind::Ecs,
+                &[],
+                "the deployment has failed and is rolled back",
+            );
+        }
+    }
+
     fn next(&self) -> Option<Step> {
         if lock(&self.state).closed {
             return None;
@@ -66,9 +89,9 @@ impl Shared {
 
     async fn take(self: &Arc<Self>, step: Step) -> anyhow::Result<()> {
         match step {
-            Step::Launch { revision, zone } => {
-                lock(&self.state).replace_failed(revision);
-                self.launch(revision, zone).await
+            Step::Launch { deployment, zone } => {
+                lock(&self.state).replace_failed(deployment);
+                self.launch(deployment, zone).await
             }
             Step::Stop { candidates, why } => {
                 let drawn = {
@@ -108,13 +131,14 @@ impl Shared {
             match left {
                 None => snapshot.tasks.push(Seen {
                     task: task.number,
-                    revision: task.revision,
+                    deployment: task.deployment,
                     zone: self.zone(&task.zone).unwrap_or(0),
                     health: task.health(grace),
                     protected: self.agent.protects(&metadata::task_arn(&task.id)),
+                    retired: state.retired.contains(&task.number),
                 }),
                 Some(left) if left.elapsed() < timing::REPLACE => {
-                    snapshot.leaving.push(task.revision);
+                    snapshot.leaving.push(task.deployment);
                 }
                 Some(_) => {}
             }
@@ -122,7 +146,7 @@ impl Shared {
         let done = snapshot
             .tasks
             .iter()
-            .filter(|seen| seen.revision == service.primary && seen.health == Health::Healthy);
+            .filter(|seen| seen.deployment == service.primary && seen.health == Health::Healthy);
         if done.count() >= service.desired {
             state.owed.clear();
         }
@@ -138,8 +162,14 @@ impl Shared {
             return Err(format!("{there} tasks, {desired} desired"));
         }
         for seen in &snapshot.tasks {
-            if seen.revision != service.primary {
-                return Err(format!("t{} is of revision {}", seen.task, seen.revision));
+            if seen.deployment != service.primary {
+                return Err(format!(
+                    "t{} is of deployment {}",
+                    seen.task, seen.deployment
+                ));
+            }
+            if seen.retired {
+                return Err(format!("t{} is retired", seen.task));
             }
             if seen.health != Health::Healthy {
                 return Err(format!("t{} is {:?}", seen.task, seen.health));
@@ -154,18 +184,19 @@ impl Shared {
     }
 
     fn description(&self, service: &Service, snapshot: &Snapshot) -> Description {
-        let mut revisions: Vec<u32> = snapshot.tasks.iter().map(|seen| seen.revision).collect();
-        revisions.sort_unstable_by(|a, b| b.cmp(a));
-        revisions.dedup();
-        revisions.retain(|revision| *revision != service.primary);
-        revisions.insert(0, service.primary);
-        let deployment = |revision: u32| {
+        let mut deployments: Vec<u32> = snapshot.tasks.iter().map(|seen| seen.deployment).collect();
+        deployments.sort_unstable_by(|a, b| b.cmp(a));
+        deployments.dedup();
+        deployments.retain(|deployment| *deployment != service.primary);
+        deployments.insert(0, service.primary);
+        let describe = |deployment: u32| {
             let tasks = snapshot.tasks.iter();
-            let running = tasks.filter(|seen| seen.revision == revision).count();
+            let running = tasks.filter(|seen| seen.deployment == deployment).count();
             let pending = 0;
             Deployment {
-                revision,
-                desired: match revision == service.primary {
+                id: deployment,
+                revision: lock(&self.state).revision_of(deployment),
+                desired: match deployment == service.primary {
                     true => service.desired,
                     false => running + pending,
                 },
@@ -177,15 +208,15 @@ impl Shared {
             service: self.definition.service.clone(),
             desired: service.desired,
             percent: service.percent,
-            deployments: revisions.into_iter().map(deployment).collect(),
+            deployments: deployments.into_iter().map(describe).collect(),
         }
     }
 
-    /// A task of an older deployment failed: one of its own revision is to replace it.
+    /// A task of an older deployment failed: one of its own deployment is to replace it.
     pub(super) fn failed(&self, task: &Task) {
         let mut state = lock(&self.state);
-        if task.revision != state.primary && task.stopping().is_none() {
-            state.owed.push(task.revision);
+        if task.deployment != state.primary && task.stopping().is_none() {
+            state.owed.push(task.deployment);
         }
     }
 
@@ -220,9 +251,9 @@ impl Shared {
 }
 
 impl State {
-    /// A task of this revision is launched: one that failed is owed no longer.
-    fn replace_failed(&mut self, revision: u32) {
-        if let Some(at) = self.owed.iter().position(|owed| *owed == revision) {
+    /// A task of this deployment is launched: one that failed is owed no longer.
+    fn replace_failed(&mut self, deployment: u32) {
+        if let Some(at) = self.owed.iter().position(|owed| *owed == deployment) {
             self.owed.remove(at);
         }
     }

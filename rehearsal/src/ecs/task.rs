@@ -36,6 +36,8 @@ pub struct Task {
     pub id: String,
     /// Revision of its task definition.
     pub revision: u32,
+    /// The deployment that launched it.
+    pub deployment: u32,
     /// Its zone.
     pub zone: String,
     /// Its own loopback address.

@@ -16,6 +16,7 @@ mod crash_loop_everywhere;
 mod crash_loop_one;
 mod daily_shutdown;
 mod dead_during_transfer;
+mod deployments;
 mod diverged;
 mod dns_and_store_out;
 mod dns_empty;
@@ -165,6 +166,7 @@ pub const ALL: &[&Scenario] = &[
     &rollout_without_protection::SCENARIO,
     &rollout_bad_image::SCENARIO,
     &rollback::SCENARIO,
+    &deployments::SCENARIO,
     &two_versions::SCENARIO,
     &released::SCENARIO,
     &scale_to_zero::SCENARIO,

@@ -1,4 +1,4 @@
-//! Proves that a task whose Qdrant hangs for good says that it is not ready, is replaced, and takes nothing with it.
+//! Proves that a task whose Qdrant hangs for good says that it is not ready, ends by itself, and takes nothing with it.
 
 use nix::sys::signal::Signal;
 
@@ -8,12 +8,15 @@ use super::repairing::{begin, end, setup_of_several};
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
     name: "qdrant-hangs",
-    about: "one Qdrant hangs for good: its task says 503 by the controller's permission",
+    about: "one Qdrant hangs for good: its task ends by the controller's permission",
     cases: &[Case {
         name: "",
         setup: |setup| {
             setup_of_several(setup);
-            setup.allowed.events.extend(["alarm", "qdrant.*"]);
+            setup
+                .allowed
+                .events
+                .extend(["alarm", "qdrant.*", "handover.short"]);
         },
         run: |world| Box::pin(run(world)),
     }],
@@ -40,8 +43,10 @@ async fn run(world: &World) -> Result<(), Failure> {
         (!status.ready).then_some(status.ready_reason)
     };
     world.step(world.aim("it is not ready", UNREADY, unready).await?);
+    world
+        .aim("its end", timing::STOP * 2, || hung.ended())
+        .await?;
     let since = world.timeline.now();
-    world.kill(&hung, "ECS replaces what is not ready").await?;
     world.repaired("a Qdrant hung", since, world.size()).await?;
     end(world, points).await
 }

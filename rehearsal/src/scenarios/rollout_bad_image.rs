@@ -1,5 +1,5 @@
 //! Proves that a bad revision costs nothing but its own tasks: they end at once, or never become
-//! ready, and are taken back; the old ones have lost nothing.
+//! ready, and ECS takes them back; the old ones have lost nothing.
 
 use super::prelude::*;
 use super::rolling::{Points, begin, end, of_revision, setup};
@@ -12,7 +12,10 @@ pub const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "ends-at-once",
-            setup: |world| setup(world, 100, 117),
+            setup: |world| {
+                setup(world, 100, 117);
+                world.policy.rollback.failures = Some(5);
+            },
             run: |world| Box::pin(ends_at_once(world)),
         },
         Case {
@@ -23,13 +26,12 @@ pub const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// From the launch of a task to the scheduler's verdict that it is unhealthy. Longer than an
-/// ordinary start, far shorter than what is advised.
-const GRACE: Duration = Duration::from_secs(20);
+/// For how long a new task may be unready. Longer than an ordinary start, far shorter than in the template.
+const UNREADY: Duration = Duration::from_secs(20);
 
 fn unready(world: &mut Setup, minimum: usize, maximum: usize) {
     setup(world, minimum, maximum);
-    world.policy.grace = GRACE;
+    world.policy.rollback.unready = Some(UNREADY);
     // What is started in Qdrant's place does not say which Qdrant it is.
     world.allowed.events.push("qdrant.build");
 }
@@ -39,7 +41,7 @@ async fn ends_at_once(world: &World) -> Result<(), Failure> {
         program: Some("/bin/false".into()),
         ..Change::default()
     };
-    run(world, bad, 5).await
+    run(world, bad).await
 }
 
 async fn never_ready(world: &World) -> Result<(), Failure> {
@@ -48,32 +50,27 @@ async fn never_ready(world: &World) -> Result<(), Failure> {
         env: no_qdrant.into(),
         ..Change::default()
     };
-    run(world, bad, 2).await
+    run(world, bad).await
 }
 
-/// Rolls it out, waits for so many launches of it, and goes back.
-async fn run(world: &World, bad: Change, launches: usize) -> Result<(), Failure> {
+/// Rolls it out, and waits until ECS has gone back by itself.
+async fn run(world: &World, bad: Change) -> Result<(), Failure> {
     let points = begin(world).await?;
     let begun = world.rolls("a bad revision was rolled out and taken back")?;
     world.fault(&[], "a revision that does not run");
     let revision = world.ecs.deploy(bad);
-    let bound = (GRACE + timing::ROLL) * 2;
-    let of = |wanted: u32| {
-        let tasks = world.ecs.tasks();
-        tasks
-            .into_iter()
-            .filter(move |task| task.revision == wanted)
+    // With the template's patience this is 15 minutes.
+    let bound = Duration::from_secs(15 * 60) / crate::template::PATIENCE;
+    let rolled_back = |_: &_| {
+        let mut tasks = world.ecs.tasks().into_iter();
+        let launched = tasks.any(|task| task.revision == revision);
+        launched
+            .then(|| world.ecs.steady())
+            .ok_or("no task of it was launched")?
     };
-    let launched = || match of(revision).count() {
-        count if count >= launches => Ok(()),
-        count => Err(format!("{count} launches")),
-    };
-    world
-        .until("launches of the bad revision", bound, |_| launched())
-        .await?;
+    world.until("the rollback", bound, rolled_back).await?;
     points.more(world, 100).await?;
     kept(world, &points).await?;
-    world.ecs.roll_out(1);
     world.rolled(begun, world.size()).await?;
     of_revision(world, 1)?;
     end(world, points).await

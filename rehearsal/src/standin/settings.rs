@@ -44,6 +44,8 @@ pub struct Settings {
     pub tick: Duration,
     /// How long the copying of a shard takes.
     pub transfer: Duration,
+    /// Transfers from this node never end, as if the shard were very large.
+    pub endless_transfers: bool,
     /// It asks for a copy of what is Dead here, unless its limit of incoming transfers is 0.
     pub recovers: bool,
     /// Whether it has the patch `write-fence`.
@@ -188,6 +190,7 @@ pub fn parse(
         snapshots: snapshots.into(),
         tick: Duration::from_millis(tick.max(1)),
         transfer: Duration::from_millis(read(env, "STANDIN_TRANSFER_MS", 200)?),
+        endless_transfers: read(env, "STANDIN_ENDLESS_TRANSFERS", false)?,
         recovers: read(
             env,
             "QDRANT__STORAGE__PERFORMANCE__INCOMING_SHARD_TRANSFERS_LIMIT",

@@ -105,13 +105,11 @@ pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) 
 
 /// Why this task goes, as things are now. On a revision that nobody knows nobody goes.
 fn reason(view: &ClusterView, leaving: &DrainOrder, there: &Peer) -> Result<(), Refusal> {
-    let wanted = view.service.wanted_revision.as_ref();
-    let (Some(wanted), Some(own)) = (wanted, there.details.revision.as_ref()) else {
-        return Err(Refusal::NoReason);
-    };
+    let outdated = view.service.is_outdated(&there.details);
+    let outdated = outdated.ok_or(Refusal::NoReason)?;
     let holds = match leaving.why {
-        DrainReason::Revision => own != wanted,
-        DrainReason::Surplus => own == wanted,
+        DrainReason::Revision => outdated,
+        DrainReason::Surplus => !outdated,
         DrainReason::Blocked => blocks(view, there),
     };
     match holds && enough_stay(view, leaving) {
@@ -125,7 +123,7 @@ fn reason(view: &ClusterView, leaving: &DrainOrder, there: &Peer) -> Result<(), 
 /// wanted, no task of that one can be in the way.
 pub(crate) fn blocks(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
-    let old = peer.details.revision != service.wanted_revision;
+    let old = service.is_outdated(&peer.details) == Some(true);
     let refused = peer.details.protection == Some(Protection::Blocked);
     (service.full && old) || (refused && (old || !service.told))
 }
@@ -183,9 +181,8 @@ pub(crate) fn baseless(
         }
         _ => {}
     }
-    let (own, wanted) = (&there.details.revision, &view.service.wanted_revision);
-    let known = own.is_some() && wanted.is_some();
-    let reverted = known && leaving.why == DrainReason::Revision && own == wanted;
+    let current = view.service.is_outdated(&there.details) == Some(false);
+    let reverted = current && leaving.why == DrainReason::Revision;
     // Unknown ends nothing that was begun upon knowledge, unless too few would be left.
     let unknown = view.limit().is_none() && leaving.why != DrainReason::Blocked;
     let stands = !reverted && (unknown || enough_stay(view, leaving));

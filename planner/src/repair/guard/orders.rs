@@ -142,15 +142,15 @@ fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usiz
 }
 
 /// Whether ECS might stop this task, once it is healthy, rather than one that it can spare: all are of
-/// the wanted revision, so it takes any that is not protected, and while as many as are wanted are
+/// the primary deployment, so it takes any that is not protected, and while as many as are wanted are
 /// protected that is the newcomer. It would be started and stopped for ever.
 fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
-    let Some(wanted) = &service.wanted_revision else {
+    if service.wanted_revision.is_none() {
         return false;
-    };
-    let mut revisions = view.peers.values().map(|peer| &peer.details.revision);
-    let old = revisions.any(|revision| revision.as_ref().is_some_and(|own| own != wanted));
+    }
+    let mut peers = view.peers.values();
+    let old = peers.any(|peer| service.is_outdated(&peer.details) == Some(true));
     // Where nobody is protected readiness alone paces ECS.
     let protects = view.peers.values().any(Peer::is_protected);
     let safe = peer.is_protected()

@@ -34,14 +34,14 @@ pub(crate) fn follow_drain_order(round: &mut PlanBuilder<'_>) -> bool {
     end.is_some_and(|purpose| round.offer(RepairAction::EndDrain(leaving), purpose))
 }
 
-/// Empties one task: of another revision than the wanted one, or the youngest of too many, from the
-/// fullest zone; or one of those that block a deployment. The controller's own comes last.
+/// Drains one task of the fullest zone: of an earlier deployment, one of too many, or one that blocks a
+/// deployment. The controller's own comes last, except for those that ECS did not stop after their drain.
 pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     let service = &view.service;
-    let Some(wanted) = service.wanted_revision.as_ref() else {
+    if service.wanted_revision.is_none() {
         return false;
-    };
+    }
     if !service.complete || service.orders.leaving.is_some() || service.orders_unread.is_some() {
         return false;
     }
@@ -52,7 +52,7 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
         .map(|(id, p)| (*id, p))
         .collect();
     let live = view.peers.values().filter(|p| p.stays()).count();
-    let old = |p: &Peer| p.details.revision.as_ref() != Some(wanted);
+    let old = |p: &Peer| service.is_outdated(&p.details) == Some(true);
     let too_many = view.limit().is_some_and(|limit| live > limit);
     let any_old = staying.iter().any(|(_, p)| old(p));
     let (why, candidates): (_, Vec<_>) = if too_many && any_old {
@@ -67,7 +67,7 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
             return false;
         }
         (DrainReason::Surplus, staying)
-    } else if successor_comes(view, wanted) {
+    } else if successor_comes(view) {
         if staying.iter().any(|(_, p)| blocks(view, p)) {
             round.wait(Waiting::Successor);
         }
@@ -91,15 +91,22 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
     for peer in view.peers.values().filter(|peer| peer.stays()) {
         *zones.entry(peer.zone.as_ref()).or_default() += 1;
     }
+    // After a scale-in ECS stops any task, and the youngest holds least. If it has started one more by itself, as
+    // when Fargate retires tasks, or has kept a drained one, it wants an old one.
+    let kept = round.memory.kept_by_ecs();
+    let replaces = !kept.is_empty() || view.peers.values().any(|p| p.stays() && !p.details.ready);
+    let oldest_first = why == DrainReason::Surplus && replaces;
     let mut candidates: Vec<_> = candidates
         .into_iter()
         .map(|(id, p)| {
             let zone = zones.get(&p.zone.as_ref()).copied().unwrap_or(0);
             let key = (
+                kept.iter().position(|task| p.task.as_ref() == Some(task)),
                 id == view.us,
                 // ECS stops what is healthy.
                 !p.details.ready,
                 Reverse(zone),
+                p.details.created.filter(|_| oldest_first),
                 Reverse(p.details.created),
                 p.task.clone(),
             );
@@ -107,7 +114,7 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
         })
         .collect();
     candidates.sort();
-    candidates.into_iter().any(|((_, _, _, _, task), peer)| {
+    candidates.into_iter().any(|((.., task), peer)| {
         let Some(task) = task else {
             return false;
         };
@@ -123,9 +130,9 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
 
 /// A task of the wanted revision is on its way in, or the place of one that went is still open: who
 /// blocks a deployment goes one at a time.
-fn successor_comes(view: &ClusterView, wanted: &str) -> bool {
+fn successor_comes(view: &ClusterView) -> bool {
     let mut outside = view.service.outside.values();
-    let newer = outside.any(|task| task.details.revision.as_deref() == Some(wanted));
+    let newer = outside.any(|task| view.service.is_outdated(&task.details) == Some(false));
     let peers = || view.peers.values().filter(|peer| peer.stays());
     let missing = view.limit().is_some_and(|limit| peers().count() < limit);
     newer || missing || peers().any(|peer| !peer.details.ready)

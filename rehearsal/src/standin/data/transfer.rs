@@ -57,6 +57,9 @@ pub async fn drive(node: Arc<Node>, collection: String, transfer: Transfer) {
 
 async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), ApiError> {
     let Transfer { shard_id, to, .. } = *transfer;
+    if node.settings.endless_transfers {
+        return std::future::pending().await;
+    }
     tokio::time::sleep(node.settings.transfer).await;
     // Whatever had been seen by now is in what is read from now on.
     let clocks = node.shards.clocks(name, shard_id)?;

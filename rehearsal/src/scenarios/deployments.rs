@@ -1,0 +1,291 @@
+//! Proves that every way in which ECS replaces tasks ends, and loses nothing.
+
+use nix::sys::signal::Signal;
+use planner::records::backup::BackupOrigin;
+
+use super::prelude::*;
+use super::repairing::{self, Wanted, begin_with};
+use super::rolling::{self, end};
+use crate::ecs::Change;
+use crate::observe::ask;
+use crate::world::absence::Away;
+use crate::world::{API_KEY, backups};
+
+/// See the head of this file.
+pub const SCENARIO: Scenario = Scenario {
+    name: "deployments",
+    about: "a forced deployment, a retirement, a slow scale-in, a key rotation and a frozen task all end without a loss",
+    cases: &[
+        Case {
+            name: "forced",
+            setup,
+            run: |world| Box::pin(forced(world)),
+        },
+        Case {
+            name: "retirement",
+            setup,
+            run: |world| Box::pin(retirement(world)),
+        },
+        Case {
+            name: "slow-scale-in",
+            setup: |scaled| {
+                setup(scaled);
+                scaled.allowed.events.push("steward.paused");
+                // As in the templates.
+                scaled
+                    .env
+                    .push(("ENTRYPOINT_PROTECTION_MINUTES", "2880".to_owned()));
+            },
+            run: |world| Box::pin(slow_scale_in(world)),
+        },
+        Case {
+            name: "key-rotation",
+            setup: |rotated| {
+                setup(rotated);
+                rotated.longest *= 2;
+            },
+            run: |world| Box::pin(key_rotation(world)),
+        },
+        Case {
+            name: "frozen-for-good",
+            setup: |frozen| {
+                setup(frozen);
+                frozen.allowed.events.extend(["alarm"]);
+            },
+            run: |world| Box::pin(frozen_for_good(world)),
+        },
+        Case {
+            name: "single-too-slow",
+            setup: |slow| {
+                setup_single(slow);
+                slow.standin = true;
+                slow.env
+                    .push(("STANDIN_ENDLESS_TRANSFERS", "true".to_owned()));
+            },
+            run: |world| Box::pin(single_too_slow(world)),
+        },
+        Case {
+            name: "single-replacement-hangs",
+            setup: |hangs| {
+                setup_single(hangs);
+                // The newcomer gets no replica.
+                hangs.env.push(("ENTRYPOINT_COPIES", "1".to_owned()));
+            },
+            run: |world| Box::pin(single_replacement_hangs(world)),
+        },
+    ],
+};
+
+fn setup(setup: &mut Setup) {
+    rolling::setup(setup, 100, 117);
+}
+
+async fn forced(world: &World) -> Result<(), Failure> {
+    let points = repairing::begin(world).await?;
+    let begun = world.rolls("a deployment was forced")?;
+    world.ecs.force_deployment();
+    world.rolled(begun, world.size()).await?;
+    each_was_replaced_once(world)?;
+    end(world, points).await
+}
+
+async fn retirement(world: &World) -> Result<(), Failure> {
+    let points = repairing::begin(world).await?;
+    let begun = world.rolls("all tasks were retired")?;
+    world.ecs.retire_all();
+    world.rolled(begun, world.size()).await?;
+    each_was_replaced_once(world)?;
+    end(world, points).await
+}
+
+fn each_was_replaced_once(world: &World) -> Result<(), Failure> {
+    let running: Vec<usize> = world.ecs.running().iter().map(|task| task.number).collect();
+    match running
+        .iter()
+        .copied()
+        .eq(world.size() + 1..=world.size() * 2)
+    {
+        true => Ok(()),
+        false => Err(Failure::new(
+            "each task is replaced once",
+            format!("tasks {running:?} run"),
+        )),
+    }
+}
+
+/// From nine tasks to three. ECS renews no protection meanwhile, and the first drain takes a day.
+async fn slow_scale_in(world: &World) -> Result<(), Failure> {
+    let points = begin_with(
+        world,
+        Wanted {
+            shards: 3,
+            copies: 3,
+        },
+    )
+    .await?;
+    let begun = world.rolls("nine tasks were wanted")?;
+    world.ecs.scale(9);
+    world.rolled(begun, 9).await?;
+    let all_protected = || {
+        world
+            .ecs
+            .running()
+            .iter()
+            .all(|task| world.ecs.protects(task))
+            .then_some(())
+    };
+    world
+        .aim("all tasks are protected", timing::REST, all_protected)
+        .await?;
+
+    let (begun, leader) = (world.rolls("three tasks were wanted")?, world.leader()?);
+    ask::pause(&leader, true).await?;
+    world.ecs.scale(3);
+    world.ecs.agent().skip(Duration::from_secs(24 * 3600));
+    let stopped = |_: &_| {
+        world
+            .ecs
+            .tasks()
+            .iter()
+            .find(|task| task.stopping().is_some())
+            .map(|task| task.name())
+    };
+    world
+        .never(
+            "no task is stopped before its drain",
+            timing::WATCH,
+            stopped,
+        )
+        .await?;
+    ask::pause(&leader, false).await?;
+    world
+        .until("three tasks", timing::ROLL * 6, |_| world.ecs.steady())
+        .await?;
+    world.rolled(begun, 3).await?;
+    end(world, points).await
+}
+
+/// The three deployments of the runbook.
+async fn key_rotation(world: &World) -> Result<(), Failure> {
+    const NEW: &str = "rotated-key";
+    let points = repairing::begin(world).await?;
+    for (key, second) in [(API_KEY, NEW), (NEW, API_KEY), (NEW, "")] {
+        let begun = world.rolls("the keys were changed")?;
+        let env = [
+            ("QDRANT__SERVICE__API_KEY", key),
+            ("QDRANT__SERVICE__ALT_API_KEY", second),
+        ];
+        world.ecs.deploy(Change {
+            env: env
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+            ..Change::default()
+        });
+        world.rolled(begun, world.size()).await?;
+    }
+    let (client, host) = (
+        ask::client().map_err(anyhow::Error::from)?,
+        world.leader()?.address.to_string(),
+    );
+    for (key, accepted) in [(NEW, true), (API_KEY, false)] {
+        if ask::raft(&client, &host, key).await.is_some() != accepted {
+            return Err(Failure::new("only the new key is accepted", key));
+        }
+    }
+    end(world, points).await
+}
+
+/// ECS ignores the failed health checks during its grace period, so the controller has the task stopped.
+async fn frozen_for_good(world: &World) -> Result<(), Failure> {
+    let points = repairing::begin(world).await?;
+    world.ecs.permit_stop_task();
+    let frozen = repairing::follower(world)?;
+    let _never_back = world.send_away(std::slice::from_ref(&frozen), Away::Frozen)?;
+    world
+        .aim("the frozen task has ended", timing::REST * 2, || {
+            frozen.ended()
+        })
+        .await?;
+    world
+        .repaired("a task froze", world.timeline.now(), world.size())
+        .await?;
+    end(world, points).await
+}
+
+fn setup_single(single: &mut Setup) {
+    rolling::setup(single, 100, 200);
+    (single.size, single.at_least, single.least) = (1, 1, 1);
+    single.policy.stop = Duration::from_secs(30);
+    single.env.extend([
+        ("ENTRYPOINT_STOP_TIMEOUT", "30s".to_owned()),
+        ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
+    ]);
+    single.allowed.events.extend([
+        "alarm",
+        "set.missed",
+        "store.lost",
+        "set.given_up",
+        "set.not_taken",
+        "generation.ended_unsaid",
+        "peer.*",
+    ]);
+}
+
+/// The only task, and the number of points that it has acknowledged.
+async fn single(world: &World) -> Result<(Arc<Task>, u64), Failure> {
+    let mut points = begin_with(
+        world,
+        Wanted {
+            shards: 1,
+            copies: 1,
+        },
+    )
+    .await?;
+    points.halt().await?;
+    let task = world.leader()?;
+    world.repairing.harm(&task);
+    world.watcher()?.lost();
+    Ok((task, points.acknowledged().len() as u64))
+}
+
+/// The only task is stopped while its data is on the way to its replacement.
+async fn single_too_slow(world: &World) -> Result<(), Failure> {
+    let (old, written) = single(world).await?;
+    world.ecs.force_deployment();
+    let watcher = world.watcher()?;
+    let moves = || watcher.latest().transfers().first().map(|_| ());
+    world.aim("a transfer", timing::REPAIRED, moves).await?;
+    stops_with_a_final_backup(world, &old, written).await
+}
+
+/// The same with a replacement whose Qdrant hangs, so that Raft has no quorum.
+async fn single_replacement_hangs(world: &World) -> Result<(), Failure> {
+    let (old, written) = single(world).await?;
+    world.ecs.scale(2);
+    world.rest(2).await?;
+    let newcomer = repairing::followers(world, &[&old])?;
+    world.signal_qdrants(&newcomer, Signal::SIGSTOP, "its Qdrant hangs");
+    stops_with_a_final_backup(world, &old, written).await
+}
+
+async fn stops_with_a_final_backup(
+    world: &World,
+    old: &Arc<Task>,
+    written: u64,
+) -> Result<(), Failure> {
+    world.ecs.stop(old);
+    world
+        .aim("the old task has ended", timing::REST, || old.ended())
+        .await?;
+    let backup = backups::all(world)?.pop().filter(|backup| {
+        let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
+        origin == Some(BackupOrigin::Stop)
+    });
+    match backup.map(|backup| backup.verify()).transpose()? {
+        Some(saved) if saved >= written => Ok(()),
+        saved => Err(Failure::new(
+            "a final backup holds every acknowledged write",
+            format!("{saved:?} of {written} points"),
+        )),
+    }
+}
