@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints both templates, creates them whole in moto, compares the roles with what the entrypoint calls, and synthesises the
+# Lints the templates, creates them whole in moto, compares the roles with what the entrypoint calls, and synthesises the
 # CDK's example. No AWS account is asked for anything: only the tools themselves are fetched, once.
 #
 # What a machine lacks is said in one line that begins with `skipped:`, and is no error.
@@ -29,8 +29,10 @@ tools() {
 policies() {
     local checkov
     if ! checkov="$(tools deploy/tests/requirements-checkov.txt)"; then skip "checkov cannot be installed"; fi
+    mkdir -p "$kept/checkov"
+    "$checkov/python" deploy/build.py "$kept/checkov"
     env -u BC_API_KEY CKV_SKIP_PACKAGE_UPDATE_CHECK=true "$checkov/checkov" --skip-download --quiet --compact \
-        --framework cloudformation --file deploy/cluster.yaml deploy/single.yaml
+        --framework cloudformation --file "$kept"/checkov/*.yaml
 }
 
 # Beside the others, for it takes as long as they do.
@@ -39,6 +41,6 @@ bin="$(tools deploy/tests/requirements.txt)" || skip "deploy/tests/requirements.
 "$bin/ruff" check --no-cache --quiet deploy
 "$bin/ruff" format --no-cache --quiet --check deploy
 # W1030 takes the empty default of FileSystemId for one that is used; the conditions see to it that it is not.
-"$bin/cfn-lint" --ignore-checks W1030 --regions eu-central-1 us-east-1 --template deploy/cluster.yaml deploy/single.yaml
-"$bin/pytest" --quiet -p no:cacheprovider deploy/tests
+"$bin/cfn-lint" --ignore-checks W1030 --regions eu-central-1 us-east-1 --template deploy/cluster*.yaml deploy/single.yaml
+PYTHONPATH=deploy "$bin/pytest" --quiet -p no:cacheprovider deploy/tests
 wait $!

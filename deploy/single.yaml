@@ -1,590 +1,133 @@
+# Built by deploy/build.py from deploy/source/.
 AWSTemplateFormatVersion: '2010-09-09'
-Description: >-
-  One Qdrant on one Fargate task that is stopped in the evening and started in the morning: it makes a final backup when
-  it stops and restores it when it starts. How to use it: deploy/README.md.
-
+Description: 'One Qdrant on one Fargate task that is stopped in the evening and started in the morning: it makes a final backup when it stops and restores it when it starts. How to use it: deploy/README.md.'
 Metadata:
-  AWS::CloudFormation::Interface:
-    ParameterGroups:
-      - Label: {default: What runs}
-        Parameters: [Image, Architecture, Size, Disk]
-      - Label: {default: When}
-        Parameters: [Start, Stop, TimeZone]
-      - Label: {default: Where}
-        Parameters: [Vpc, SubnetA, SubnetB, PublicAddresses, ClientCidr]
-      - Label: {default: Backups and operation}
-        Parameters: [BackupInterval, FileSystemId, LogDays, AlarmEmail]
-
+ AWS::CloudFormation::Interface: {ParameterGroups: [{Label: {default: What runs},Parameters: [Image,Architecture,Size,Disk,Variables]},{Label: {default: When},Parameters: [Start,Stop,TimeZone]},{Label: {default: Where},Parameters: [Vpc,SubnetA,SubnetB,PublicAddresses,ClientCidr,NamespaceId,NamespaceName]},{Label: {default: Backups and operation},Parameters: [BackupInterval,FileSystemId,LogDays,AlarmEmail,AlarmTopicArn]},{Label: {default: Secrets and keys},Parameters: [ApiKeySecretArn,AltApiKeySecretArn,ReadOnlyKeySecretArn,BackupPasswordSecretArn,KmsKeyArn,PermissionsBoundary]}]}
 Parameters:
-  Image:
-    Type: String
-    Description: The image in a private ECR repository, by digest (ACCOUNT.dkr.ecr.REGION.amazonaws.com/NAME@sha256:...).
-    AllowedPattern: '[0-9]{12}\.dkr\.ecr\.[a-z0-9-]+\.amazonaws\.com/[a-z0-9._/-]+@sha256:[0-9a-f]{64}'
-    ConstraintDescription: must be an image in a private ECR repository, named by its sha256 digest
-  Architecture:
-    Type: String
-    Description: The processors of the task. The image must be built for them.
-    Default: X86_64
-    AllowedValues: [X86_64, ARM64]
-  Size:
-    Type: String
-    Description: vCPUs and memory in GB of the task.
-    Default: 1x8
-    AllowedValues: [1x8, 2x8, 2x16, 4x30, 8x60, 16x120]
-  Disk:
-    Type: Number
-    Description: Disk of the task in GiB. Holds the data, and twice the largest shard while backups are verified.
-    Default: 30
-    MinValue: 21
-    MaxValue: 200
-
-  Start:
-    Type: String
-    Description: When the task is started, as minute, hour, day of month, month and day of week.
-    Default: 0 7 ? * MON-FRI
-    AllowedPattern: '[0-9]{1,2} [0-9]{1,2} [0-9?*/,L-]+ [A-Z0-9*/,-]+ [A-Z0-9?*/,#L-]+'
-    ConstraintDescription: must be five fields of a cron expression of EventBridge Scheduler such as 0 7 ? * MON-FRI
-  Stop:
-    Type: String
-    Description: When it is stopped, in the same way.
-    Default: 0 19 ? * MON-FRI
-    AllowedPattern: '[0-9]{1,2} [0-9]{1,2} [0-9?*/,L-]+ [A-Z0-9*/,-]+ [A-Z0-9?*/,#L-]+'
-    ConstraintDescription: must be five fields of a cron expression of EventBridge Scheduler such as 0 19 ? * MON-FRI
-  TimeZone:
-    Type: String
-    Description: The time zone of both, such as Europe/Berlin.
-    Default: UTC
-    AllowedPattern: 'UTC|[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+){1,2}'
-    ConstraintDescription: must be UTC or a name of the time zone database such as Europe/Berlin
-
-  Vpc:
-    Type: AWS::EC2::VPC::Id
-    Description: The VPC. It needs DNS support and DNS host names.
-  SubnetA:
-    Type: AWS::EC2::Subnet::Id
-    Description: A private subnet in one Availability Zone, with a way to ECR, ECS, CloudWatch Logs and Secrets Manager.
-  SubnetB:
-    Type: AWS::EC2::Subnet::Id
-    Description: The same in another Availability Zone, for the day on which the first one fails.
-  PublicAddresses:
-    Type: String
-    Description: ENABLED only in subnets whose way out is an internet gateway. The security group lets nobody in from there.
-    Default: DISABLED
-    AllowedValues: [DISABLED, ENABLED]
-  ClientCidr:
-    Type: String
-    Description: The private addresses that may reach Qdrant, such as the range of the VPC.
-    Default: 10.0.0.0/8
-    AllowedPattern: '(10|172\.(1[6-9]|2[0-9]|3[01])|192\.168)(\.[0-9]{1,3}){2,3}/([89]|[12][0-9]|3[0-2])'
-    ConstraintDescription: must be a range of private IPv4 addresses such as 10.0.0.0/16
-
-  BackupInterval:
-    Type: String
-    Description: How often all collections are backed up beside the final backup. A killed task costs what was written since.
-    Default: 15m
-    AllowedValues: [5m, 10m, 15m, 30m, 1h, 2h, 4h, 6h, 12h, 24h]
-  FileSystemId:
-    Type: String
-    Description: An EFS file system with backups to begin from, such as a replica from another region. Empty for a new one. Never change it later.
-    Default: ''
-    AllowedPattern: '|fs-[0-9a-f]{8,40}'
-    ConstraintDescription: must be empty or the id of a file system
-  LogDays:
-    Type: Number
-    Description: For how many days logs are kept.
-    Default: 30
-    AllowedValues: [1, 3, 7, 14, 30, 60, 90, 180, 365]
-  AlarmEmail:
-    Type: String
-    Description: An address that gets the alarms. Empty for nobody; the topic is there all the same.
-    Default: ''
-    AllowedPattern: '|[^@ ]+@[^@ ]+\.[^@ ]+'
-    ConstraintDescription: must be empty or an e-mail address
-
-Mappings:
-  Sizes:
-    1x8: {Cpu: '1024', Memory: '8192'}
-    2x8: {Cpu: '2048', Memory: '8192'}
-    2x16: {Cpu: '2048', Memory: '16384'}
-    4x30: {Cpu: '4096', Memory: '30720'}
-    8x60: {Cpu: '8192', Memory: '61440'}
-    16x120: {Cpu: '16384', Memory: '122880'}
-
+ Size: {Type: String,Description: vCPUs and memory in GB of the task.,Default: '1x8',AllowedValues: ['1x8','2x8','2x16','4x30','8x60','16x120']}
+ Disk: {Type: Number,Description: 'Disk of the task in GiB. Holds the data, and twice the largest shard while backups are verified.',Default: 30,MinValue: 21,MaxValue: 200}
+ Start: {Type: String,Description: 'When the task is started, as minute, hour, day of month, month and day of week.',Default: '0 7 ? * MON-FRI',AllowedPattern: '[0-9]{1,2} [0-9]{1,2} [0-9?*/,L-]+ [A-Z0-9*/,-]+ [A-Z0-9?*/,#L-]+',ConstraintDescription: 'must be five fields of a cron expression of EventBridge Scheduler such as 0 7 ? * MON-FRI'}
+ Stop: {Type: String,Description: 'When it is stopped, in the same way.',Default: '0 19 ? * MON-FRI',AllowedPattern: '[0-9]{1,2} [0-9]{1,2} [0-9?*/,L-]+ [A-Z0-9*/,-]+ [A-Z0-9?*/,#L-]+',ConstraintDescription: 'must be five fields of a cron expression of EventBridge Scheduler such as 0 19 ? * MON-FRI'}
+ TimeZone: {Type: String,Description: 'The time zone of both, such as Europe/Berlin.',Default: UTC,AllowedPattern: 'UTC|[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+){1,2}',ConstraintDescription: must be UTC or a name of the time zone database such as Europe/Berlin}
+ SubnetA: {Type: AWS::EC2::Subnet::Id,Description: 'A private subnet in one Availability Zone, with a way to ECR, ECS, CloudWatch Logs and Secrets Manager.'}
+ SubnetB: {Type: AWS::EC2::Subnet::Id,Description: 'The same in another Availability Zone, for the day on which the first one fails.'}
+ ClientCidr: {Type: String,Description: 'The private addresses that may reach Qdrant, such as the range of the VPC.',Default: '10.0.0.0/8',AllowedPattern: '(10|172\.(1[6-9]|2[0-9]|3[01])|192\.168)(\.[0-9]{1,3}){2,3}/([89]|[12][0-9]|3[0-2])',ConstraintDescription: must be a range of private IPv4 addresses such as 10.0.0.0/16}
+ BackupInterval: {Type: String,Description: How often all collections are backed up beside the final backup. A killed task costs what was written since.,Default: '15m',AllowedValues: ['5m','10m','15m','30m','1h','2h','4h','6h','12h','24h']}
+ Image: {Type: String,Description: 'The image in a private ECR repository, by digest (ACCOUNT.dkr.ecr.REGION.amazonaws.com/NAME@sha256:...).',AllowedPattern: '[0-9]{12}\.dkr\.ecr\.[a-z0-9-]+\.amazonaws\.com/[a-z0-9._/-]+@sha256:[0-9a-f]{64}',ConstraintDescription: 'must be an image in a private ECR repository, named by its sha256 digest'}
+ Architecture: {Type: String,Description: The processors of the tasks. The image must be built for them.,Default: X86_64,AllowedValues: [X86_64,ARM64]}
+ Variables: {Type: String,Description: 'More QDRANT__ and ENTRYPOINT_ variables, as NAME=VALUE separated by spaces.',Default: '',AllowedPattern: '|(QDRANT_|ENTRYPOINT_)\w+=\S+( (QDRANT_|ENTRYPOINT_)\w+=\S+)*'}
+ Vpc: {Type: AWS::EC2::VPC::Id,Description: The VPC. It needs DNS support and DNS host names.}
+ PublicAddresses: {Type: String,Description: ENABLED only in subnets whose way out is an internet gateway. The security groups let nobody in from there.,Default: DISABLED,AllowedValues: [DISABLED,ENABLED]}
+ NamespaceId: {Type: String,Description: A private DNS namespace in Cloud Map. Empty for a new one.,Default: '',AllowedPattern: '|ns-[a-z0-9]+'}
+ NamespaceName: {Type: String,Description: The DNS name of that namespace.,Default: '',AllowedPattern: '|[a-z0-9.-]+'}
+ FileSystemId: {Type: String,Description: 'An EFS file system with backups to begin from, such as a replica from another region. Empty for a new one. Never change it later.',Default: '',AllowedPattern: '|fs-[0-9a-f]{8,40}',ConstraintDescription: must be empty or the id of a file system}
+ ApiKeySecretArn: {Type: String,Description: A secret with the API key. Empty for a generated one.,Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
+ AltApiKeySecretArn: {Type: String,Description: 'A secret with a second API key, for a rotation.',Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
+ ReadOnlyKeySecretArn: {Type: String,Description: A secret with a read-only API key.,Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
+ BackupPasswordSecretArn: {Type: String,Description: A secret with the password of the backups. Never change either later.,Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
+ KmsKeyArn: {Type: String,Description: 'A KMS key for disks, store, secrets, logs and topic. Never change it later.',Default: '',AllowedPattern: '|arn:.+:key/.+'}
+ PermissionsBoundary: {Type: String,Description: The permissions boundary of all roles.,Default: '',AllowedPattern: '|arn:.+:policy/.+'}
+ LogDays: {Type: Number,Description: For how many days logs are kept.,Default: 30,AllowedValues: [1,3,7,14,30,60,90,180,365]}
+ AlarmEmail: {Type: String,Description: An address that gets the alarms. Empty for nobody; the topic is there all the same.,Default: '',AllowedPattern: '|[^@ ]+@[^@ ]+\.[^@ ]+',ConstraintDescription: must be empty or an e-mail address}
+ AlarmTopicArn: {Type: String,Description: An SNS topic for the alarms. Empty for a new one.,Default: '',AllowedPattern: '|arn:.+:sns:.+'}
 Conditions:
-  NewFileSystem: !Equals [!Ref FileSystemId, '']
-  HasEmail: !Not [!Equals [!Ref AlarmEmail, '']]
-
+ NewFileSystem: !Equals [!Ref FileSystemId,'']
+ NewNamespace: !Equals [!Ref NamespaceId,'']
+ HasEmail: !Not [!Equals [!Ref AlarmEmail,'']]
+ HasVariables: !Not [!Equals [!Ref Variables,'']]
+ HasKey: !Not [!Equals [!Ref ApiKeySecretArn,'']]
+ HasAltKey: !Not [!Equals [!Ref AltApiKeySecretArn,'']]
+ HasReadOnlyKey: !Not [!Equals [!Ref ReadOnlyKeySecretArn,'']]
+ HasPassword: !Not [!Equals [!Ref BackupPasswordSecretArn,'']]
+ HasKms: !Not [!Equals [!Ref KmsKeyArn,'']]
+ HasBoundary: !Not [!Equals [!Ref PermissionsBoundary,'']]
+ HasTopic: !Not [!Equals [!Ref AlarmTopicArn,'']]
 Resources:
-  # ---- The service ----
-
-  Cluster:
-    Type: AWS::ECS::Cluster
-    Metadata:
-      checkov:
-        skip:
-          - id: CKV_AWS_65
-            comment: Container Insights is paid per metric, and no alarm here needs it.
-    Properties:
-      ClusterSettings: [{Name: containerInsights, Value: disabled}]
-
-  TaskDefinition:
-    Type: AWS::ECS::TaskDefinition
-    Properties:
-      Family: !Sub '${AWS::StackName}-qdrant'
-      RequiresCompatibilities: [FARGATE]
-      NetworkMode: awsvpc
-      RuntimePlatform: {OperatingSystemFamily: LINUX, CpuArchitecture: !Ref Architecture}
-      Cpu: !FindInMap [Sizes, !Ref Size, Cpu]
-      Memory: !FindInMap [Sizes, !Ref Size, Memory]
-      EphemeralStorage: {SizeInGiB: !Ref Disk}
-      ExecutionRoleArn: !GetAtt ExecutionRole.Arn
-      TaskRoleArn: !GetAtt TaskRole.Arn
-      Volumes:
-        - Name: storage
-        - Name: storage-proof
-        - Name: tmp
-        - Name: snapshots
-          EFSVolumeConfiguration:
-            FilesystemId: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]
-            TransitEncryption: ENABLED
-            AuthorizationConfig: {AccessPointId: !Ref AccessPoint, IAM: ENABLED}
-      ContainerDefinitions:
-        - Name: qdrant
-          Image: !Ref Image
-          Essential: true
-          PortMappings:
-            - ContainerPort: 6333
-            - ContainerPort: 6334
-            - ContainerPort: 6335
-            - ContainerPort: 6336
-          Environment:
-            - {Name: ENTRYPOINT_CLUSTER_SIZE, Value: '1'}
-            # Part of every record in the store: a restore in another stack needs the same.
-            - {Name: ENTRYPOINT_SERVICE, Value: qdrant}
-            # By this name the new task of an update finds the old one.
-            - {Name: ENTRYPOINT_DNS_NAME, Value: !Sub 'qdrant.${AWS::StackName}.internal'}
-            - {Name: ENTRYPOINT_STORE, Value: 'file:///qdrant/snapshots/.cluster'}
-            - {Name: ENTRYPOINT_BACKUP_INTERVAL, Value: !Ref BackupInterval}
-            # What the alarms below are made from.
-            - {Name: ENTRYPOINT_CLOUDWATCH, Value: 1m}
-            - {Name: ENTRYPOINT_CLOUDWATCH_NAMESPACE, Value: !Ref AWS::StackName}
-            # The same as StopTimeout: the final backup has to fit into it.
-            - {Name: ENTRYPOINT_STOP_TIMEOUT, Value: 120s}
-          Secrets:
-            - {Name: QDRANT__SERVICE__API_KEY, ValueFrom: !Ref ApiKey}
-          # Says that PID 1 is alive, and nothing about a restore or load: whoever fails it is replaced.
-          HealthCheck:
-            Command: [CMD, /qdrant/entrypoint, health]
-            Interval: 10
-            Timeout: 5
-            Retries: 3
-            StartPeriod: 30
-          StopTimeout: 120
-          ReadonlyRootFilesystem: true
-          LinuxParameters: {Capabilities: {Drop: [ALL]}}
-          Ulimits: [{Name: nofile, SoftLimit: 1048576, HardLimit: 1048576}]
-          MountPoints:
-            - {SourceVolume: storage, ContainerPath: /qdrant/storage}
-            - {SourceVolume: storage-proof, ContainerPath: /qdrant/storage.proof}
-            - {SourceVolume: snapshots, ContainerPath: /qdrant/snapshots}
-            - {SourceVolume: tmp, ContainerPath: /tmp}
-          LogConfiguration:
-            LogDriver: awslogs
-            Options:
-              awslogs-group: !Ref Logs
-              awslogs-region: !Ref AWS::Region
-              awslogs-stream-prefix: task
-              # A log driver that blocks would stop the task.
-              mode: non-blocking
-              max-buffer-size: 25m
-
-  # DesiredCount is left out: an update of the stack keeps what the schedule has set.
-  Service:
-    Type: AWS::ECS::Service
-    # A task that cannot mount the file system does not start.
-    DependsOn: [MountTargetA, MountTargetB]
-    Metadata:
-      checkov:
-        skip:
-          - id: CKV_AWS_333
-            comment: Off unless PublicAddresses asks for it; the security group lets nobody in from outside.
-    Properties:
-      Cluster: !Ref Cluster
-      TaskDefinition: !Ref TaskDefinition
-      LaunchType: FARGATE
-      PlatformVersion: 1.4.0
-      AvailabilityZoneRebalancing: DISABLED
-      # In an update the new task starts first and takes the data over from the old one.
-      DeploymentConfiguration:
-        MinimumHealthyPercent: 100
-        MaximumPercent: 200
-        DeploymentCircuitBreaker:
-          Enable: true
-          Rollback: true
-          ThresholdConfiguration: {Type: COUNT, Value: 12}
-      EnableExecuteCommand: false
-      EnableECSManagedTags: true
-      PropagateTags: SERVICE
-      NetworkConfiguration:
-        AwsvpcConfiguration:
-          AssignPublicIp: !Ref PublicAddresses
-          SecurityGroups: [!Ref TaskGroup]
-          Subnets: [!Ref SubnetA, !Ref SubnetB]
-      ServiceRegistries: [{RegistryArn: !GetAtt Discovery.Arn}]
-
-  Logs:
-    Type: AWS::Logs::LogGroup
-    DeletionPolicy: Delete
-    UpdateReplacePolicy: Retain
-    Metadata:
-      checkov:
-        skip:
-          - id: CKV_AWS_158
-            comment: CloudWatch encrypts logs with a key of its own; they hold no data of collections and no key.
-    Properties:
-      RetentionInDays: !Ref LogDays
-
-  ApiKey:
-    Type: AWS::SecretsManager::Secret
-    DeletionPolicy: Delete
-    UpdateReplacePolicy: Retain
-    Metadata:
-      checkov:
-        skip:
-          - id: CKV_AWS_149
-            comment: The account's own key for Secrets Manager encrypts it.
-    Properties:
-      Description: !Sub 'The API key of the Qdrant ${AWS::StackName}'
-      GenerateSecretString: {PasswordLength: 48, ExcludePunctuation: true}
-
-  # ---- Each day ----
-
-  StartEachDay:
-    Type: AWS::Scheduler::Schedule
-    Metadata: {checkov: {skip: [{id: CKV_AWS_297, comment: The input holds no secret.}]}}
-    Properties:
-      Description: !Sub 'Starts the Qdrant ${AWS::StackName}'
-      ScheduleExpression: !Sub 'cron(${Start} *)'
-      ScheduleExpressionTimezone: !Ref TimeZone
-      FlexibleTimeWindow: {Mode: 'OFF'}
-      Target:
-        Arn: !Sub 'arn:${AWS::Partition}:scheduler:::aws-sdk:ecs:updateService'
-        RoleArn: !GetAtt ScheduleRole.Arn
-        Input: !Sub '{"Cluster": "${Cluster}", "Service": "${Service.Name}", "DesiredCount": 1}'
-
-  StopEachDay:
-    Type: AWS::Scheduler::Schedule
-    Metadata: {checkov: {skip: [{id: CKV_AWS_297, comment: The input holds no secret.}]}}
-    Properties:
-      Description: !Sub 'Stops the Qdrant ${AWS::StackName}'
-      ScheduleExpression: !Sub 'cron(${Stop} *)'
-      ScheduleExpressionTimezone: !Ref TimeZone
-      FlexibleTimeWindow: {Mode: 'OFF'}
-      Target:
-        Arn: !Sub 'arn:${AWS::Partition}:scheduler:::aws-sdk:ecs:updateService'
-        RoleArn: !GetAtt ScheduleRole.Arn
-        Input: !Sub '{"Cluster": "${Cluster}", "Service": "${Service.Name}", "DesiredCount": 0}'
-
-  ScheduleRole:
-    Type: AWS::IAM::Role
-    Properties:
-      AssumeRolePolicyDocument:
-        Version: '2012-10-17'
-        Statement:
-          - Effect: Allow
-            Principal: {Service: scheduler.amazonaws.com}
-            Action: sts:AssumeRole
-            Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
-      Policies:
-        - PolicyName: start-and-stop
-          PolicyDocument:
-            Version: '2012-10-17'
-            Statement:
-              - Effect: Allow
-                Action: ecs:UpdateService
-                Resource: !Ref Service
-
-  # ---- How it is found ----
-
-  Namespace:
-    Type: AWS::ServiceDiscovery::PrivateDnsNamespace
-    Properties:
-      Name: !Sub '${AWS::StackName}.internal'
-      Vpc: !Ref Vpc
-      # For so long DNS remembers that nobody was there.
-      Properties: {DnsProperties: {SOA: {TTL: 5}}}
-
-  Discovery:
-    Type: AWS::ServiceDiscovery::Service
-    Properties:
-      Name: qdrant
-      NamespaceId: !Ref Namespace
-      # No health check: with one, the old and the new task of an update could not see each other.
-      DnsConfig:
-        RoutingPolicy: MULTIVALUE
-        DnsRecords: [{Type: A, TTL: 5}]
-
-  TaskGroup:
-    Type: AWS::EC2::SecurityGroup
-    Properties:
-      GroupDescription: The task of the Qdrant
-      VpcId: !Ref Vpc
-      SecurityGroupIngress:
-        - {IpProtocol: tcp, FromPort: 6333, ToPort: 6334, CidrIp: !Ref ClientCidr, Description: REST and gRPC}
-        - {IpProtocol: tcp, FromPort: 6336, ToPort: 6336, CidrIp: !Ref ClientCidr, Description: Readiness and status}
-
-  AmongTasks:
-    Type: AWS::EC2::SecurityGroupIngress
-    Properties: {GroupId: !Ref TaskGroup, SourceSecurityGroupId: !Ref TaskGroup, IpProtocol: tcp, FromPort: 6333, ToPort: 6336, Description: The old and the new task of an update}
-
-  # ---- Where records and backups are kept ----
-
-  FileSystem:
-    Type: AWS::EFS::FileSystem
-    Condition: NewFileSystem
-    DeletionPolicy: RetainExceptOnCreate
-    UpdateReplacePolicy: Retain
-    Properties:
-      Encrypted: true
-      PerformanceMode: generalPurpose
-      ThroughputMode: elastic
-      # With a policy nobody mounts it without IAM; the rights are those of the task role.
-      FileSystemPolicy:
-        Version: '2012-10-17'
-        Statement:
-          - Effect: Deny
-            Principal: {AWS: '*'}
-            Action: '*'
-            Condition: {Bool: {'aws:SecureTransport': 'false'}}
-      FileSystemTags: [{Key: Name, Value: !Sub '${AWS::StackName}-qdrant'}]
-
-  AccessPoint:
-    Type: AWS::EFS::AccessPoint
-    Properties:
-      FileSystemId: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]
-      PosixUser: {Uid: '1000', Gid: '1000'}
-      RootDirectory:
-        Path: /qdrant
-        CreationInfo: {OwnerUid: '1000', OwnerGid: '1000', Permissions: '0750'}
-
-  MountTargetA:
-    Type: AWS::EFS::MountTarget
-    Properties:
-      FileSystemId: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]
-      SubnetId: !Ref SubnetA
-      SecurityGroups: [!Ref FileSystemGroup]
-
-  MountTargetB:
-    Type: AWS::EFS::MountTarget
-    Properties:
-      FileSystemId: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]
-      SubnetId: !Ref SubnetB
-      SecurityGroups: [!Ref FileSystemGroup]
-
-  FileSystemGroup:
-    Type: AWS::EC2::SecurityGroup
-    Properties:
-      GroupDescription: The file system of the Qdrant
-      VpcId: !Ref Vpc
-      SecurityGroupIngress:
-        - {IpProtocol: tcp, FromPort: 2049, ToPort: 2049, SourceSecurityGroupId: !Ref TaskGroup, Description: NFS}
-
-  # ---- What the task may do ----
-
-  TaskRole:
-    Type: AWS::IAM::Role
-    Properties:
-      AssumeRolePolicyDocument:
-        Version: '2012-10-17'
-        Statement:
-          - Effect: Allow
-            Principal: {Service: ecs-tasks.amazonaws.com}
-            Action: sts:AssumeRole
-            Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
-      Policies:
-        - PolicyName: service
-          PolicyDocument:
-            Version: '2012-10-17'
-            Statement:
-              - Effect: Allow
-                Action: ecs:DescribeServices
-                Resource: !Sub 'arn:${AWS::Partition}:ecs:${AWS::Region}:${AWS::AccountId}:service/${Cluster}/*'
-              - Effect: Allow
-                Action: ecs:UpdateTaskProtection
-                Resource: !Sub 'arn:${AWS::Partition}:ecs:${AWS::Region}:${AWS::AccountId}:task/${Cluster}/*'
-        - PolicyName: file-system
-          PolicyDocument:
-            Version: '2012-10-17'
-            Statement:
-              - Effect: Allow
-                Action: [elasticfilesystem:ClientMount, elasticfilesystem:ClientWrite]
-                Resource: !Sub
-                  - arn:${AWS::Partition}:elasticfilesystem:${AWS::Region}:${AWS::AccountId}:file-system/${Id}
-                  - Id: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]
-                Condition:
-                  StringEquals:
-                    elasticfilesystem:AccessPointArn: !Sub 'arn:${AWS::Partition}:elasticfilesystem:${AWS::Region}:${AWS::AccountId}:access-point/${AccessPoint}'
-
-  ExecutionRole:
-    Type: AWS::IAM::Role
-    Properties:
-      AssumeRolePolicyDocument:
-        Version: '2012-10-17'
-        Statement:
-          - Effect: Allow
-            Principal: {Service: ecs-tasks.amazonaws.com}
-            Action: sts:AssumeRole
-            Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
-      Policies:
-        - PolicyName: start-tasks
-          PolicyDocument:
-            Version: '2012-10-17'
-            Statement:
-              - Effect: Allow
-                Action: ecr:GetAuthorizationToken
-                # It knows no resources.
-                Resource: '*'
-              - Effect: Allow
-                Action: [ecr:BatchGetImage, ecr:GetDownloadUrlForLayer]
-                Resource: !Sub
-                  - arn:${AWS::Partition}:ecr:${Region}:${Account}:repository/${Name}
-                  - Account: !Select [0, !Split ['.', !Ref Image]]
-                    Region: !Select [3, !Split ['.', !Ref Image]]
-                    Name: !Select [0, !Split ['@', !Select [1, !Split ['.amazonaws.com/', !Ref Image]]]]
-              - Effect: Allow
-                Action: [logs:CreateLogStream, logs:PutLogEvents]
-                Resource: !GetAtt Logs.Arn
-              - Effect: Allow
-                Action: secretsmanager:GetSecretValue
-                Resource: !Ref ApiKey
-
-  # ---- Who is told ----
-
-  Alarms:
-    Type: AWS::SNS::Topic
-    Metadata:
-      checkov:
-        skip:
-          - id: CKV_AWS_26
-            comment: CloudWatch may not use the account's own key for SNS; alarms hold no data of collections.
-
-  AlarmsPolicy:
-    Type: AWS::SNS::TopicPolicy
-    Properties:
-      Topics: [!Ref Alarms]
-      PolicyDocument:
-        Version: '2012-10-17'
-        Statement:
-          - Sid: alarms
-            Effect: Allow
-            Principal: {Service: cloudwatch.amazonaws.com}
-            Action: sns:Publish
-            Resource: !Ref Alarms
-            Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
-          # EventBridge is refused by a statement with a condition.
-          - Sid: events
-            Effect: Allow
-            Principal: {Service: events.amazonaws.com}
-            Action: sns:Publish
-            Resource: !Ref Alarms
-
-  # A task that does not start tells no figure, as little as one that sleeps.
-  FailedStarts:
-    Type: AWS::Events::Rule
-    Properties:
-      EventPattern:
-        source: [aws.ecs]
-        detail-type: [ECS Task State Change]
-        detail: {clusterArn: [!GetAtt Cluster.Arn], lastStatus: [STOPPED], stopCode: [TaskFailedToStart]}
-      Targets: [{Id: alarms, Arn: !Ref Alarms}]
-
-  AlarmsByEmail:
-    Type: AWS::SNS::Subscription
-    Condition: HasEmail
-    Properties: {TopicArn: !Ref Alarms, Protocol: email, Endpoint: !Ref AlarmEmail}
-
-  # That nobody answers or is wanted is no news here: it is so each evening.
-  # Alarms of docs/runbook.md, made by a test.
-  QdrantShardLost: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_shard_lost, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantShardUnavailable: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_shard_unavailable, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantAddressOccupied: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_address_occupied, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantQuorumLost: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_quorum_lost, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantQuorumRecovery: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_quorum_recovery, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantQuorumRecoveryStuck: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_quorum_recovery_stuck, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantClusterLost: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_cluster_lost, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantRestoreWaits: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_restore_waits, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantRestoreFails: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_restore_fails, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantDataForeign: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_data_foreign, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantStoreForeign: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_store_foreign, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantClustersContradict: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_clusters_contradict, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantNodeUnreadable: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_node_unreadable, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantDataFenced: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_data_fenced, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantDataCannotRun: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_data_cannot_run, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantFoundingFails: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_founding_fails, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantNotAMember: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_not_a_member, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantQuarantineBlocks: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_quarantine_blocks, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantDiskUnreadable: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_disk_unreadable, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantDiskFull: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_disk_full, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantDiskHigh: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_disk_high, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantDiskFillsSoon: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_disk_fills_soon, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantMemoryHigh: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_memory_high, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantMemoryFillsSoon: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_memory_fills_soon, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantOutOfMemory: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_out_of_memory, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantKeyRefused: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_key_refused, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantQdrantRestarts: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_qdrant_restarts, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantNodeSilent: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_node_silent, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantCopiesMissing: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_copies_missing, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantCopiesDiverged: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_copies_diverged, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantRepairBlind: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_repair_blind, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantRepairFails: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_repair_fails, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantRepairStuck: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_repair_stuck, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantBackupOverdue: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_backup_overdue, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantBackupsNeedAttention: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_backups_need_attention, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantVerificationFails: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_verification_fails, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantStoreFails: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_store_fails, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantStoreUnrecorded: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_store_unrecorded, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantCanaryFails: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_canary_fails, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 1, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  QdrantNotProtected: {Type: AWS::CloudWatch::Alarm, Properties: {Namespace: !Ref AWS::StackName, MetricName: alarm_not_protected, Statistic: Maximum, ComparisonOperator: GreaterThanThreshold, Threshold: 0, Period: 60, EvaluationPeriods: 3, DatapointsToAlarm: 2, TreatMissingData: notBreaching, AlarmActions: [!Ref Alarms]}}
-  # /Alarms
-
-  FailedBackups:
-    Type: AWS::Logs::MetricFilter
-    Properties:
-      LogGroupName: !Ref Logs
-      FilterPattern: '{ $.event = "set.last_failed" }'
-      MetricTransformations:
-        - {MetricNamespace: !Sub 'Qdrant/${AWS::StackName}', MetricName: FailedFinalBackups, MetricValue: '1', DefaultValue: 0}
-
-  FailedBackupAlarm:
-    Type: AWS::CloudWatch::Alarm
-    Properties:
-      AlarmDescription: The task ended without its final backup. What was written since the newest backup is lost (docs/backups.md).
-      Namespace: !Sub 'Qdrant/${AWS::StackName}'
-      MetricName: FailedFinalBackups
-      Statistic: Sum
-      Period: 60
-      EvaluationPeriods: 1
-      ComparisonOperator: GreaterThanThreshold
-      Threshold: 0
-      TreatMissingData: notBreaching
-      AlarmActions: [!Ref Alarms]
-
+ TaskDefinition: {Type: AWS::ECS::TaskDefinition,Properties: {Family: !Sub '${AWS::StackName}-qdrant',RequiresCompatibilities: [FARGATE],NetworkMode: awsvpc,RuntimePlatform: {OperatingSystemFamily: LINUX,CpuArchitecture: !Ref Architecture},Cpu: !FindInMap [Sizes,!Ref Size,Cpu],Memory: !FindInMap [Sizes,!Ref Size,Memory],EphemeralStorage: {SizeInGiB: !Ref Disk},ExecutionRoleArn: !GetAtt ExecutionRole.Arn,TaskRoleArn: !GetAtt TaskRole.Arn,Volumes: [{Name: storage},{Name: storage-proof},{Name: tmp},{Name: snapshots,EFSVolumeConfiguration: {FilesystemId: !If [NewFileSystem,!Ref FileSystem,!Ref FileSystemId],TransitEncryption: ENABLED,AuthorizationConfig: {AccessPointId: !Ref AccessPoint,IAM: ENABLED}}}],ContainerDefinitions: [{Name: qdrant,Image: !Ref Image,Essential: true,EntryPoint: !If [HasVariables,!Split [' ',!Sub '/usr/bin/env ${Variables} /qdrant/entrypoint'],!Ref AWS::NoValue],PortMappings: [{ContainerPort: 6333},{ContainerPort: 6334},{ContainerPort: 6335},{ContainerPort: 6336}],Environment: [{Name: ENTRYPOINT_CLUSTER_SIZE,Value: '1'},{Name: ENTRYPOINT_SERVICE,Value: qdrant},{Name: ENTRYPOINT_DNS_NAME,Value: !If [NewNamespace,!Sub 'qdrant.${AWS::StackName}.internal',!Sub '${AWS::StackName}.${NamespaceName}']},{Name: ENTRYPOINT_STORE,Value: file:///qdrant/snapshots/.cluster},{Name: ENTRYPOINT_BACKUP_INTERVAL,Value: !Ref BackupInterval},{Name: ENTRYPOINT_CLOUDWATCH,Value: '1m'},{Name: ENTRYPOINT_CLOUDWATCH_NAMESPACE,Value: !Ref AWS::StackName},{Name: ENTRYPOINT_STOP_TIMEOUT,Value: '120s'},{Name: ENTRYPOINT_PROTECTION_MINUTES,Value: '2880'}],Secrets: [{Name: QDRANT__SERVICE__API_KEY,ValueFrom: !Ref ActiveApiKey},!If [HasAltKey,{Name: QDRANT__SERVICE__ALT_API_KEY,ValueFrom: !Ref ActiveAltApiKey},!Ref AWS::NoValue],!If [HasReadOnlyKey,{Name: QDRANT__SERVICE__READ_ONLY_API_KEY,ValueFrom: !Ref ReadOnlyKeySecretArn},!Ref AWS::NoValue],!If [HasPassword,{Name: ENTRYPOINT_BACKUP_PASSWORD,ValueFrom: !Ref BackupPasswordSecretArn},!Ref AWS::NoValue]],HealthCheck: {Command: [CMD,/qdrant/entrypoint,health],Interval: 10,Timeout: 5,Retries: 3,StartPeriod: 30},StopTimeout: 120,ReadonlyRootFilesystem: true,LinuxParameters: {Capabilities: {Drop: [ALL]}},Ulimits: [{Name: nofile,SoftLimit: 1048576,HardLimit: 1048576}],MountPoints: [{SourceVolume: storage,ContainerPath: /qdrant/storage},{SourceVolume: storage-proof,ContainerPath: /qdrant/storage.proof},{SourceVolume: snapshots,ContainerPath: /qdrant/snapshots},{SourceVolume: tmp,ContainerPath: /tmp}],LogConfiguration: {LogDriver: awslogs,Options: {awslogs-group: !Ref Logs,awslogs-region: !Ref AWS::Region,awslogs-stream-prefix: task,mode: non-blocking,max-buffer-size: '25m'}}}]}}
+ Service: {Type: AWS::ECS::Service,DependsOn: [MountTargetA,MountTargetB,AmongTasks,FailedBackups,FailedBackupAlarm,AlarmsPolicy],Metadata: {After: !If [HasEmail,!Ref AlarmsByEmail,'']},Properties: {Cluster: !Ref Cluster,TaskDefinition: !Ref TaskDefinition,LaunchType: FARGATE,PlatformVersion: '1.4.0',AvailabilityZoneRebalancing: DISABLED,DeploymentConfiguration: {MinimumHealthyPercent: 100,MaximumPercent: 200,DeploymentCircuitBreaker: {Enable: true,Rollback: true,ThresholdConfiguration: {Type: COUNT,Value: 12}},Alarms: {Enable: true,Rollback: true,AlarmNames: [!Ref QdrantQdrantRestarts,!Ref QdrantKeyRefused,!Ref QdrantNotAMember]}},EnableExecuteCommand: false,EnableECSManagedTags: true,PropagateTags: SERVICE,NetworkConfiguration: {AwsvpcConfiguration: {AssignPublicIp: !Ref PublicAddresses,SecurityGroups: [!Ref TaskGroup],Subnets: [!Ref SubnetA,!Ref SubnetB]}},ServiceRegistries: [{RegistryArn: !GetAtt Discovery.Arn}]}}
+ StartSchedule: {Type: AWS::Scheduler::Schedule,Properties: {Description: !Sub 'Starts the Qdrant ${AWS::StackName}',GroupName: !Ref Schedules,ScheduleExpression: !Sub 'cron(${Start} *)',ScheduleExpressionTimezone: !Ref TimeZone,FlexibleTimeWindow: {Mode: 'OFF'},Target: {Arn: !Sub 'arn:${AWS::Partition}:scheduler:::aws-sdk:ecs:updateService',RoleArn: !GetAtt ScheduleRole.Arn,Input: !Sub '{"Cluster": "${Cluster}", "Service": "${Service.Name}", "DesiredCount": 1}'}}}
+ StopSchedule: {Type: AWS::Scheduler::Schedule,Properties: {Description: !Sub 'Stops the Qdrant ${AWS::StackName}',GroupName: !Ref Schedules,ScheduleExpression: !Sub 'cron(${Stop} *)',ScheduleExpressionTimezone: !Ref TimeZone,FlexibleTimeWindow: {Mode: 'OFF'},Target: {Arn: !Sub 'arn:${AWS::Partition}:scheduler:::aws-sdk:ecs:updateService',RoleArn: !GetAtt ScheduleRole.Arn,Input: !Sub '{"Cluster": "${Cluster}", "Service": "${Service.Name}", "DesiredCount": 0}'}}}
+ Schedules: {Type: AWS::Scheduler::ScheduleGroup}
+ ScheduleAlarm: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The schedule could not start or stop the task.,Namespace: AWS/Scheduler,MetricName: TargetErrorCount,Dimensions: [{Name: ScheduleGroup,Value: !Ref Schedules}],Statistic: Sum,Period: 300,EvaluationPeriods: 1,ComparisonOperator: GreaterThanThreshold,Threshold: 0,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ NotReadyAlarm: {Type: AWS::CloudWatch::Alarm,DependsOn: Service,Properties: {AlarmDescription: The task has run for 30 minutes without becoming ready. Its status page says why.,Namespace: !Ref AWS::StackName,MetricName: entrypoint_ready,Statistic: Maximum,Period: 60,EvaluationPeriods: 30,ComparisonOperator: LessThanThreshold,Threshold: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ ScheduleRole: {Type: AWS::IAM::Role,Properties: {PermissionsBoundary: !If [HasBoundary,!Ref PermissionsBoundary,!Ref AWS::NoValue],AssumeRolePolicyDocument: {Version: '2012-10-17',Statement: [{Effect: Allow,Principal: {Service: scheduler.amazonaws.com},Action: sts:AssumeRole,Condition: {StringEquals: {aws:SourceAccount: !Ref AWS::AccountId}}}]},Policies: [{PolicyName: start-and-stop,PolicyDocument: {Version: '2012-10-17',Statement: [{Effect: Allow,Action: ecs:UpdateService,Resource: !Ref Service}]}}]}}
+ TaskGroup: {Type: AWS::EC2::SecurityGroup,Properties: {GroupDescription: The task of the Qdrant,VpcId: !Ref Vpc,SecurityGroupIngress: [{IpProtocol: tcp,FromPort: 6333,ToPort: 6334,CidrIp: !Ref ClientCidr,Description: REST and gRPC},{IpProtocol: tcp,FromPort: 6336,ToPort: 6336,CidrIp: !Ref ClientCidr,Description: Readiness and status}]}}
+ AmongTasks: {Type: AWS::EC2::SecurityGroupIngress,Properties: {GroupId: !Ref TaskGroup,SourceSecurityGroupId: !Ref TaskGroup,IpProtocol: tcp,FromPort: 6333,ToPort: 6336,Description: The old and the new task of an update}}
+ FileSystem: {Type: AWS::EFS::FileSystem,Condition: NewFileSystem,DeletionPolicy: RetainExceptOnCreate,UpdateReplacePolicy: Retain,Properties: {Encrypted: true,KmsKeyId: !If [HasKms,!Ref KmsKeyArn,!Ref AWS::NoValue],PerformanceMode: generalPurpose,ThroughputMode: elastic,FileSystemPolicy: {Version: '2012-10-17',Statement: [{Effect: Deny,Principal: {AWS: '*'},Action: '*',Condition: {Bool: {aws:SecureTransport: 'false'}}}]},FileSystemTags: [{Key: Name,Value: !Sub '${AWS::StackName}-qdrant'}]}}
+ AccessPoint: {Type: AWS::EFS::AccessPoint,Properties: {FileSystemId: !If [NewFileSystem,!Ref FileSystem,!Ref FileSystemId],PosixUser: {Uid: '1000',Gid: '1000'},RootDirectory: {Path: /qdrant,CreationInfo: {OwnerUid: '1000',OwnerGid: '1000',Permissions: '0750'}}}}
+ MountTargetA: {Type: AWS::EFS::MountTarget,Properties: {FileSystemId: !If [NewFileSystem,!Ref FileSystem,!Ref FileSystemId],SubnetId: !Ref SubnetA,SecurityGroups: [!Ref FileSystemGroup]}}
+ MountTargetB: {Type: AWS::EFS::MountTarget,Properties: {FileSystemId: !If [NewFileSystem,!Ref FileSystem,!Ref FileSystemId],SubnetId: !Ref SubnetB,SecurityGroups: [!Ref FileSystemGroup]}}
+ FileSystemGroup: {Type: AWS::EC2::SecurityGroup,Properties: {GroupDescription: The file system of the Qdrant,VpcId: !Ref Vpc,SecurityGroupIngress: [{IpProtocol: tcp,FromPort: 2049,ToPort: 2049,SourceSecurityGroupId: !Ref TaskGroup,Description: NFS}]}}
+ TaskRole: {Type: AWS::IAM::Role,Properties: {PermissionsBoundary: !If [HasBoundary,!Ref PermissionsBoundary,!Ref AWS::NoValue],AssumeRolePolicyDocument: {Version: '2012-10-17',Statement: [{Effect: Allow,Principal: {Service: ecs-tasks.amazonaws.com},Action: sts:AssumeRole,Condition: {StringEquals: {aws:SourceAccount: !Ref AWS::AccountId}}}]},Policies: [{PolicyName: service,PolicyDocument: {Version: '2012-10-17',Statement: [{Effect: Allow,Action: ecs:DescribeServices,Resource: !Sub 'arn:${AWS::Partition}:ecs:${AWS::Region}:${AWS::AccountId}:service/${Cluster}/*'},{Effect: Allow,Action: [ecs:DescribeTasks,ecs:StopTask,ecs:UpdateTaskProtection],Resource: !Sub 'arn:${AWS::Partition}:ecs:${AWS::Region}:${AWS::AccountId}:task/${Cluster}/*'}]}},{PolicyName: file-system,PolicyDocument: {Version: '2012-10-17',Statement: [{Effect: Allow,Action: [elasticfilesystem:ClientMount,elasticfilesystem:ClientWrite],Resource: !Sub ['arn:${AWS::Partition}:elasticfilesystem:${AWS::Region}:${AWS::AccountId}:file-system/${Id}',{Id: !If [NewFileSystem,!Ref FileSystem,!Ref FileSystemId]}],Condition: {StringEquals: {elasticfilesystem:AccessPointArn: !Sub 'arn:${AWS::Partition}:elasticfilesystem:${AWS::Region}:${AWS::AccountId}:access-point/${AccessPoint}'}}}]}}]}}
+ FailedStarts: {Type: AWS::Events::Rule,Properties: {EventPattern: {source: [aws.ecs],detail-type: [ECS Task State Change],detail: {clusterArn: [!GetAtt Cluster.Arn],lastStatus: [STOPPED],stopCode: [TaskFailedToStart,EssentialContainerExited]}},Targets: [{Id: alarms,Arn: !If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]}]}}
+ FailedBackups: {Type: AWS::Logs::MetricFilter,Properties: {LogGroupName: !Ref Logs,FilterPattern: '{ $.event = "set.last_failed" }',MetricTransformations: [{MetricNamespace: !Sub 'Qdrant/${AWS::StackName}',MetricName: FailedFinalBackups,MetricValue: '1',DefaultValue: 0}]}}
+ FailedBackupAlarm: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The task ended without its final backup. What was written since the newest backup is lost (docs/backups.md).,Namespace: !Sub 'Qdrant/${AWS::StackName}',MetricName: FailedFinalBackups,Statistic: Sum,Period: 60,EvaluationPeriods: 1,ComparisonOperator: GreaterThanThreshold,Threshold: 0,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ Cluster: {Type: AWS::ECS::Cluster,Properties: {ClusterSettings: [{Name: containerInsights,Value: disabled}],Configuration: !If [HasKms,{ManagedStorageConfiguration: {FargateEphemeralStorageKmsKeyId: !Ref KmsKeyArn}},!Ref AWS::NoValue]}}
+ Logs: {Type: AWS::Logs::LogGroup,DeletionPolicy: Retain,UpdateReplacePolicy: Retain,Properties: {RetentionInDays: !Ref LogDays,KmsKeyId: !If [HasKms,!Ref KmsKeyArn,!Ref AWS::NoValue]}}
+ ApiKey: {Type: AWS::SecretsManager::Secret,DeletionPolicy: RetainExceptOnCreate,UpdateReplacePolicy: Retain,Properties: {Description: !Sub 'The API key of ${AWS::StackName}. To change it, see deploy/README.md.',GenerateSecretString: {PasswordLength: 48,ExcludePunctuation: true},KmsKeyId: !If [HasKms,!Ref KmsKeyArn,!Ref AWS::NoValue]}}
+ ActiveApiKey: {Type: AWS::SecretsManager::Secret,Properties: {Name: !Sub ['${AWS::StackName}/${Source}.copy',{Source: !Select [6,!Split [':',!If [HasKey,!Ref ApiKeySecretArn,!Ref ApiKey]]]}],SecretString: !If [HasKey,!Sub '{{resolve:secretsmanager:${ApiKeySecretArn}}}',!Sub '{{resolve:secretsmanager:${ApiKey}}}'],KmsKeyId: !If [HasKms,!Ref KmsKeyArn,!Ref AWS::NoValue]}}
+ ActiveAltApiKey: {Type: AWS::SecretsManager::Secret,Condition: HasAltKey,Properties: {Name: !Sub ['${AWS::StackName}/${Source}.alt',{Source: !Select [6,!Split [':',!Ref AltApiKeySecretArn]]}],SecretString: !Sub '{{resolve:secretsmanager:${AltApiKeySecretArn}}}',KmsKeyId: !If [HasKms,!Ref KmsKeyArn,!Ref AWS::NoValue]}}
+ Namespace: {Type: AWS::ServiceDiscovery::PrivateDnsNamespace,Condition: NewNamespace,Properties: {Name: !Sub '${AWS::StackName}.internal',Vpc: !Ref Vpc,Properties: {DnsProperties: {SOA: {TTL: 5}}}}}
+ Discovery: {Type: AWS::ServiceDiscovery::Service,Properties: {Name: !If [NewNamespace,qdrant,!Ref AWS::StackName],NamespaceId: !If [NewNamespace,!Ref Namespace,!Ref NamespaceId],DnsConfig: {RoutingPolicy: MULTIVALUE,DnsRecords: [{Type: A,TTL: 5}]}}}
+ ExecutionRole: {Type: AWS::IAM::Role,Properties: {PermissionsBoundary: !If [HasBoundary,!Ref PermissionsBoundary,!Ref AWS::NoValue],AssumeRolePolicyDocument: {Version: '2012-10-17',Statement: [{Effect: Allow,Principal: {Service: ecs-tasks.amazonaws.com},Action: sts:AssumeRole,Condition: {StringEquals: {aws:SourceAccount: !Ref AWS::AccountId}}}]},Policies: [{PolicyName: start-tasks,PolicyDocument: {Version: '2012-10-17',Statement: [{Effect: Allow,Action: ecr:GetAuthorizationToken,Resource: '*'},{Effect: Allow,Action: [ecr:BatchGetImage,ecr:GetDownloadUrlForLayer],Resource: !Sub ['arn:${AWS::Partition}:ecr:${Region}:${Account}:repository/${Name}',{Account: !Select [0,!Split ['.',!Ref Image]],Region: !Select [3,!Split ['.',!Ref Image]],Name: !Select [0,!Split ['@',!Select [1,!Split ['.amazonaws.com/',!Ref Image]]]]}]},{Effect: Allow,Action: [logs:CreateLogStream,logs:PutLogEvents],Resource: !GetAtt Logs.Arn},{Effect: Allow,Action: secretsmanager:GetSecretValue,Resource: [!Ref ApiKey,!Sub 'arn:${AWS::Partition}:secretsmanager:${AWS::Region}:${AWS::AccountId}:secret:${AWS::StackName}/*',!If [HasReadOnlyKey,!Ref ReadOnlyKeySecretArn,!Ref AWS::NoValue],!If [HasPassword,!Ref BackupPasswordSecretArn,!Ref AWS::NoValue]]},!If [HasKms,{Effect: Allow,Action: kms:Decrypt,Resource: !Ref KmsKeyArn},!Ref AWS::NoValue]]}}]}}
+ Alarms: {Type: AWS::SNS::Topic,Properties: {KmsMasterKeyId: !If [HasKms,!Ref KmsKeyArn,!Ref AWS::NoValue]}}
+ AlarmsPolicy: {Type: AWS::SNS::TopicPolicy,Properties: {Topics: [!Ref Alarms],PolicyDocument: {Version: '2012-10-17',Statement: [{Sid: alarms,Effect: Allow,Principal: {Service: cloudwatch.amazonaws.com},Action: sns:Publish,Resource: !Ref Alarms,Condition: {StringEquals: {aws:SourceAccount: !Ref AWS::AccountId}}},{Sid: events,Effect: Allow,Principal: {Service: events.amazonaws.com},Action: sns:Publish,Resource: !Ref Alarms}]}}}
+ AlarmsByEmail: {Type: AWS::SNS::Subscription,Condition: HasEmail,Properties: {TopicArn: !If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms],Protocol: email,Endpoint: !Ref AlarmEmail}}
+ FailedDeployments: {Type: AWS::Events::Rule,Properties: {Description: 'ECS cannot start tasks, or has given a deployment up.',EventPattern: {source: [aws.ecs],resources: [!Ref Service],detail: {eventName: [SERVICE_DEPLOYMENT_FAILED,SERVICE_TASK_PLACEMENT_FAILURE,SERVICE_TASK_START_IMPAIRED]}},Targets: [{Id: alarms,Arn: !If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]}]}}
+ RetirementNotices: {Type: AWS::Events::Rule,Properties: {Description: Fargate will retire tasks. A forced deployment replaces them with a drain.,EventPattern: {source: [aws.health],resources: [{wildcard: !Sub '*${Cluster}*'}],detail: {eventTypeCode: [AWS_ECS_TASK_PATCHING_RETIREMENT]}},Targets: [{Id: alarms,Arn: !If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]}]}}
+ QdrantShardLost: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: Every copy of a shard was on nodes that are dead for good; the loss is on record.,Namespace: !Ref AWS::StackName,MetricName: alarm_shard_lost,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantShardUnavailable: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: For two minutes no node that answers has had an Active copy of a shard.,Namespace: !Ref AWS::StackName,MetricName: alarm_shard_unavailable,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantAddressOccupied: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'For two minutes a dead node with the only copy of a shard has been waited for, and another task has its address.',Namespace: !Ref AWS::StackName,MetricName: alarm_address_occupied,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantQuorumLost: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'Nothing commits: fewer than a majority of the voters answer.',Namespace: !Ref AWS::StackName,MetricName: alarm_quorum_lost,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantQuorumRecovery: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The survivors of a lost majority begin a new generation with their data.,Namespace: !Ref AWS::StackName,MetricName: alarm_quorum_recovery,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantQuorumRecoveryStuck: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'A task has left its generation, or waits to, for a new one that was not formed.',Namespace: !Ref AWS::StackName,MetricName: alarm_quorum_recovery_stuck,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantClusterLost: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: All members were lost and a new cluster takes their place.,Namespace: !Ref AWS::StackName,MetricName: alarm_cluster_lost,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantRestoreWaits: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'Everything was lost, backups exist, and nothing is restored without a person.',Namespace: !Ref AWS::StackName,MetricName: alarm_restore_waits,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantRestoreFails: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: A restore does not go on.,Namespace: !Ref AWS::StackName,MetricName: alarm_restore_fails,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantDataForeign: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The storage directory holds Qdrant data that no cluster of this service wrote.,Namespace: !Ref AWS::StackName,MetricName: alarm_data_foreign,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantStoreForeign: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'The store belongs to another service, another stack, or another cluster.',Namespace: !Ref AWS::StackName,MetricName: alarm_store_foreign,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantClustersContradict: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'Nodes, or nodes and the store, name generations that do not follow from each other.',Namespace: !Ref AWS::StackName,MetricName: alarm_clusters_contradict,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantNodeUnreadable: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: Something answers at a known address and cannot be read.,Namespace: !Ref AWS::StackName,MetricName: alarm_node_unreadable,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantDataFenced: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'The cluster goes on without this node, whose disk still holds collections.',Namespace: !Ref AWS::StackName,MetricName: alarm_data_fenced,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantDataCannotRun: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: Qdrant cannot run or does not serve with the data on this disk.,Namespace: !Ref AWS::StackName,MetricName: alarm_data_cannot_run,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantFoundingFails: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: A new cluster could not be formed by this task.,Namespace: !Ref AWS::StackName,MetricName: alarm_founding_fails,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantNotAMember: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'For three loss time-outs this task has not belonged to a working cluster, and no other alarm says why.',Namespace: !Ref AWS::StackName,MetricName: alarm_not_a_member,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantQuarantineBlocks: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'The cluster is lost, and this task keeps quarantined data.',Namespace: !Ref AWS::StackName,MetricName: alarm_quarantine_blocks,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantDiskUnreadable: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: This task cannot read its own disk.,Namespace: !Ref AWS::StackName,MetricName: alarm_disk_unreadable,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantDiskFull: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'Less than 512 MiB, or 2 %, of the disk is free.',Namespace: !Ref AWS::StackName,MetricName: alarm_disk_full,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantDiskHigh: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The disk is filled to 80 % (until it is below 75 % again).,Namespace: !Ref AWS::StackName,MetricName: alarm_disk_high,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 60,EvaluationPeriods: 3,DatapointsToAlarm: 2,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantDiskFillsSoon: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: At the pace of the last hour the disk is full within six hours.,Namespace: !Ref AWS::StackName,MetricName: alarm_disk_fills_soon,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 60,EvaluationPeriods: 3,DatapointsToAlarm: 2,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantMemoryHigh: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'Memory that cannot be given back, or the number of memory mappings, is at 80 % of its limit.',Namespace: !Ref AWS::StackName,MetricName: alarm_memory_high,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 60,EvaluationPeriods: 3,DatapointsToAlarm: 2,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantMemoryFillsSoon: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: At the pace of the last hour the memory limit is reached within six hours.,Namespace: !Ref AWS::StackName,MetricName: alarm_memory_fills_soon,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 60,EvaluationPeriods: 3,DatapointsToAlarm: 2,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantOutOfMemory: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: In the last ten minutes the kernel ended a process of this task for lack of memory.,Namespace: !Ref AWS::StackName,MetricName: alarm_out_of_memory,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantKeyRefused: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: This task's own Qdrant refuses the API key that the entrypoint has.,Namespace: !Ref AWS::StackName,MetricName: alarm_key_refused,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantQdrantRestarts: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: Qdrant has ended five times without a calm run between.,Namespace: !Ref AWS::StackName,MetricName: alarm_qdrant_restarts,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantNodeSilent: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'A node of the cluster is unreachable, or its Qdrant does not serve.',Namespace: !Ref AWS::StackName,MetricName: alarm_node_silent,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 60,EvaluationPeriods: 3,DatapointsToAlarm: 2,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantCopiesMissing: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: A shard has fewer Active copies on nodes that answer than it should have.,Namespace: !Ref AWS::StackName,MetricName: alarm_copies_missing,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 60,EvaluationPeriods: 3,DatapointsToAlarm: 2,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantCopiesDiverged: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The Active replicas of a shard differ in their clocks or points.,Namespace: !Ref AWS::StackName,MetricName: alarm_copies_diverged,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantRepairBlind: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: For two minutes the controller has not been able to look at the cluster.,Namespace: !Ref AWS::StackName,MetricName: alarm_repair_blind,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantRepairFails: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: Qdrant has refused the same repair six times in a row.,Namespace: !Ref AWS::StackName,MetricName: alarm_repair_fails,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantRepairStuck: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'A repair has waited for twice ENTRYPOINT_LOST_COPY_TIMEOUT (a transfer: four times).',Namespace: !Ref AWS::StackName,MetricName: alarm_repair_stuck,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantBackupOverdue: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The newest complete backup is older than two intervals and ten minutes.,Namespace: !Ref AWS::StackName,MetricName: alarm_backup_overdue,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantBackupsNeedAttention: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'Backups cannot be made, or not as they should be.',Namespace: !Ref AWS::StackName,MetricName: alarm_backups_need_attention,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantVerificationFails: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The newest backup that was verified is bad.,Namespace: !Ref AWS::StackName,MetricName: alarm_verification_fails,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantStoreFails: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The store cannot be read or written.,Namespace: !Ref AWS::StackName,MetricName: alarm_store_fails,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 60,EvaluationPeriods: 3,DatapointsToAlarm: 2,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantStoreUnrecorded: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: The store was emptied under a living cluster and another record stands in its place.,Namespace: !Ref AWS::StackName,MetricName: alarm_store_unrecorded,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantCanaryFails: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'The canary could not create, write, read, search or delete on every node, twice in a row.',Namespace: !Ref AWS::StackName,MetricName: alarm_canary_fails,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 180,EvaluationPeriods: 1,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
+ QdrantNotProtected: {Type: AWS::CloudWatch::Alarm,Properties: {AlarmDescription: 'ECS does not confirm that it will not stop this task, which holds data.',Namespace: !Ref AWS::StackName,MetricName: alarm_not_protected,Statistic: Maximum,ComparisonOperator: GreaterThanThreshold,Threshold: 0,Period: 60,EvaluationPeriods: 3,DatapointsToAlarm: 2,TreatMissingData: notBreaching,AlarmActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]],OKActions: [!If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]]}}
 Outputs:
-  Url:
-    Description: Where clients reach Qdrant, from within the VPC.
-    Value: !Sub 'http://qdrant.${AWS::StackName}.internal:6333'
-  StatusUrl:
-    Description: The page that shows how it is. It asks for the API key.
-    Value: !Sub 'http://qdrant.${AWS::StackName}.internal:6336'
-  DashboardUrl:
-    Description: Qdrant's dashboard. It asks for the API key.
-    Value: !Sub 'http://qdrant.${AWS::StackName}.internal:6333/dashboard'
-  ReadyUrl:
-    Description: Answers 200 when the restore of the morning is finished, and Qdrant serves.
-    Value: !Sub 'http://qdrant.${AWS::StackName}.internal:6336/readyz'
-  ApiKeySecret:
-    Description: The secret that holds the API key.
-    Value: !Ref ApiKey
-  BackupStore:
-    Description: The file system with records and backups. It stays when the stack is deleted.
-    Value: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]
+ Url: {Description: 'Where clients reach Qdrant, from within the VPC.',Value: !Sub ['http://${Host}:6333',{Host: !If [NewNamespace,!Sub 'qdrant.${AWS::StackName}.internal',!Sub '${AWS::StackName}.${NamespaceName}']}]}
+ StatusUrl: {Description: The page that shows how it is. It asks for the API key.,Value: !Sub ['http://${Host}:6336',{Host: !If [NewNamespace,!Sub 'qdrant.${AWS::StackName}.internal',!Sub '${AWS::StackName}.${NamespaceName}']}]}
+ DashboardUrl: {Description: Qdrant's dashboard. It asks for the API key.,Value: !Sub ['http://${Host}:6333/dashboard',{Host: !If [NewNamespace,!Sub 'qdrant.${AWS::StackName}.internal',!Sub '${AWS::StackName}.${NamespaceName}']}]}
+ ReadyUrl: {Description: 'Answers 200 when the restore of the morning is finished, and Qdrant serves.',Value: !Sub ['http://${Host}:6336/readyz',{Host: !If [NewNamespace,!Sub 'qdrant.${AWS::StackName}.internal',!Sub '${AWS::StackName}.${NamespaceName}']}]}
+ BackupStore: {Description: The file system with records and backups. It stays when the stack is deleted.,Value: !If [NewFileSystem,!Ref FileSystem,!Ref FileSystemId]}
+ ApiKeySecret: {Description: The secret that holds the API key.,Value: !If [HasKey,!Ref ApiKeySecretArn,!Ref ApiKey]}
+ ClusterName: {Value: !Ref Cluster}
+ ServiceName: {Value: !GetAtt Service.Name}
+ TaskSecurityGroup: {Value: !Ref TaskGroup}
+ LogGroup: {Value: !Ref Logs}
+ AlarmTopic: {Value: !If [HasTopic,!Ref AlarmTopicArn,!Ref Alarms]}
+Rules:
+ Namespace: {RuleCondition: !Not [!Equals [!Ref NamespaceId,'']],Assertions: [{Assert: !Not [!Equals [!Ref NamespaceName,'']],AssertDescription: NamespaceId needs NamespaceName.}]}
+Mappings:
+ Sizes: {'1x8': {Cpu: '1024',Memory: '8192'},'2x8': {Cpu: '2048',Memory: '8192'},'2x16': {Cpu: '2048',Memory: '16384'},'4x30': {Cpu: '4096',Memory: '30720'},'8x60': {Cpu: '8192',Memory: '61440'},'16x120': {Cpu: '16384',Memory: '122880'}}

@@ -19,6 +19,8 @@ class Search(cdk.Stack):
         super().__init__(app, "search")
         zones = [cdk.Fn.select(number, cdk.Fn.get_azs()) for number in range(3)]
         vpc = ec2.Vpc(self, "Vpc", availability_zones=zones, nat_gateways=3)
+        # Without it every image pull, and every backup with Store=s3, is billed by the NAT gateways.
+        vpc.add_gateway_endpoint("S3", service=ec2.GatewayVpcEndpointAwsService.S3)
         first, second, third = vpc.private_subnets
         self.qdrant = CfnInclude(
             self,

@@ -13,6 +13,8 @@ class Search extends cdk.Stack {
     super(app, 'search');
     const availabilityZones = [0, 1, 2].map((number) => cdk.Fn.select(number, cdk.Fn.getAzs()));
     const vpc = new ec2.Vpc(this, 'Vpc', { availabilityZones, natGateways: 3 });
+    // Without it every image pull, and every backup with Store=s3, is billed by the NAT gateways.
+    vpc.addGatewayEndpoint('S3', { service: ec2.GatewayVpcEndpointAwsService.S3 });
     const [first, second, third] = vpc.privateSubnets;
     const qdrant = new CfnInclude(this, 'Qdrant', {
       templateFile: path.join(__dirname, '..', 'cluster.yaml'),

@@ -29,7 +29,7 @@ CLIENTS = 4
 def run_arguments(container: dict[str, Any]) -> list[str]:
     """What `docker run` needs to do as ECS does with this definition."""
     variables = {one["Name"]: one["Value"] for one in container["Environment"]}
-    variables |= {one["Name"]: KEY for one in container["Secrets"]}
+    variables |= {one["Name"]: one.get("Value", KEY) for one in container["Secrets"]}
     variables |= {"ENTRYPOINT_DNS_NAME": "qdrant", "QDRANT__TELEMETRY_DISABLED": "true"}
     # An engine gives no more than it has.
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -120,7 +120,7 @@ def client(host: str, number: int, over: threading.Event) -> int:
 
 
 def main(image: str, container: dict[str, Any]) -> None:
-    tasks = next(int(one["Value"]) for one in container["Environment"] if one["Name"] == "ENTRYPOINT_CLUSTER_SIZE")
+    tasks = next(int(one["Value"]) for one in container["Secrets"] if one["Name"] == "ENTRYPOINT_CLUSTER_SIZE")
     with ExitStack() as stack:
         service = Service(stack, image, container)
         for step, number in itertools.product((service.start, service.register), range(tasks)):

@@ -1,4 +1,4 @@
-"""Both templates as stacks in moto, which keeps everything in this process."""
+"""The templates as stacks in moto, which keeps everything in this process."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -50,12 +50,12 @@ def _create(template: str, **parameters: str) -> Stack:
     ec2 = boto3.client("ec2")
     vpc = ec2.create_vpc(CidrBlock="10.0.0.0/16")["Vpc"]["VpcId"]
     given = {"Image": IMAGE, "Vpc": vpc}
-    for number, letter in enumerate("abc" if template == "cluster.yaml" else "ab"):
+    for number, letter in enumerate("ab" if template == "single.yaml" else "abc"):
         subnet = ec2.create_subnet(VpcId=vpc, CidrBlock=f"10.0.{number}.0/24", AvailabilityZone=f"{REGION}{letter}")[
             "Subnet"
         ]["SubnetId"]
         given[f"Subnet{letter.upper()}"] = subnet
-    if template == "cluster.yaml" and "HostedZoneId" not in parameters:
+    if template != "single.yaml" and "HostedZoneId" not in parameters:
         certificate = boto3.client("acm").request_certificate(DomainName="qdrant.example.com")
         given["CertificateArn"] = certificate["CertificateArn"]
     given |= parameters

@@ -5,10 +5,12 @@ service does not know, and the stack is whole.
 """
 
 import json
+import re
 from collections.abc import Callable
 from typing import Any
 
 import boto3
+from moto.cloudformation import parsing
 from moto.core.common_models import CloudFormationModel
 from moto.elbv2.models import FakeLoadBalancer, FakeTargetGroup
 
@@ -61,11 +63,25 @@ def _schedule(name: str, properties: Properties) -> Attributes:
 
 
 def _secret(name: str, properties: Properties) -> Attributes:
-    password = boto3.client("secretsmanager").get_random_password(**properties.pop("GenerateSecretString"))
-    made = boto3.client("secretsmanager").create_secret(
-        Name=name, SecretString=password["RandomPassword"], **properties
-    )
-    return {"Ref": made["ARN"]}
+    client = boto3.client("secretsmanager")
+    if "GenerateSecretString" in properties:
+        password = client.get_random_password(**properties.pop("GenerateSecretString"))
+        properties["SecretString"] = password["RandomPassword"]
+    if reference := re.fullmatch(r"\{\{resolve:secretsmanager:(.+)\}\}", properties["SecretString"]):
+        properties["SecretString"] = client.get_secret_value(SecretId=reference[1])["SecretString"]
+    if "ReplicaRegions" in properties:
+        properties["AddReplicaRegions"] = properties.pop("ReplicaRegions")
+    return {"Ref": client.create_secret(**{"Name": name} | properties)["ARN"]}
+
+
+def _schedule_group(name: str, _: Properties) -> Attributes:
+    boto3.client("scheduler").create_schedule_group(Name=name)
+    return {"Ref": name}
+
+
+def _web_acl_association(name: str, properties: Properties) -> Attributes:
+    boto3.client("wafv2").associate_web_acl(**properties)
+    return {"Ref": name}
 
 
 def _namespace(_: str, properties: Properties) -> Attributes:
@@ -87,9 +103,11 @@ TYPES: dict[str, Callable[[str, Properties], Attributes]] = {
     "AWS::SNS::Subscription": _subscription,
     "AWS::SNS::TopicPolicy": _topic_policy,
     "AWS::Scheduler::Schedule": _schedule,
+    "AWS::Scheduler::ScheduleGroup": _schedule_group,
     "AWS::SecretsManager::Secret": _secret,
     "AWS::ServiceDiscovery::PrivateDnsNamespace": _namespace,
     "AWS::ServiceDiscovery::Service": _discovery,
+    "AWS::WAFv2::WebACLAssociation": _web_acl_association,
 }
 
 
@@ -124,7 +142,7 @@ def _model(kind: str, create: Callable[[str, Properties], Attributes]) -> type[C
         def create_from_cloudformation_json(
             cls, resource_name: str, cloudformation_json: Properties, *_: object, **__: object
         ) -> "Made":
-            return cls(create(resource_name, cloudformation_json["Properties"]))
+            return cls(create(resource_name, cloudformation_json.get("Properties", {})))
 
     return Made
 
@@ -142,6 +160,17 @@ def _of_load_balancer(balancer: FakeLoadBalancer, attribute: str) -> str:
         return balancer.arn.split(":loadbalancer/")[1]
     return _KNOWN(balancer, attribute)
 
+
+def _cleaned(value: object, resources: parsing.ResourceMap) -> object:
+    cleaned = _CLEAN(value, resources)
+    if isinstance(value, dict) and isinstance(cleaned, dict):
+        return cleaned | {name: int(cleaned[name]) for name in ("DesiredCount", "Threshold") if name in cleaned}
+    return [one for one in cleaned if one is not None] if isinstance(value, list) else cleaned
+
+
+# CloudFormation leaves an AWS::NoValue out of a list, where moto keeps a None, and converts text to a number.
+_CLEAN = parsing.clean_json
+parsing.clean_json = _cleaned
 
 # moto creates both, and does not know these attributes of theirs.
 FakeTargetGroup.get_cfn_attribute = _of_target_group

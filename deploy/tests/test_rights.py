@@ -97,7 +97,9 @@ def test_each_right_is_called_for(create: Create, template: str, parameters: dic
 
 def test_the_schedule_may_do_what_it_calls(create: Create) -> None:
     stack = create("single.yaml")
-    target = boto3.client("scheduler").get_schedule(Name=stack.physical("StopEachDay"))["Target"]["Arn"]
+    target = boto3.client("scheduler").get_schedule(
+        Name=stack.physical("StopSchedule"), GroupName=stack.physical("Schedules")
+    )["Target"]["Arn"]
     assert {right.lower() for right in _allowed(stack, "ScheduleRole")} == {target.split("aws-sdk:")[1].lower()}
 
 

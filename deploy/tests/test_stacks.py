@@ -1,41 +1,31 @@
-"""Both templates are created whole, in each of their forms."""
+"""The templates are created whole, in each of their forms."""
 
 import json
 import re
 import warnings
+from typing import Any
 
 import boto3
 import pytest
 import yaml
 from conftest import DEPLOY, Create, Stack
 
+from build import TEMPLATES, build, read
+
 FORMS = [
     ("cluster.yaml", {}),
     ("cluster.yaml", {"Store": "s3"}),
-    ("cluster.yaml", {"State": "stopped", "Tasks": "3"}),
+    ("cluster.yaml", {"State": "stopped", "Tasks": "30"}),
     ("cluster.yaml", {"Grpc": "on", "Shell": "on", "ReplicaRegion": "eu-west-1", "AlarmEmail": "a@example.com"}),
+    ("cluster-full.yaml", {}),
+    ("cluster-full.yaml", {"Store": "s3", "ReplicaRegion": "eu-west-1", "ReplicaBucket": "replica"}),
     ("single.yaml", {}),
     ("single.yaml", {"AlarmEmail": "a@example.com"}),
 ]
 
 
-class _Loader(yaml.SafeLoader):
-    """Reads short forms such as `!Ref x` as their values alone."""
-
-
-def _bare(loader: yaml.SafeLoader, _: str, node: yaml.Node) -> object:
-    if isinstance(node, yaml.ScalarNode):
-        return loader.construct_scalar(node)
-    if isinstance(node, yaml.SequenceNode):
-        return loader.construct_sequence(node, deep=True)
-    return loader.construct_mapping(node, deep=True)
-
-
-_Loader.add_multi_constructor("!", _bare)
-
-
-def _read(template: str) -> dict[str, dict[str, dict[str, object]]]:
-    return yaml.load((DEPLOY / template).read_text(), _Loader)  # noqa: S506
+def _read(template: str) -> dict[str, Any]:
+    return read(DEPLOY / template)
 
 
 def _environment(stack: Stack) -> dict[str, str]:
@@ -43,15 +33,14 @@ def _environment(stack: Stack) -> dict[str, str]:
     arn = stack.physical("TaskDefinition")
     definition = boto3.client("ecs").describe_task_definition(taskDefinition=arn)["taskDefinition"]
     variables = definition["containerDefinitions"][0]["environment"]
-    # Where the template says AWS::NoValue, moto has a hole.
-    return {one["name"]: one["value"] for one in variables if one}
+    return {one["name"]: one["value"] for one in variables}
 
 
 # What is where somebody deploys.
 PLACES = {"Image", "Vpc", "SubnetA", "SubnetB", "SubnetC"}
 
 
-@pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
+@pytest.mark.parametrize("template", TEMPLATES)
 def test_every_parameter_is_explained_and_limited_and_has_a_default(template: str) -> None:
     for name, parameter in _read(template)["Parameters"].items():
         assert ("Default" in parameter) != (name in PLACES), name
@@ -90,7 +79,8 @@ def test_it_has_every_alarm_of_the_list_and_no_other(create: Create, template: s
     for alarm in boto3.client("cloudwatch").describe_alarms(AlarmNames=names, MaxRecords=100)["MetricAlarms"]:
         names.remove(alarm["AlarmName"])
         assert alarm["Namespace"] == environment["ENTRYPOINT_CLOUDWATCH_NAMESPACE"]
-        assert alarm["AlarmActions"] == [stack.physical("Alarms")]
+        assert alarm["AlarmActions"] == alarm["OKActions"] == [stack.physical("Alarms")]
+        assert alarm["AlarmDescription"]
     assert not names
 
 
@@ -118,6 +108,33 @@ def test_it_is_short_enough_to_be_given_without_a_bucket(template: str) -> None:
     assert (DEPLOY / template).stat().st_size <= 51_200
 
 
+@pytest.mark.parametrize("template", TEMPLATES)
+def test_it_is_built_from_its_source(template: str) -> None:
+    assert (DEPLOY / template).read_text() == build(template), "run deploy/build.py"
+
+
+@pytest.mark.parametrize("template", TEMPLATES)
+def test_what_the_final_backup_needs_is_deleted_after_the_service(template: str) -> None:
+    resources = _read(template)["Resources"]
+    needed = {name for name in resources if name.startswith("AmongTasks")}
+    needed |= {name for name, one in resources.items() if one["Type"] == "AWS::Logs::MetricFilter"}
+    assert len(needed) > 1
+    assert needed <= set(resources["Service"]["DependsOn"])
+    assert resources["Logs"]["DeletionPolicy"] == "Retain"
+    assert resources["ApiKey"]["DeletionPolicy"] == "RetainExceptOnCreate"
+
+
+@pytest.mark.parametrize("template", TEMPLATES)
+def test_no_alarm_takes_the_creation_of_the_service_for_an_outage(template: str) -> None:
+    for name, resource in _read(template)["Resources"].items():
+        if resource.get("Properties", {}).get("TreatMissingData") == "breaching":
+            assert resource["DependsOn"] == "Service", name
+
+
+def test_another_number_of_tasks_keeps_the_task_definition() -> None:
+    assert "Tasks" not in json.dumps(_read("cluster.yaml")["Resources"]["TaskDefinition"])
+
+
 def test_a_hosted_zone_gives_the_certificate_and_the_name(create: Create) -> None:
     zone = boto3.client("route53").create_hosted_zone(Name="example.com", CallerReference="a")["HostedZone"]["Id"]
     stack = create("cluster.yaml", HostedZoneId=zone.rsplit("/", 1)[1], DomainName="qdrant.example.com")
@@ -130,8 +147,10 @@ def test_the_schedule_stops_and_starts_the_one_task(create: Create) -> None:
     stack = create("single.yaml")
     service, cluster = stack.physical("Service"), stack.physical("Cluster")
     counts = []
-    for name in ("StopEachDay", "StartEachDay"):
-        schedule = boto3.client("scheduler").get_schedule(Name=stack.physical(name))
+    for name in ("StopSchedule", "StartSchedule"):
+        schedule = boto3.client("scheduler").get_schedule(
+            Name=stack.physical(name), GroupName=stack.physical("Schedules")
+        )
         assert schedule["Target"]["Arn"] == "arn:aws:scheduler:::aws-sdk:ecs:updateService"
         # What the scheduler sends: the names of the API, with a capital.
         asked = {key[0].lower() + key[1:]: value for key, value in json.loads(schedule["Target"]["Input"]).items()}

@@ -53,11 +53,7 @@ fn the_runbooks_table_of_alarms() {
 
 #[test]
 fn the_alarms_of_the_templates() {
-    for path in ["deploy/cluster.yaml", "deploy/single.yaml"] {
-        let template = fs::read_to_string(at(path)).unwrap();
-        let generated = docs::template(&template).expect("the template has a place for the alarms");
-        hold(path, &generated);
-    }
+    hold("deploy/source/alarms.yaml", &docs::template());
 }
 
 /// Names of metrics in the dashboard's queries: words with a `_` that no function or label has.

@@ -18,6 +18,7 @@ use self::resolve::{Resolver, text};
 use crate::ecs::Policy;
 use crate::ecs::deployment::Percent;
 use crate::ecs::health::{Ask, HealthCheck, HealthChecks};
+use crate::ecs::rollback::Rollback;
 use crate::scenario::Setup;
 
 /// Variables whose values are places or secrets of a stack, and are the rehearsal's own instead.
@@ -46,6 +47,7 @@ pub struct Template {
     rebalancing: bool,
     grace: Duration,
     stop: Duration,
+    rollback: Rollback,
 }
 
 impl Template {
@@ -62,12 +64,20 @@ impl Template {
         let resolver = Resolver::new(yaml::read(template)?, given)?;
         let service = resolver.properties("Service")?;
         let task = resolver.properties("TaskDefinition")?;
-        let container = at(&task, "/ContainerDefinitions/0")?;
+        let container = &with_secrets(&resolver, at(&task, "/ContainerDefinitions/0")?)?;
         let mut environment = BTreeMap::new();
         for variable in list(container, "/Environment").chain(list(container, "/Secrets")) {
             let value = variable.get("Value").or(variable.get("ValueFrom"));
             let value = value.and_then(text).context("a variable without a value")?;
             environment.insert(string(variable, "/Name")?, value);
+        }
+        // The arguments of `env`.
+        for argument in list(container, "/EntryPoint").filter_map(Value::as_str) {
+            environment.extend(
+                argument
+                    .split_once('=')
+                    .map(|(name, value)| (name.into(), value.into())),
+            );
         }
         for place in PLACES {
             ensure!(
@@ -115,6 +125,7 @@ impl Template {
             // Neither counts a failure while the other lasts.
             grace: grace.max(start),
             stop: seconds(container, "/StopTimeout")?,
+            rollback: rollback(&resolver, &service)?,
         })
     }
 
@@ -130,6 +141,7 @@ impl Template {
             rebalancing: self.rebalancing,
             grace: self.grace,
             stop: self.stop,
+            rollback: self.rollback,
             ..setup.policy
         };
         setup.env.clear();
@@ -137,6 +149,44 @@ impl Template {
         setup.bucket = store.is_some_and(|store| store.starts_with("s3://"));
         setup.longest *= PATIENCE;
     }
+}
+
+/// The container, with a `Value` for each secret that is not a place.
+fn with_secrets(resolver: &Resolver, container: &Value) -> Result<Value> {
+    let mut container = container.clone();
+    let secrets = container.get_mut("Secrets").and_then(Value::as_array_mut);
+    for secret in secrets.into_iter().flatten() {
+        if !PLACES.contains(&string(secret, "/Name")?.as_str()) {
+            let value = string(
+                &resolver.properties(&string(secret, "/ValueFrom")?)?,
+                "/SecretString",
+            )?;
+            let fields = secret.as_object_mut().context("a secret is no mapping")?;
+            fields.insert("Value".into(), value.into());
+        }
+    }
+    Ok(container)
+}
+
+/// Of the deployment alarms only the one on the load balancer's targets is modelled.
+fn rollback(resolver: &Resolver, service: &Value) -> Result<Rollback> {
+    let breaker = "/DeploymentConfiguration/DeploymentCircuitBreaker/ThresholdConfiguration/Value";
+    let mut unready = None;
+    for name in list(service, "/DeploymentConfiguration/Alarms/AlarmNames").filter_map(text) {
+        let alarm = resolver.properties(&name)?;
+        let targets = list(&alarm, "/Metrics").find(|metric| {
+            string(metric, "/MetricStat/Metric/MetricName")
+                .is_ok_and(|name| name == "UnHealthyHostCount")
+        });
+        if let Some(metric) = targets {
+            let periods = u32::try_from(number(&alarm, "/EvaluationPeriods")?)?;
+            unready = Some(seconds(metric, "/MetricStat/Period")? * periods);
+        }
+    }
+    Ok(Rollback {
+        failures: Some(usize::try_from(number(service, breaker)?)?),
+        unready,
+    })
 }
 
 /// The check of the load balancer's targets, where there is one, and for how long it drains one.
@@ -229,7 +279,9 @@ mod tests {
 
     #[test]
     fn a_cluster_starts_its_successors_first() {
-        for tasks in ["3", "5", "6", "7", "9"] {
+        for tasks in [
+            "3", "5", "6", "7", "9", "12", "15", "18", "21", "24", "27", "30",
+        ] {
             let template = Template::parse(CLUSTER, &[("Tasks".into(), tasks.into())]).unwrap();
             assert_eq!(template.tasks.to_string(), tasks);
             assert_eq!(template.environment["ENTRYPOINT_CLUSTER_SIZE"], tasks);
@@ -237,6 +289,25 @@ mod tests {
             let ceiling = tasks * template.percent.maximum / 100;
             assert_eq!((template.percent.minimum, ceiling), (100, tasks + 1));
         }
+    }
+
+    #[test]
+    fn a_bad_image_is_rolled_back_in_minutes_and_no_health_check_ends_a_task() {
+        let template = Template::parse(CLUSTER, &[]).unwrap();
+        assert!(template.rollback.unready.unwrap() <= Duration::from_secs(10 * 60));
+        assert!(template.rollback.failures.unwrap() <= 5);
+        assert_eq!(template.grace.as_secs(), u64::try_from(i32::MAX).unwrap());
+    }
+
+    #[test]
+    fn further_variables_override_those_of_the_template() {
+        let given = (
+            "Variables".into(),
+            "ENTRYPOINT_BACKUP_INTERVAL=1h QDRANT__A=b=c".into(),
+        );
+        let environment = Template::parse(CLUSTER, &[given]).unwrap().environment;
+        assert_eq!(environment["ENTRYPOINT_BACKUP_INTERVAL"], "1h");
+        assert_eq!(environment["QDRANT__A"], "b=c");
     }
 
     #[test]
@@ -268,8 +339,8 @@ mod tests {
             assert_ne!(changed, CLUSTER);
             format!("{:#}", Template::parse(&changed, &[]).unwrap_err())
         };
-        assert!(refused("ContainerPort: 6336\n", "ContainerPort: 6337\n").contains("ports"));
-        assert!(refused("[CMD, /qdrant/entrypoint, health]", "[CMD, curl]").contains("curl"));
+        assert!(refused("{ContainerPort: 6336}", "{ContainerPort: 6337}").contains("ports"));
+        assert!(refused("[CMD,/qdrant/entrypoint,health]", "[CMD,curl]").contains("curl"));
         let grpc = Template::parse(CLUSTER, &[("Grpc".into(), "on".into())]).unwrap_err();
         assert!(format!("{grpc:#}").contains("gRPC"), "{grpc:#}");
     }

@@ -114,6 +114,10 @@ impl Resolver {
                     .with_context(|| format!("{map} has no {first}, {second}"))?
                     .clone()
             }
+            ("Fn::Split", _, Some([separator, whole])) => {
+                let whole = self.value(whole)?;
+                word(&whole)?.split(word(separator)?).collect()
+            }
             ("Fn::Sub", Value::String(template), _) => self.substitute(template, &Map::new())?,
             ("Fn::Sub", _, Some([Value::String(template), Value::Object(names)])) => {
                 self.substitute(template, names)?

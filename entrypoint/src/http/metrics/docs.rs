@@ -101,48 +101,42 @@ pub fn runbook(page: &str) -> Option<String> {
     between(page, begin, end, &format!("\n{}\n", alarms()))
 }
 
-/// What is no news of a service that is stopped each evening and started each morning.
-const EACH_DAY: [&str; 3] = ["no_task_answers", "no_task_ready", "no_task_wanted"];
-
-/// A CloudFormation template with its alarms as they should be; `None` when it has no place for them.
-///
-/// They have no descriptions: with them the template would be longer than what CloudFormation takes without a bucket.
-pub fn template(page: &str) -> Option<String> {
-    let sleeps = page.contains("AWS::Scheduler::Schedule");
-    let mut text = String::new();
+/// `deploy/source/alarms.yaml`, the alarms of the CloudFormation templates.
+pub fn template() -> String {
+    let mut text = "\
+# The alarms of docs/runbook.md for CloudWatch. Made from planner/src/alarms.rs:
+# UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
+Resources:
+"
+    .to_owned();
     for Watched {
         entry,
         prometheus,
-        cloudwatch,
+        cloudwatch: alarm,
     } in rules::all()
     {
-        if sleeps && EACH_DAY.contains(&entry.name) {
-            continue;
-        }
-        // Without tasks nobody can answer.
-        let condition = match entry.name {
-            "no_task_answers" => "Condition: IsRunning, ",
-            _ => "",
+        let (period, periods) = (alarm.period, alarm.evaluation_periods);
+        // One of several periods is the same as the maximum of a longer one, which is shorter to write.
+        let window = match alarm.datapoints_to_alarm {
+            1 => format!("Period: {}, EvaluationPeriods: 1", period * periods),
+            many => {
+                format!("Period: {period}, EvaluationPeriods: {periods}, DatapointsToAlarm: {many}")
+            }
         };
-        // Names and values are single words, which YAML takes without quotes.
-        let properties = serde_json::to_string(&cloudwatch).ok()?;
-        let properties = properties
-            .replace('"', "")
-            .replace(':', ": ")
-            .replace(',', ", ");
-        let properties = properties.trim_matches(['{', '}']);
         let _ = writeln!(
             text,
-            "  {}: {{Type: AWS::CloudWatch::Alarm, {condition}Properties: {{Namespace: !Ref AWS::StackName, {properties}, \
-             AlarmActions: [!Ref Alarms]}}}}",
-            prometheus.alert
+            "  {}: {{Type: AWS::CloudWatch::Alarm, Properties: {{AlarmDescription: {}, Namespace: !Ref AWS::StackName, \
+             MetricName: {}, Statistic: {}, ComparisonOperator: {}, Threshold: {}, {window}, TreatMissingData: {}}}}}",
+            prometheus.alert,
+            serde_json::Value::from(entry.condition),
+            alarm.metric_name,
+            alarm.statistic,
+            alarm.comparison_operator,
+            alarm.threshold,
+            alarm.treat_missing_data,
         );
     }
-    let (begin, end) = (
-        "  # Alarms of docs/runbook.md, made by a test.\n",
-        "  # /Alarms\n",
-    );
-    between(page, begin, end, &text)
+    text
 }
 
 /// The page with this text between the first two such lines.

@@ -1,0 +1,185 @@
+"""Builds the templates from source/. Run it after every change there; it needs PyYAML.
+
+CloudFormation takes 51,200 bytes without a bucket. So the built templates have no comments and no indentation, and
+cluster.yaml is cluster-full.yaml with the parameters in FULL_ONLY fixed at their defaults.
+"""
+
+import json
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+DEPLOY = Path(__file__).resolve().parent
+TEMPLATES = ("cluster.yaml", "cluster-full.yaml", "single.yaml")
+FULL_ONLY = {
+    "AccessLogBucket",
+    "AlarmTopicArn",
+    "BackupPasswordSecretArn",
+    "BucketName",
+    "ClientPrefixList",
+    "DeletionProtection",
+    "DirectSecurityGroup",
+    "IdleTimeout",
+    "KmsKeyArn",
+    "NamespaceId",
+    "NamespaceName",
+    "PermissionsBoundary",
+    "ReadOnlyKeySecretArn",
+    "ReplicaBucket",
+    "VolumeSize",
+    "WebAclArn",
+}
+# No news of a task that is stopped each evening and started each morning.
+NOT_FOR_SINGLE = ("QdrantNoTaskAnswers", "QdrantNoTaskReady", "QdrantNoTaskWanted")
+TOPIC = {"Fn::If": ["HasTopic", {"Ref": "AlarmTopicArn"}, {"Ref": "Alarms"}]}
+NO_VALUE = {"Ref": "AWS::NoValue"}
+
+Value = Any
+
+
+class _Loader(yaml.SafeLoader):
+    """Reads `!Ref x` as `{"Ref": "x"}`, as CloudFormation does."""
+
+
+def _long_form(loader: yaml.SafeLoader, tag: str, node: yaml.Node) -> Value:
+    scalar = isinstance(node, yaml.ScalarNode)
+    value = loader.construct_scalar(node) if scalar else loader.construct_sequence(node, deep=True)
+    return {tag if tag == "Ref" else f"Fn::{tag}": value}
+
+
+_Loader.add_multi_constructor("!", _long_form)
+
+
+def read(path: Path) -> Value:
+    """A template, or a part of one."""
+    return yaml.load(path.read_text(), _Loader)  # noqa: S506
+
+
+def _merge(into: Value, other: Value) -> None:
+    for key, value in other.items():
+        if key not in into:
+            into[key] = value
+        elif isinstance(value, dict):
+            _merge(into[key], value)
+        else:
+            sys.exit(f"deploy/source: two files give {key} a value; remove one")
+
+
+class _Fixed:
+    """Simplifies expressions in which some parameters have known values. A decided condition becomes a bool."""
+
+    def __init__(self, template: Value, parameters: dict[str, Value]) -> None:
+        self.template, self.parameters = template, parameters
+
+    def condition(self, name: str) -> Value:
+        return self.value(self.template["Conditions"][name])
+
+    def value(self, value: Value) -> Value:
+        if isinstance(value, list):
+            return [item for item in map(self.value, value) if item != NO_VALUE]
+        if not isinstance(value, dict):
+            return value
+        if len(value) == 1 and (result := self._function(*next(iter(value.items())))) is not None:
+            return result
+        return {key: item for key, field in value.items() if (item := self.value(field)) != NO_VALUE}
+
+    def _function(self, name: str, argument: Value) -> Value:
+        match name, argument:
+            case "Ref", str():
+                return self.parameters.get(argument, {name: argument})
+            case "Condition", str():
+                decided = self.condition(argument)
+                return decided if isinstance(decided, bool) else {name: argument}
+            case "Fn::If", [condition, *branches]:
+                decided, (yes, no) = self.condition(condition), map(self.value, branches)
+                return (yes if decided else no) if isinstance(decided, bool) else {name: [condition, yes, no]}
+            case "Fn::Equals" | "Fn::Not" | "Fn::And" | "Fn::Or", list():
+                return _logic(name, self.value(argument))
+        return None
+
+
+def _logic(name: str, operands: list[Value]) -> Value:
+    unknown = [operand for operand in operands if isinstance(operand, dict)]
+    if name == "Fn::Equals":
+        return {name: operands} if unknown else str(operands[0]) == str(operands[1])
+    if name == "Fn::Not":
+        return {name: operands} if unknown else not operands[0]
+    decisive = name == "Fn::Or"
+    if decisive in operands or not unknown:
+        return decisive in operands if decisive else decisive not in operands
+    return {name: unknown} if unknown[1:] else unknown[0]
+
+
+def _without(template: Value, names: set[str]) -> Value:
+    fixed = _Fixed(template, {name: template["Parameters"][name]["Default"] for name in names})
+    result = fixed.value(template)
+    result["Parameters"] = {name: one for name, one in result["Parameters"].items() if name not in names}
+    # What only the console shows.
+    del result["Metadata"]
+    for parameter in result["Parameters"].values():
+        parameter.pop("ConstraintDescription", None)
+    for output in result["Outputs"].values():
+        output.pop("Description", None)
+    result["Rules"] = {name: rule for name, rule in result["Rules"].items() if rule.get("RuleCondition") is not False}
+    result["Conditions"] = {name: one for name, one in result["Conditions"].items() if not isinstance(one, bool)}
+    for name, resource in list(result["Resources"].items()):
+        decided = fixed.condition(resource["Condition"]) if "Condition" in resource else None
+        if decided is True:
+            del resource["Condition"]
+        elif decided is False:
+            del result["Resources"][name]
+    return result
+
+
+def _text(text: str) -> str:
+    if "\n" in text:
+        # Only the dashboard's JSON has several lines.
+        text = json.dumps(json.loads(text), separators=(",", ":"))
+    plain = re.fullmatch(r"[A-Za-z/][^,\[\]{}?#]*", text) and ": " not in text and yaml.safe_load(text) == text
+    return text if plain else "'" + text.replace("'", "''") + "'"
+
+
+def _flow(value: Value) -> str:
+    if isinstance(value, str):
+        return _text(value)
+    if isinstance(value, list):
+        return f"[{','.join(map(_flow, value))}]"
+    if not isinstance(value, dict):
+        return json.dumps(value)
+    if len(value) == 1 and re.fullmatch(r"Ref|Fn::\w+", name := next(iter(value))):
+        return f"!{name.removeprefix('Fn::')} {_flow(value[name])}"
+    return "{" + ",".join(f"{_text(key)}: {_flow(field)}" for key, field in value.items()) + "}"
+
+
+def build(name: str, *, for_checkov: bool = False) -> str:
+    """The text of a template. Only checkov gets the reasons for the checks that it skips."""
+    source = DEPLOY / "source"
+    template = read(source / name.replace("-full", ""))
+    for part in ("common.yaml", "alarms.yaml"):
+        _merge(template, read(source / part))
+    for alarm in NOT_FOR_SINGLE if name == "single.yaml" else ():
+        del template["Resources"][alarm]
+    for resource in template["Resources"].values():
+        if resource["Type"] == "AWS::CloudWatch::Alarm":
+            resource["Properties"] |= {"AlarmActions": [TOPIC], "OKActions": [TOPIC]}
+        if not for_checkov and resource.get("Metadata", {}).pop("checkov", None) and not resource["Metadata"]:
+            del resource["Metadata"]
+    if name == "cluster.yaml":
+        template = _without(template, FULL_ONLY)
+    lines = ["# Built by deploy/build.py from deploy/source/."]
+    for section, content in template.items():
+        if isinstance(content, dict):
+            lines += [f"{section}:", *(f" {key}: {_flow(value)}" for key, value in content.items())]
+        else:
+            lines.append(f"{section}: {_flow(content)}")
+    return "\n".join(lines) + "\n"
+
+
+if __name__ == "__main__":
+    # With a directory as its argument it writes the templates for checkov there.
+    directory = Path(sys.argv[1]) if sys.argv[1:] else DEPLOY
+    for built in TEMPLATES:
+        (directory / built).write_text(build(built, for_checkov=directory != DEPLOY))

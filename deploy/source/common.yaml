@@ -1,0 +1,305 @@
+# What both templates have. deploy/build.py merges it into each.
+Parameters:
+  Image:
+    Type: String
+    Description: The image in a private ECR repository, by digest (ACCOUNT.dkr.ecr.REGION.amazonaws.com/NAME@sha256:...).
+    AllowedPattern: '[0-9]{12}\.dkr\.ecr\.[a-z0-9-]+\.amazonaws\.com/[a-z0-9._/-]+@sha256:[0-9a-f]{64}'
+    ConstraintDescription: must be an image in a private ECR repository, named by its sha256 digest
+  Architecture:
+    Type: String
+    Description: The processors of the tasks. The image must be built for them.
+    Default: X86_64
+    AllowedValues: [X86_64, ARM64]
+  Variables:
+    Type: String
+    Description: More QDRANT__ and ENTRYPOINT_ variables, as NAME=VALUE separated by spaces.
+    Default: ''
+    AllowedPattern: '|(QDRANT_|ENTRYPOINT_)\w+=\S+( (QDRANT_|ENTRYPOINT_)\w+=\S+)*'
+  Vpc:
+    Type: AWS::EC2::VPC::Id
+    Description: The VPC. It needs DNS support and DNS host names.
+  PublicAddresses:
+    Type: String
+    Description: ENABLED only in subnets whose way out is an internet gateway. The security groups let nobody in from there.
+    Default: DISABLED
+    AllowedValues: [DISABLED, ENABLED]
+  NamespaceId:
+    Type: String
+    Description: A private DNS namespace in Cloud Map. Empty for a new one.
+    Default: ''
+    AllowedPattern: '|ns-[a-z0-9]+'
+  NamespaceName:
+    Type: String
+    Description: The DNS name of that namespace.
+    Default: ''
+    AllowedPattern: '|[a-z0-9.-]+'
+  FileSystemId:
+    Type: String
+    Description: An EFS file system with backups to begin from, such as a replica from another region. Empty for a new one. Never change it later.
+    Default: ''
+    AllowedPattern: '|fs-[0-9a-f]{8,40}'
+    ConstraintDescription: must be empty or the id of a file system
+  ApiKeySecretArn:
+    Type: String
+    Description: A secret with the API key. Empty for a generated one.
+    Default: ''
+    AllowedPattern: '|arn:.+:secret:[^:]+'
+  AltApiKeySecretArn:
+    Type: String
+    Description: A secret with a second API key, for a rotation.
+    Default: ''
+    AllowedPattern: '|arn:.+:secret:[^:]+'
+  ReadOnlyKeySecretArn:
+    Type: String
+    Description: A secret with a read-only API key.
+    Default: ''
+    AllowedPattern: '|arn:.+:secret:[^:]+'
+  BackupPasswordSecretArn:
+    Type: String
+    Description: A secret with the password of the backups. Never change either later.
+    Default: ''
+    AllowedPattern: '|arn:.+:secret:[^:]+'
+  KmsKeyArn:
+    Type: String
+    Description: A KMS key for disks, store, secrets, logs and topic. Never change it later.
+    Default: ''
+    AllowedPattern: '|arn:.+:key/.+'
+  PermissionsBoundary:
+    Type: String
+    Description: The permissions boundary of all roles.
+    Default: ''
+    AllowedPattern: '|arn:.+:policy/.+'
+  LogDays:
+    Type: Number
+    Description: For how many days logs are kept.
+    Default: 30
+    AllowedValues: [1, 3, 7, 14, 30, 60, 90, 180, 365]
+  AlarmEmail:
+    Type: String
+    Description: An address that gets the alarms. Empty for nobody; the topic is there all the same.
+    Default: ''
+    AllowedPattern: '|[^@ ]+@[^@ ]+\.[^@ ]+'
+    ConstraintDescription: must be empty or an e-mail address
+  AlarmTopicArn:
+    Type: String
+    Description: An SNS topic for the alarms. Empty for a new one.
+    Default: ''
+    AllowedPattern: '|arn:.+:sns:.+'
+
+Rules:
+  Namespace:
+    RuleCondition: !Not [!Equals [!Ref NamespaceId, '']]
+    Assertions:
+      - Assert: !Not [!Equals [!Ref NamespaceName, '']]
+        AssertDescription: NamespaceId needs NamespaceName.
+
+Mappings:
+  Sizes:
+    1x8: {Cpu: '1024', Memory: '8192'}
+    2x8: {Cpu: '2048', Memory: '8192'}
+    2x16: {Cpu: '2048', Memory: '16384'}
+    4x30: {Cpu: '4096', Memory: '30720'}
+    8x60: {Cpu: '8192', Memory: '61440'}
+    16x120: {Cpu: '16384', Memory: '122880'}
+
+Conditions:
+  NewNamespace: !Equals [!Ref NamespaceId, '']
+  HasEmail: !Not [!Equals [!Ref AlarmEmail, '']]
+  HasVariables: !Not [!Equals [!Ref Variables, '']]
+  HasKey: !Not [!Equals [!Ref ApiKeySecretArn, '']]
+  HasAltKey: !Not [!Equals [!Ref AltApiKeySecretArn, '']]
+  HasReadOnlyKey: !Not [!Equals [!Ref ReadOnlyKeySecretArn, '']]
+  HasPassword: !Not [!Equals [!Ref BackupPasswordSecretArn, '']]
+  HasKms: !Not [!Equals [!Ref KmsKeyArn, '']]
+  HasBoundary: !Not [!Equals [!Ref PermissionsBoundary, '']]
+  HasTopic: !Not [!Equals [!Ref AlarmTopicArn, '']]
+
+Resources:
+  Cluster:
+    Type: AWS::ECS::Cluster
+    Metadata:
+      checkov:
+        skip:
+          - id: CKV_AWS_65
+            comment: Container Insights is paid per metric, and no alarm here needs it.
+    Properties:
+      ClusterSettings: [{Name: containerInsights, Value: disabled}]
+      Configuration: !If
+        - HasKms
+        - ManagedStorageConfiguration: {FargateEphemeralStorageKmsKeyId: !Ref KmsKeyArn}
+        - !Ref AWS::NoValue
+
+  # It explains a failed creation or final backup, so it outlives the stack. Its events expire.
+  Logs:
+    Type: AWS::Logs::LogGroup
+    DeletionPolicy: Retain
+    UpdateReplacePolicy: Retain
+    Metadata:
+      checkov:
+        skip:
+          - id: CKV_AWS_158
+            comment: CloudWatch encrypts logs with a key of its own; they hold no data of collections and no key.
+    Properties:
+      RetentionInDays: !Ref LogDays
+      KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
+
+  ApiKey:
+    Type: AWS::SecretsManager::Secret
+    DeletionPolicy: RetainExceptOnCreate
+    UpdateReplacePolicy: Retain
+    Metadata:
+      checkov:
+        skip:
+          - id: CKV_AWS_149
+            comment: The account's own key for Secrets Manager encrypts it.
+    Properties:
+      Description: !Sub 'The API key of ${AWS::StackName}. To change it, see deploy/README.md.'
+      GenerateSecretString: {PasswordLength: 48, ExcludePunctuation: true}
+      KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
+
+  # Tasks read this copy. If they read the original, a change to it would keep every new task out of the cluster.
+  # Another ApiKeySecretArn gives the copy another name, and so the tasks a new revision.
+  ActiveApiKey:
+    Type: AWS::SecretsManager::Secret
+    Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: KmsKeyArn gives it a key.}]}}
+    Properties:
+      Name: !Sub
+        - ${AWS::StackName}/${Source}.copy
+        - Source: !Select [6, !Split [':', !If [HasKey, !Ref ApiKeySecretArn, !Ref ApiKey]]]
+      SecretString: !If [HasKey, !Sub '{{resolve:secretsmanager:${ApiKeySecretArn}}}', !Sub '{{resolve:secretsmanager:${ApiKey}}}']
+      KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
+
+  # A copy too, which the former revision can still read while a deployment replaces it.
+  ActiveAltApiKey:
+    Type: AWS::SecretsManager::Secret
+    Condition: HasAltKey
+    Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: KmsKeyArn gives it a key.}]}}
+    Properties:
+      Name: !Sub ['${AWS::StackName}/${Source}.alt', {Source: !Select [6, !Split [':', !Ref AltApiKeySecretArn]]}]
+      SecretString: !Sub '{{resolve:secretsmanager:${AltApiKeySecretArn}}}'
+      KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
+
+  Namespace:
+    Type: AWS::ServiceDiscovery::PrivateDnsNamespace
+    Condition: NewNamespace
+    Properties:
+      Name: !Sub '${AWS::StackName}.internal'
+      Vpc: !Ref Vpc
+      # For so long DNS remembers that nobody was there.
+      Properties: {DnsProperties: {SOA: {TTL: 5}}}
+
+  Discovery:
+    Type: AWS::ServiceDiscovery::Service
+    Properties:
+      Name: !If [NewNamespace, qdrant, !Ref AWS::StackName]
+      NamespaceId: !If [NewNamespace, !Ref Namespace, !Ref NamespaceId]
+      # No health check: with one, the first healthy task would hide all the others that still form the cluster.
+      DnsConfig:
+        RoutingPolicy: MULTIVALUE
+        DnsRecords: [{Type: A, TTL: 5}]
+
+  ExecutionRole:
+    Type: AWS::IAM::Role
+    Properties:
+      PermissionsBoundary: !If [HasBoundary, !Ref PermissionsBoundary, !Ref AWS::NoValue]
+      AssumeRolePolicyDocument:
+        Version: '2012-10-17'
+        Statement:
+          - Effect: Allow
+            Principal: {Service: ecs-tasks.amazonaws.com}
+            Action: sts:AssumeRole
+            Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
+      Policies:
+        - PolicyName: start-tasks
+          PolicyDocument:
+            Version: '2012-10-17'
+            Statement:
+              - Effect: Allow
+                Action: ecr:GetAuthorizationToken
+                # It knows no resources.
+                Resource: '*'
+              - Effect: Allow
+                Action: [ecr:BatchGetImage, ecr:GetDownloadUrlForLayer]
+                Resource: !Sub
+                  - arn:${AWS::Partition}:ecr:${Region}:${Account}:repository/${Name}
+                  - Account: !Select [0, !Split ['.', !Ref Image]]
+                    Region: !Select [3, !Split ['.', !Ref Image]]
+                    Name: !Select [0, !Split ['@', !Select [1, !Split ['.amazonaws.com/', !Ref Image]]]]
+              - Effect: Allow
+                Action: [logs:CreateLogStream, logs:PutLogEvents]
+                Resource: !GetAtt Logs.Arn
+              - Effect: Allow
+                Action: secretsmanager:GetSecretValue
+                Resource:
+                  # Tasks of older templates read the original.
+                  - !Ref ApiKey
+                  - !Sub 'arn:${AWS::Partition}:secretsmanager:${AWS::Region}:${AWS::AccountId}:secret:${AWS::StackName}/*'
+                  - !If [HasReadOnlyKey, !Ref ReadOnlyKeySecretArn, !Ref AWS::NoValue]
+                  - !If [HasPassword, !Ref BackupPasswordSecretArn, !Ref AWS::NoValue]
+              - !If [HasKms, {Effect: Allow, Action: 'kms:Decrypt', Resource: !Ref KmsKeyArn}, !Ref AWS::NoValue]
+
+  Alarms:
+    Type: AWS::SNS::Topic
+    Metadata:
+      checkov:
+        skip:
+          - id: CKV_AWS_26
+            comment: CloudWatch may not use the account's own key for SNS; alarms hold no data of collections.
+    Properties:
+      KmsMasterKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
+
+  AlarmsPolicy:
+    Type: AWS::SNS::TopicPolicy
+    Properties:
+      Topics: [!Ref Alarms]
+      PolicyDocument:
+        Version: '2012-10-17'
+        Statement:
+          - Sid: alarms
+            Effect: Allow
+            Principal: {Service: cloudwatch.amazonaws.com}
+            Action: sns:Publish
+            Resource: !Ref Alarms
+            Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
+          # EventBridge is refused by a statement with a condition.
+          - Sid: events
+            Effect: Allow
+            Principal: {Service: events.amazonaws.com}
+            Action: sns:Publish
+            Resource: !Ref Alarms
+
+  AlarmsByEmail:
+    Type: AWS::SNS::Subscription
+    Condition: HasEmail
+    Properties: {TopicArn: !If [HasTopic, !Ref AlarmTopicArn, !Ref Alarms], Protocol: email, Endpoint: !Ref AlarmEmail}
+
+  FailedDeployments:
+    Type: AWS::Events::Rule
+    Properties:
+      Description: ECS cannot start tasks, or has given a deployment up.
+      EventPattern:
+        source: [aws.ecs]
+        resources: [!Ref Service]
+        detail: {eventName: [SERVICE_DEPLOYMENT_FAILED, SERVICE_TASK_PLACEMENT_FAILURE, SERVICE_TASK_START_IMPAIRED]}
+      Targets: [{Id: alarms, Arn: !If [HasTopic, !Ref AlarmTopicArn, !Ref Alarms]}]
+
+  # The notice may name tasks or services, by ARN or as CLUSTER|SERVICE.
+  RetirementNotices:
+    Type: AWS::Events::Rule
+    Properties:
+      Description: Fargate will retire tasks. A forced deployment replaces them with a drain.
+      EventPattern:
+        source: [aws.health]
+        resources: [{wildcard: !Sub '*${Cluster}*'}]
+        detail: {eventTypeCode: [AWS_ECS_TASK_PATCHING_RETIREMENT]}
+      Targets: [{Id: alarms, Arn: !If [HasTopic, !Ref AlarmTopicArn, !Ref Alarms]}]
+
+Outputs:
+  ApiKeySecret:
+    Description: The secret that holds the API key.
+    Value: !If [HasKey, !Ref ApiKeySecretArn, !Ref ApiKey]
+  ClusterName: {Value: !Ref Cluster}
+  ServiceName: {Value: !GetAtt Service.Name}
+  TaskSecurityGroup: {Value: !Ref TaskGroup}
+  LogGroup: {Value: !Ref Logs}
+  AlarmTopic: {Value: !If [HasTopic, !Ref AlarmTopicArn, !Ref Alarms]}

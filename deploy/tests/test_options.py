@@ -1,0 +1,101 @@
+"""What a company brings along reaches the resources that need it."""
+
+import json
+from typing import Any
+
+import boto3
+import pytest
+from conftest import Create, Stack
+
+SECRETS = {
+    "ApiKeySecretArn": "QDRANT__SERVICE__API_KEY",
+    "AltApiKeySecretArn": "QDRANT__SERVICE__ALT_API_KEY",
+    "ReadOnlyKeySecretArn": "QDRANT__SERVICE__READ_ONLY_API_KEY",
+    "BackupPasswordSecretArn": "ENTRYPOINT_BACKUP_PASSWORD",
+}
+
+
+def _container(stack: Stack) -> dict[str, Any]:
+    described = boto3.client("ecs").describe_task_definition(taskDefinition=stack.physical("TaskDefinition"))
+    return described["taskDefinition"]["containerDefinitions"][0]
+
+
+def _variables(stack: Stack) -> dict[str, str]:
+    """What a task that starts now is given."""
+    container, secrets = _container(stack), boto3.client("secretsmanager")
+    variables = {one["name"]: one["value"] for one in container["environment"]}
+    for one in container["secrets"]:
+        variables[one["name"]] = secrets.get_secret_value(SecretId=one["valueFrom"])["SecretString"]
+    return variables
+
+
+@pytest.mark.parametrize("template", ["cluster-full.yaml", "single.yaml"])
+def test_own_secrets_reach_the_task(create: Create, template: str) -> None:
+    client = boto3.client("secretsmanager")
+    given = {name: client.create_secret(Name=name, SecretString=name)["ARN"] for name in SECRETS}
+    stack = create(template, **given)
+    variables = _variables(stack)
+    assert {variables[variable]: variable for variable in SECRETS.values()} == SECRETS
+    assert stack.outputs["ApiKeySecret"] == given["ApiKeySecretArn"]
+
+
+def test_a_changed_secret_does_not_reach_new_tasks(create: Create) -> None:
+    stack, client = create("cluster.yaml", Tasks="12"), boto3.client("secretsmanager")
+    key = client.get_secret_value(SecretId=stack.outputs["ApiKeySecret"])["SecretString"]
+    client.put_secret_value(SecretId=stack.outputs["ApiKeySecret"], SecretString="another")
+    variables = _variables(stack)
+    assert (variables["QDRANT__SERVICE__API_KEY"], variables["ENTRYPOINT_CLUSTER_SIZE"]) == (key, "12")
+
+
+def test_further_variables_are_arguments_and_meet_no_shell(create: Create) -> None:
+    stack = create("cluster.yaml", Variables="QDRANT__LOG_LEVEL=DEBUG ENTRYPOINT_STACK=$(a);b")
+    expected = ["/usr/bin/env", "QDRANT__LOG_LEVEL=DEBUG", "ENTRYPOINT_STACK=$(a);b", "/qdrant/entrypoint"]
+    assert _container(stack)["entryPoint"] == expected
+
+
+@pytest.mark.parametrize("public", [False, True])
+def test_the_load_balancer_is_internal_unless_it_gets_public_subnets(create: Create, *, public: bool) -> None:
+    subnets = [one["SubnetId"] for one in boto3.client("ec2").describe_subnets()["Subnets"]][:2]
+    create("cluster.yaml", ClientCidr="203.0.113.0/24", PublicSubnets=",".join(subnets) if public else "")
+    balancer = boto3.client("elbv2").describe_load_balancers()["LoadBalancers"][0]
+    assert balancer["Scheme"] == ("internet-facing" if public else "internal")
+    assert ({zone["SubnetId"] for zone in balancer["AvailabilityZones"]} == set(subnets)) == public
+
+
+def test_every_option_at_once(create: Create) -> None:
+    ec2, discovery = boto3.client("ec2"), boto3.client("servicediscovery")
+    vpc = ec2.describe_vpcs()["Vpcs"][0]["VpcId"]
+    operation = discovery.create_private_dns_namespace(Name="corp.internal", Vpc=vpc)["OperationId"]
+    visibility = {"SampledRequestsEnabled": False, "CloudWatchMetricsEnabled": False, "MetricName": "acl"}
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]}
+    given = {
+        "AccessLogBucket": "logs",
+        "AlarmTopicArn": boto3.client("sns").create_topic(Name="pager")["TopicArn"],
+        "BucketName": "store",
+        "ClientPrefixList": ec2.describe_managed_prefix_lists()["PrefixLists"][0]["PrefixListId"],
+        "DeletionProtection": "true",
+        "DirectSecurityGroup": ec2.create_security_group(GroupName="a", Description="a", VpcId=vpc)["GroupId"],
+        "IdleTimeout": "300",
+        "KmsKeyArn": boto3.client("kms").create_key()["KeyMetadata"]["Arn"],
+        "NamespaceId": discovery.get_operation(OperationId=operation)["Operation"]["Targets"]["NAMESPACE"],
+        "NamespaceName": "corp.internal",
+        "PermissionsBoundary": boto3.client("iam").create_policy(PolicyName="a", PolicyDocument=json.dumps(policy))[
+            "Policy"
+        ]["Arn"],
+        "Store": "s3",
+        "VolumeSize": "1000",
+        "WebAclArn": boto3.client("wafv2").create_web_acl(
+            Name="acl", Scope="REGIONAL", DefaultAction={"Allow": {}}, VisibilityConfig=visibility
+        )["Summary"]["ARN"],
+    }
+    stack = create("cluster-full.yaml", **given)
+    assert {"DirectClients", "DirectMetrics", "Firewall", "PrefixListClients", "VolumeRole"} <= stack.resources.keys()
+    assert not {"Bucket", "Namespace"} & stack.resources.keys()
+    variables = _variables(stack)
+    assert variables["ENTRYPOINT_STORE"] == "s3://store/cluster"
+    assert variables["ENTRYPOINT_DNS_NAME"] == "search.corp.internal"
+    assert int(variables["QDRANT__SERVICE__HTTP_KEEP_ALIVE_TIMEOUT_SEC"]) > 300
+    alarms = boto3.client("cloudwatch").describe_alarms(MaxRecords=100)["MetricAlarms"]
+    assert {action for alarm in alarms for action in alarm["AlarmActions"]} == {given["AlarmTopicArn"]}
+    secret = boto3.client("secretsmanager").describe_secret(SecretId=stack.physical("ActiveApiKey"))
+    assert secret["KmsKeyId"] == given["KmsKeyArn"]
