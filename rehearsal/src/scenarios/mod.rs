@@ -65,6 +65,7 @@ mod scheduled_backups;
 mod shard_keys;
 mod shared_snapshots;
 mod slow_peer;
+mod smoke_test;
 mod stagger;
 mod stop_all;
 mod stop_one;
@@ -167,6 +168,7 @@ pub const ALL: &[&Scenario] = &[
     &rollout_bad_image::SCENARIO,
     &rollback::SCENARIO,
     &deployments::SCENARIO,
+    &smoke_test::SCENARIO,
     &two_versions::SCENARIO,
     &released::SCENARIO,
     &scale_to_zero::SCENARIO,

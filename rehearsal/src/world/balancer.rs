@@ -60,13 +60,16 @@ defaults
     timeout connect 10s
     timeout client 60s
     timeout server 60s
-listen tasks
-    bind {address}
     balance random
     option httpchk GET /readyz
     http-check expect status 200
     default-server check port 6336 inter 5s rise 2 fall 2
+listen tasks
+    bind {address}
+    use_backend status if {{ path /status }} || {{ path_beg /v1/ }}
     server-template t 1-{PLACES} {nobody}:6333 disabled
+backend status
+    server-template t 1-{PLACES} {nobody}:6336 disabled
 ",
             socket.display()
         );
@@ -126,11 +129,14 @@ async fn register(ecs: &Ecs, socket: &Path, told: &mut BTreeMap<usize, &'static 
         if before == Some(state) {
             continue;
         }
-        let server = format!("set server tasks/t{}", task.number);
-        let order = format!(
-            "{server} addr {} port 6333; {server} state {state}",
-            task.address
-        );
+        let orders = [("tasks", 6333), ("status", 6336)].map(|(group, port)| {
+            let server = format!("set server {group}/t{}", task.number);
+            format!(
+                "{server} addr {} port {port}; {server} state {state}",
+                task.address
+            )
+        });
+        let order = orders.join("; ");
         // What it did not take it is told again.
         if tell(socket, &order).await.is_ok() {
             told.insert(task.number, state);
