@@ -12,6 +12,7 @@ from typing import Any
 import boto3
 from moto.cloudformation import parsing
 from moto.core.common_models import CloudFormationModel
+from moto.ec2.models.security_groups import SecurityGroupIngress
 from moto.elbv2.models import FakeLoadBalancer, FakeTargetGroup
 
 Properties = dict[str, Any]
@@ -171,6 +172,21 @@ def _cleaned(value: object, resources: parsing.ResourceMap) -> object:
 # CloudFormation leaves an AWS::NoValue out of a list, where moto keeps a None, and converts text to a number.
 _CLEAN = parsing.clean_json
 parsing.clean_json = _cleaned
+
+
+def _ingress(name: str, resource: Properties, *arguments: str, **options: object) -> SecurityGroupIngress:
+    rule = resource["Properties"]
+    if "SourcePrefixListId" not in rule:
+        return _INGRESS(name, resource, *arguments, **options)
+    permission = {key: rule[key] for key in ("IpProtocol", "FromPort", "ToPort")}
+    permission["PrefixListIds"] = [{"PrefixListId": rule["SourcePrefixListId"]}]
+    boto3.client("ec2").authorize_security_group_ingress(GroupId=rule["GroupId"], IpPermissions=[permission])
+    return SecurityGroupIngress(None, rule)
+
+
+# moto's CloudFormation knows no prefix list as the source of a rule.
+_INGRESS = SecurityGroupIngress.create_from_cloudformation_json
+SecurityGroupIngress.create_from_cloudformation_json = _ingress
 
 # moto creates both, and does not know these attributes of theirs.
 FakeTargetGroup.get_cfn_attribute = _of_target_group
