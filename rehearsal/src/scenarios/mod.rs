@@ -1,64 +1,40 @@
-//! All scenarios, one file each, in the order in which `--list` shows them.
+//! All scenarios, in the order in which `--list` shows them. A family of small ones shares a file.
 //! Owns: the list. Must not: hold a scenario itself.
 
-mod address_reuse;
-mod addresses_change;
-mod all_restart;
 mod backups_store;
 mod balancer;
-mod busy_everywhere;
+mod bootstrap;
 mod chaos;
-mod cold_start;
 mod collections_uneven;
-mod controller_dies_mid_plan;
 mod corrupt_backup;
-mod crash_loop_everywhere;
-mod crash_loop_one;
 mod daily_shutdown;
-mod dead_during_transfer;
 mod deployments;
 mod diverged;
-mod dns_and_store_out;
-mod dns_empty;
-mod dns_lag;
-mod dns_stale;
+mod dns_faults;
 mod early_writes;
-mod first_light;
 mod first_write;
-mod founder_dies;
-mod founder_sleeps;
-mod half_lost;
 mod increments;
 mod insert_during_snapshot;
 mod interface;
 mod key_rotated;
-mod kill_any;
-mod kill_first;
-mod kill_leader;
-mod kill_two;
+mod kills;
 mod lose_everything;
 mod low_factor;
-mod majority_returns;
-mod one;
 mod partition;
-mod qdrant_hangs;
-mod quorum_recovery;
+mod qdrant_faults;
+mod quorum_loss;
 mod random_collections;
 mod rebalance_zones;
 mod records_swept;
 mod released;
 mod repairing;
-mod replace_two;
 mod restore_beside;
 mod restore_interrupted;
 mod restore_resize;
 mod restore_under_writers;
 mod returns;
-mod rollback;
 mod rolling;
-mod rollout;
-mod rollout_bad_image;
-mod rollout_without_protection;
+mod rollouts;
 mod s3;
 mod scale_6_9_6;
 mod scale_to_zero;
@@ -67,24 +43,16 @@ mod shard_keys;
 mod shared_snapshots;
 mod slow_peer;
 mod smoke_test;
-mod stagger;
-mod stop_all;
-mod stop_one;
-mod store_emptied;
-mod store_hangs;
-mod store_of_another_service;
-mod store_read_only;
-mod store_slow;
+mod stops;
+mod store_faults;
 mod tenants;
 mod thousand;
 mod tls;
 mod two_versions;
-mod two_zone_loss;
 mod unhealthy;
 mod user_operations;
 mod victims;
 mod watched;
-mod zone_loss;
 
 use crate::scenario::Scenario;
 
@@ -99,10 +67,41 @@ mod prelude {
     pub(super) use crate::verdict::Failure;
     pub(super) use crate::world::World;
 
+    /// A [`Case`] from its name, its setup, its async function and that function's arguments after the world.
+    macro_rules! case {
+        ($name:literal, $setup:expr, $run:ident $(, $argument:expr)*) => {
+            Case {
+                name: $name,
+                setup: $setup,
+                run: |world| Box::pin($run(world $(, $argument)*)),
+            }
+        };
+    }
+    pub(super) use case;
+
+    /// Chooses the task that a fault hits.
+    pub(super) type Choose = fn(&World) -> Result<Arc<Task>, Failure>;
+
+    /// The setup of a case that needs a quorum after the loss of one task.
+    pub(super) fn three_tasks(setup: &mut Setup) {
+        setup.at_least = 3;
+    }
+
     /// Starts all tasks and waits until they are one cluster at rest.
     pub(super) async fn form(world: &World) -> Result<(), Failure> {
         world.ecs.scale(world.size());
-        world.rest(world.size()).await.map(|_| ())
+        settled(world).await
+    }
+
+    /// Waits until all tasks are one cluster at rest.
+    pub(super) async fn settled(world: &World) -> Result<(), Failure> {
+        world.rest(world.size()).await.map(drop)
+    }
+
+    /// Kills a task and waits until the cluster is at rest with its replacement.
+    pub(super) async fn replace(world: &World, victim: Choose, why: &str) -> Result<(), Failure> {
+        world.kill(&victim(world)?, why).await?;
+        settled(world).await
     }
 
     /// A running task that is neither the founder nor the leader: the most ordinary one.
@@ -131,43 +130,43 @@ mod prelude {
 
 /// Every scenario; the first is what runs without an argument.
 pub const ALL: &[&Scenario] = &[
-    &first_light::SCENARIO,
-    &cold_start::SCENARIO,
-    &stagger::SCENARIO,
-    &founder_dies::SCENARIO,
-    &founder_sleeps::SCENARIO,
-    &replace_two::SCENARIO,
-    &address_reuse::SCENARIO,
-    &dns_lag::SCENARIO,
-    &dns_stale::SCENARIO,
-    &dns_empty::SCENARIO,
-    &store_slow::SCENARIO,
-    &store_hangs::SCENARIO,
-    &store_read_only::SCENARIO,
-    &store_emptied::SCENARIO,
-    &store_of_another_service::SCENARIO,
+    &bootstrap::FIRST_LIGHT,
+    &bootstrap::COLD_START,
+    &bootstrap::STAGGER,
+    &bootstrap::FOUNDER_DIES,
+    &bootstrap::FOUNDER_SLEEPS,
+    &kills::REPLACE_TWO,
+    &kills::ADDRESS_REUSE,
+    &dns_faults::DNS_LAG,
+    &dns_faults::DNS_STALE,
+    &dns_faults::DNS_EMPTY,
+    &store_faults::STORE_SLOW,
+    &store_faults::STORE_HANGS,
+    &store_faults::STORE_READ_ONLY,
+    &store_faults::STORE_EMPTIED,
+    &store_faults::STORE_OF_ANOTHER_SERVICE,
     &key_rotated::SCENARIO,
     &tls::SCENARIO,
-    &all_restart::SCENARIO,
-    &stop_all::SCENARIO,
-    &stop_one::SCENARIO,
-    &one::SCENARIO,
-    &kill_first::SCENARIO,
-    &kill_leader::SCENARIO,
-    &kill_any::SCENARIO,
-    &kill_two::SCENARIO,
-    &zone_loss::SCENARIO,
-    &controller_dies_mid_plan::SCENARIO,
-    &dead_during_transfer::SCENARIO,
+    &stops::ALL_RESTART,
+    &stops::STOP_ALL,
+    &stops::STOP_ONE,
+    &bootstrap::ONE,
+    &kills::KILL_FIRST,
+    &kills::KILL_LEADER,
+    &kills::KILL_ANY,
+    &kills::KILL_TWO,
+    &kills::ZONE_LOSS,
+    &kills::CONTROLLER_DIES_MID_PLAN,
+    &kills::DEAD_DURING_TRANSFER,
     &slow_peer::SCENARIO,
     &watched::SCENARIO,
     &scale_6_9_6::SCENARIO,
     &rebalance_zones::SCENARIO,
-    &rollout::SCENARIO,
+    &rollouts::ROLLOUT,
     &balancer::SCENARIO,
-    &rollout_without_protection::SCENARIO,
-    &rollout_bad_image::SCENARIO,
-    &rollback::SCENARIO,
+    &rollouts::ROLLOUT_WITHOUT_PROTECTION,
+    &rollouts::ROLLOUT_BAD_IMAGE,
+    &rollouts::ROLLBACK,
     &deployments::SCENARIO,
     &smoke_test::SCENARIO,
     &two_versions::SCENARIO,
@@ -198,17 +197,17 @@ pub const ALL: &[&Scenario] = &[
     &diverged::SCENARIO,
     &low_factor::SCENARIO,
     &partition::SCENARIO,
-    &dns_and_store_out::SCENARIO,
-    &crash_loop_everywhere::SCENARIO,
-    &crash_loop_one::SCENARIO,
-    &busy_everywhere::SCENARIO,
-    &qdrant_hangs::SCENARIO,
+    &dns_faults::DNS_AND_STORE_OUT,
+    &qdrant_faults::CRASH_LOOP_EVERYWHERE,
+    &qdrant_faults::CRASH_LOOP_ONE,
+    &qdrant_faults::BUSY_EVERYWHERE,
+    &qdrant_faults::QDRANT_HANGS,
     &unhealthy::SCENARIO,
     &user_operations::SCENARIO,
-    &addresses_change::SCENARIO,
-    &half_lost::SCENARIO,
-    &two_zone_loss::SCENARIO,
-    &majority_returns::SCENARIO,
+    &quorum_loss::ADDRESSES_CHANGE,
+    &quorum_loss::HALF_LOST,
+    &quorum_loss::TWO_ZONE_LOSS,
+    &quorum_loss::MAJORITY_RETURNS,
     &returns::SCENARIO,
     &chaos::SCENARIO,
 ];

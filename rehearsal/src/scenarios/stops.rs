@@ -1,0 +1,176 @@
+//! Scenarios in which tasks are stopped, or restarted on their disks.
+
+use std::time::Instant;
+
+use super::prelude::*;
+use super::repairing::{Wanted, begin, begin_with, end, end_unnoticed, setup};
+use crate::world::load::Load;
+
+/// Proves that a cluster whose processes all died comes back with its data: the same generation,
+/// the same peers, and nobody founds.
+pub(super) const ALL_RESTART: Scenario = Scenario {
+    name: "all-restart",
+    about: "every process is killed, the disks stay: the same cluster comes back",
+    cases: &[case!("", |_| (), all_restart)],
+};
+
+async fn all_restart(world: &World) -> Result<(), Failure> {
+    world.ecs.scale(world.size());
+    let before = world.rest(world.size()).await?;
+    let tasks = world.ecs.running();
+    world.fault(&tasks.iter().collect::<Vec<_>>(), "every process is killed");
+    for task in &tasks {
+        world.ecs.take_down(task);
+    }
+    for task in &tasks {
+        world.ecs.bring_up(task).await?;
+    }
+    let after = world.rest(world.size()).await?;
+    let who = |sample: &crate::observe::sample::Sample| {
+        let pairs = sample.running().map(|view| {
+            (
+                view.task,
+                view.raft.as_ref().map(|raft| raft.peer_id),
+                view.formed.clone(),
+            )
+        });
+        pairs.collect::<Vec<_>>()
+    };
+    if who(&before) == who(&after) {
+        return Ok(());
+    }
+    let detail = format!("before {:?}, after {:?}", who(&before), who(&after));
+    Err(Failure::new("the same cluster comes back", detail))
+}
+
+/// Proves a clean stop: SIGTERM to every task under write load ends each with code 0, within the
+/// stop time-out, and Qdrant itself has shut down.
+pub(super) const STOP_ALL: Scenario = Scenario {
+    name: "stop-all",
+    about: "SIGTERM to all under write load: clean exits within the stop time-out",
+    cases: &[case!("", unprotected, stop_all)],
+};
+
+/// It is about the end of a task; whether ECS may ask for it is another matter.
+fn unprotected(setup: &mut Setup) {
+    setup.env.push(("ENTRYPOINT_PROTECTION", "off".into()));
+}
+
+async fn stop_all(world: &World) -> Result<(), Failure> {
+    form(world).await?;
+    let tasks = world.ecs.running();
+    let load = Load::start(&tasks).await;
+    match &load {
+        Some(_) => world.step("points are written through every task"),
+        None => world.step("this Qdrant takes no points: no write load"),
+    }
+    if let Some(load) = &load {
+        let some = || (load.written() >= 50).then_some(());
+        world
+            .aim("50 acknowledged writes", timing::REST, some)
+            .await?;
+    }
+    let asked = Instant::now();
+    world.ecs.scale(0);
+    for task in &tasks {
+        let ended = || task.ended();
+        let exit = world
+            .aim("the end of every task", timing::STOP * 2, ended)
+            .await?;
+        let took = exit.at.saturating_duration_since(asked);
+        if exit.code != Some(0) || took >= timing::STOP {
+            let detail = format!("{}: {exit} after {:.2} s", task.name(), took.as_secs_f64());
+            return Err(Failure::new("clean exits within the stop time-out", detail));
+        }
+        let log = std::fs::read_to_string(&task.log).unwrap_or_default();
+        if !world.standin && !log.to_lowercase().contains(" shutdown") {
+            let detail = format!("{}: Qdrant's own log has no shutdown line", task.name());
+            return Err(Failure::new("Qdrant shuts down by itself", detail));
+        }
+    }
+    let written = load.as_ref().map_or(0, Load::written);
+    world.step(format!(
+        "all ended with 0; {written} writes were acknowledged"
+    ));
+    Ok(())
+}
+
+/// Proves the hand-over: a task that is asked to stop leaves the cluster before it ends. Its copies
+/// are made elsewhere at once, nobody waits for the gone time-out, and no read fails.
+pub(super) const STOP_ONE: Scenario = Scenario {
+    name: "stop-one",
+    about: "SIGTERM to one task under load: it leaves Raft before it ends",
+    cases: &[
+        case!("follower", calm, stop_one, ordinary),
+        case!("leader", calm, stop_one, World::leader),
+        case!("only-copy", only_copy_setup, only_copy),
+    ],
+};
+
+/// Nobody dies here, so nobody may be found dead.
+fn calm(calm: &mut Setup) {
+    setup(calm);
+    calm.allowed.events.clear();
+}
+
+async fn stop_one(world: &World, choose: Choose) -> Result<(), Failure> {
+    let points = begin(world).await?;
+    let task = choose(world)?;
+    let since = world.timeline.now();
+    world.stop(&task, "it has to leave first");
+    let ended = || task.ended();
+    let exit = world
+        .aim("the end of the task", timing::STOP * 2, ended)
+        .await?;
+    if exit.code != Some(0) {
+        return Err(Failure::new("a clean exit", exit.to_string()));
+    }
+    let log = std::fs::read_to_string(&task.log).unwrap_or_default();
+    let Some(done) = log.lines().find(|line| line.contains("\"handover.done\"")) else {
+        let last = log.lines().rev().find(|line| line.contains("handover"));
+        let detail = last.unwrap_or("its log says nothing of it");
+        return Err(Failure::new("the others take over", detail));
+    };
+    world.step(format!(
+        "it ended {:.2} s after it was asked to: {done}",
+        world.timeline.now() - since
+    ));
+    world
+        .repaired("a task was stopped", since, world.size())
+        .await?;
+    points.more(world, 30).await?;
+    end_unnoticed(world, points).await
+}
+
+fn only_copy_setup(only: &mut Setup) {
+    calm(only);
+    (only.size, only.least) = (4, 1);
+    only.policy.stop = Duration::from_secs(60);
+    only.env = vec![
+        ("ENTRYPOINT_COPIES", "off".into()),
+        ("ENTRYPOINT_STOP_TIMEOUT", "60s".into()),
+    ];
+}
+
+/// Each task has a shard that no other has.
+async fn only_copy(world: &World) -> Result<(), Failure> {
+    let points = begin_with(
+        world,
+        Wanted {
+            shards: 4,
+            copies: 1,
+        },
+    )
+    .await?;
+    let (task, since) = (ordinary(world)?, world.timeline.now());
+    world.stop(&task, "it has to move its shard first");
+    world
+        .aim("the end of the task", world.setup.policy.stop, || {
+            task.ended()
+        })
+        .await?;
+    world
+        .repaired("a task was stopped", since, world.size())
+        .await?;
+    end(world, points).await
+}
