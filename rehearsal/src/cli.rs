@@ -217,8 +217,8 @@ fn todays_name(name: &str) -> String {
 }
 
 /// `NAME=VALUE`.
-fn parameter(text: &str) -> Result<(String, String), String> {
-    let pair = text.split_once('=').ok_or("write NAME=VALUE")?;
+fn parameter(text: &str) -> Result<(String, String)> {
+    let pair = text.split_once('=').context("write NAME=VALUE")?;
     Ok((pair.0.to_owned(), pair.1.to_owned()))
 }
 

@@ -310,7 +310,7 @@ impl Ecs {
     ///
     /// # Errors
     /// What is not so yet.
-    pub fn steady(&self) -> Result<(), String> {
+    pub fn steady(&self) -> Result<()> {
         self.shared.steady()
     }
 

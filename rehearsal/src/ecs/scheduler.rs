@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Result, bail, ensure};
 use rand::RngExt;
 
 use super::agent::Blocks;
@@ -154,30 +155,29 @@ impl Shared {
     }
 
     /// See [`super::Ecs::steady`].
-    pub(super) fn steady(&self) -> Result<(), String> {
+    pub(super) fn steady(&self) -> Result<()> {
         let (service, snapshot) = self.look();
         let (there, desired) = (snapshot.tasks.len(), service.desired);
-        if there != desired {
-            return Err(format!("{there} tasks, {desired} desired"));
-        }
+        ensure!(there == desired, "{there} tasks, {desired} desired");
         for seen in &snapshot.tasks {
-            if seen.deployment != service.primary {
-                return Err(format!(
-                    "t{} is of deployment {}",
-                    seen.task, seen.deployment
-                ));
-            }
-            if seen.retired {
-                return Err(format!("t{} is retired", seen.task));
-            }
-            if seen.health != Health::Healthy {
-                return Err(format!("t{} is {:?}", seen.task, seen.health));
-            }
+            ensure!(
+                seen.deployment == service.primary,
+                "t{} is of deployment {}",
+                seen.task,
+                seen.deployment
+            );
+            ensure!(!seen.retired, "t{} is retired", seen.task);
+            ensure!(
+                seen.health == Health::Healthy,
+                "t{} is {:?}",
+                seen.task,
+                seen.health
+            );
         }
         let state = lock(&self.state);
         let mut ending = state.tasks.iter();
         match ending.find(|task| task.stopping().is_some() && task.ended().is_none()) {
-            Some(task) => Err(format!("t{} is being stopped", task.number)),
+            Some(task) => bail!("t{} is being stopped", task.number),
             None => Ok(()),
         }
     }

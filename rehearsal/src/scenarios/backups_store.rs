@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::SystemTime;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow, bail};
 use planner::records::backup::layout;
 
 use super::prelude::*;
@@ -117,10 +117,10 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
     world.efs.set(Fault::None);
     world.fault(&[], "the store is as ever");
     let over = |_: &Sample| {
-        let all = backups::all(world).map_err(|error| format!("{error:#}"))?;
+        let all = backups::all(world)?;
         let over = |backup: &Backup| backup.manifest.is_some() || backup.tombstone;
         match all.iter().find(|backup| backup.id == open) {
-            Some(backup) if !over(backup) => Err(format!("backup {open} is open")),
+            Some(backup) if !over(backup) => bail!("backup {open} is open"),
             _ => Ok(()),
         }
     };
@@ -204,11 +204,9 @@ async fn resumed(world: &World) -> Result<(), Failure> {
         last = Some(next);
     }
     let tidy = |_: &Sample| {
-        let left = backups::left_over(world).map_err(|error| format!("{error:#}"))?;
+        let left = backups::left_over(world)?;
         // A backup that is being made has halves of files, and is the newest.
-        let newest = backups::all(world)
-            .map_err(|error| format!("{error:#}"))?
-            .pop();
+        let newest = backups::all(world)?.pop();
         let newest = newest.map(|backup| backup.folder().to_owned());
         let mut left = left.iter().filter(|path| {
             newest
@@ -216,7 +214,7 @@ async fn resumed(world: &World) -> Result<(), Failure> {
                 .is_none_or(|newest| !path.starts_with(newest))
         });
         left.next()
-            .map_or(Ok(()), |path| Err(format!("{} is left", path.display())))
+            .map_or(Ok(()), |path| Err(anyhow!("{} is left", path.display())))
     };
     world.until("nothing is left behind", TIDY, tidy).await?;
     for backup in backups::all(world)? {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use anyhow::{Result, bail};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio_util::task::AbortOnDropHandle;
@@ -100,7 +101,7 @@ impl Requests {
         let what = format!("{MORE} more requests");
         let answered = |_: &_| match self.answered() {
             now if now >= enough => Ok(()),
-            now => Err(format!("{now} of {enough} were answered")),
+            now => bail!("{now} of {enough} were answered"),
         };
         world.until(&what, timing::REST, answered).await.map(drop)
     }
@@ -125,26 +126,17 @@ async fn ask(address: SocketAddr, number: u64, seen: Arc<Seen>) {
         let url = format!("http://{address}/collections/{COLLECTION}/{path}");
         match answer(&client, method, &url, &body).await {
             Ok(()) => _ = seen.answered.fetch_add(1, Ordering::Relaxed),
-            Err(why) => lock(&seen.failed).push(format!("{path}: {why}")),
+            Err(why) => lock(&seen.failed).push(format!("{path}: {why:#}")),
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn answer(
-    client: &reqwest::Client,
-    method: Method,
-    url: &str,
-    body: &Value,
-) -> Result<(), String> {
+async fn answer(client: &reqwest::Client, method: Method, url: &str, body: &Value) -> Result<()> {
     let request = client.request(method, url).header("api-key", API_KEY);
-    let answer = request.json(body).timeout(timing::REST).send().await;
-    let answer = answer.map_err(|error| format!("{:#}", anyhow::Error::from(error)))?;
+    let answer = request.json(body).timeout(timing::REST).send().await?;
     match answer.status() {
         code if code.is_success() => Ok(()),
-        code => Err(format!(
-            "{code}: {}",
-            answer.text().await.unwrap_or_default()
-        )),
+        code => bail!("{code}: {}", answer.text().await.unwrap_or_default()),
     }
 }

@@ -1,5 +1,7 @@
 //! Scenarios in which empty tasks form their first cluster, also while the first node fails.
 
+use anyhow::Context;
+
 use super::prelude::*;
 use crate::ecs::task::Pause;
 
@@ -114,7 +116,7 @@ async fn before_claim(world: &World) -> Result<(), Failure> {
     world
         .until("the first answer of a task", timing::REST, |sample| {
             let answers = sample.running().any(|view| view.status.is_some());
-            answers.then_some(()).ok_or_else(|| sample.describe())
+            answers.then_some(()).with_context(|| sample.describe())
         })
         .await?;
     let only = world.leader()?;
@@ -178,7 +180,9 @@ async fn mid_join(world: &World) -> Result<(), Failure> {
     world
         .until("three voters", timing::REST, |sample| {
             let voters = sample.running().filter(|view| view.votes()).count();
-            (voters == 3).then_some(()).ok_or_else(|| sample.describe())
+            (voters == 3)
+                .then_some(())
+                .with_context(|| sample.describe())
         })
         .await?;
     let founder = world.founder()?;

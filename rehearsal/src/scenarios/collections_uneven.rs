@@ -2,6 +2,8 @@
 //! dead peer is still listed (Qdrant places copies on it), while a task is missing. At rest every
 //! copy is there and in its zone.
 
+use anyhow::Context;
+
 use super::prelude::*;
 use super::repairing::{Wanted, begin, end, setup};
 
@@ -34,7 +36,9 @@ async fn run(world: &World) -> Result<(), Failure> {
     world
         .until("two voters", timing::REST, |sample| {
             let voters = sample.running().filter(|view| view.votes()).count();
-            (voters == 2).then_some(()).ok_or_else(|| sample.describe())
+            (voters == 2)
+                .then_some(())
+                .with_context(|| sample.describe())
         })
         .await?;
     world

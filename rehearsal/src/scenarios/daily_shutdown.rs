@@ -1,6 +1,7 @@
 //! Proves that the only node can be stopped each day: its final backup holds all that it has ever
 //! acknowledged, and the next, empty task brings it back before it serves, without waiting for silence.
 
+use anyhow::ensure;
 use planner::records::backup::BackupOrigin;
 
 use super::lose_everything::nobody_served_less;
@@ -183,10 +184,8 @@ async fn same_disk(world: &World) -> Result<(), Failure> {
     world.ecs.put_down(&task);
     world
         .until("the end of its process", timing::STOP * 3, |_| {
-            match task.running() {
-                true => Err("it runs".to_owned()),
-                false => Ok(()),
-            }
+            ensure!(!task.running(), "it runs");
+            Ok(())
         })
         .await?;
     last(world)?;

@@ -9,7 +9,7 @@ mod content;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 
 use super::prelude::*;
 use super::repairing;
@@ -102,7 +102,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     back(world, older).await?;
     let found = |sample: &Sample| match divergence(sample) {
         Some(alarm) if alarm.contains("writes are missing on peer") => Ok(()),
-        other => Err(format!("{other:?}")),
+        other => bail!("{other:?}"),
     };
     let found = world
         .until("the missing writes to be found", FOUND, found)
@@ -222,7 +222,7 @@ async fn nothing_differs(world: &World) -> Result<(), Failure> {
     world
         .until("no divergence", FOUND, |sample| match divergence(sample) {
             None => Ok(()),
-            Some(alarm) => Err(alarm),
+            Some(alarm) => bail!(alarm),
         })
         .await?;
     world

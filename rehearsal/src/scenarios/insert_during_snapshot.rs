@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -205,7 +205,8 @@ async fn backup_holds_a_prefix(world: &World, increment: bool) -> Result<(), Fai
     }
     let found = under.found(world).await?;
     let held = is_prefix(&found, before, after + 1);
-    let held = held.map_err(|why| Failure::new("a backup holds an exact prefix", why))?;
+    let held =
+        held.map_err(|why| Failure::new("a backup holds an exact prefix", format!("{why:#}")))?;
     world.step(format!(
         "the backup took {took:.1} s; {before} writes were acknowledged before, {after} at its end, \
          {} until now; the copy holds the first {held} and no other",
@@ -251,7 +252,8 @@ async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure>
     world.step(said.clone());
     if world.qdrant.has_patch("whole-snapshots") {
         let held = is_prefix(&found, before, after + 1);
-        let held = held.map_err(|why| Failure::new("a patched snapshot has no hole", why))?;
+        let held =
+            held.map_err(|why| Failure::new("a patched snapshot has no hole", format!("{why:#}")))?;
         world.step(format!("the copy holds the first {held} and no other"));
         return Ok(());
     }
@@ -282,19 +284,17 @@ fn hole(found: &BTreeSet<u64>) -> (u64, Vec<u64>) {
 }
 
 /// How many of the first numbers these are: at least so many, at most so many, and none is left out.
-fn is_prefix(found: &BTreeSet<u64>, least: u64, most: u64) -> Result<u64, String> {
+fn is_prefix(found: &BTreeSet<u64>, least: u64, most: u64) -> Result<u64> {
     let (last, missing) = hole(found);
     if let (Some(first), Some(end)) = (missing.first(), missing.last()) {
-        return Err(format!(
+        bail!(
             "of {last} numbers {} are missing, from {first} to {end}",
             missing.len()
-        ));
+        );
     }
     match (least..=most).contains(&last) {
         true => Ok(last),
-        false => Err(format!(
-            "it ends with number {last}, which is not between {least} and {most}"
-        )),
+        false => bail!("it ends with number {last}, which is not between {least} and {most}"),
     }
 }
 
@@ -305,14 +305,14 @@ mod tests {
     #[test]
     fn a_prefix_has_no_hole_and_the_right_length() {
         let first = |last: u64| (1..=last).collect::<BTreeSet<u64>>();
-        assert_eq!(is_prefix(&first(7), 5, 9), Ok(7));
+        assert_eq!(is_prefix(&first(7), 5, 9).unwrap(), 7);
         assert!(is_prefix(&first(4), 5, 9).is_err());
         assert!(is_prefix(&first(10), 5, 9).is_err());
         let mut holed = first(8);
         holed.remove(&3);
-        let why = is_prefix(&holed, 5, 9).unwrap_err();
+        let why = is_prefix(&holed, 5, 9).unwrap_err().to_string();
         assert!(why.contains("1 are missing, from 3 to 3"), "{why}");
         assert_eq!(hole(&holed), (8, vec![3]));
-        assert_eq!(is_prefix(&BTreeSet::new(), 0, 9), Ok(0));
+        assert_eq!(is_prefix(&BTreeSet::new(), 0, 9).unwrap(), 0);
     }
 }

@@ -4,6 +4,7 @@
 
 use super::prelude::*;
 use super::repairing::{COLLECTION, USUAL, Wanted, end, kill_and_repair, setup, writing};
+use crate::world::repair::NewCollection;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -20,10 +21,14 @@ async fn run(world: &World) -> Result<(), Failure> {
     form(world).await?;
     let since = world.timeline.now();
     let through = world.leader()?;
-    world.create_as(&through, COLLECTION, None, USUAL).await?;
+    let asking = |asked| NewCollection {
+        asked,
+        wanted: USUAL,
+    };
+    world.create(&through, COLLECTION, asking(None)).await?;
     let single = Wanted { copies: 1, ..USUAL };
     world
-        .create_as(&through, "single", Some(single), USUAL)
+        .create(&through, "single", asking(Some(single)))
         .await?;
     let points = writing(world, "two collections were created", since).await?;
     let victim = ordinary(world)?;

@@ -1,5 +1,6 @@
 //! Scenarios in which Qdrant crashes or hangs while its entrypoint keeps running.
 
+use anyhow::ensure;
 use nix::sys::signal::Signal;
 
 use super::prelude::*;
@@ -89,10 +90,11 @@ async fn crash_loop_one(world: &World) -> Result<(), Failure> {
         .until("the task is another peer", timing::REPAIRED, |sample| {
             let now = who(sample);
             let mut ours = now.iter().filter(|(number, ..)| *number == task.number);
-            match ours.any(|it| it.1.is_some() && !before.contains(it)) {
-                true => Ok(()),
-                false => Err(format!("{now:?}")),
-            }
+            ensure!(
+                ours.any(|it| it.1.is_some() && !before.contains(it)),
+                "{now:?}"
+            );
+            Ok(())
         })
         .await?;
     world

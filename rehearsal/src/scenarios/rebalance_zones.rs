@@ -2,6 +2,8 @@
 //! others; when it is back, ECS starts a task there and stops one elsewhere until all are even, and
 //! copies follow.
 
+use anyhow::ensure;
+
 use super::prelude::*;
 use super::repairing::end;
 use super::rolling::{begin, setup};
@@ -41,10 +43,12 @@ async fn run(world: &World) -> Result<(), Failure> {
         .until("as many tasks in the zone as before", bound, |_| {
             let mut running = world.ecs.running();
             running.retain(|task| task.zone == away && task.stopping().is_none());
-            match running.len() >= tasks.len() {
-                true => Ok(()),
-                false => Err(format!("{} tasks in zone {away}", running.len())),
-            }
+            ensure!(
+                running.len() >= tasks.len(),
+                "{} tasks in zone {away}",
+                running.len()
+            );
+            Ok(())
         })
         .await?;
     world.rolled(begun, world.size()).await?;

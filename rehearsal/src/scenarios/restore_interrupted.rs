@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use anyhow::ensure;
+
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
 use super::prelude::*;
 use super::repairing::{USUAL, begin, followers};
@@ -183,10 +185,12 @@ async fn replaced(world: &World) -> Result<(), Failure> {
                 .iter()
                 .filter(|view| view.votes() && listed(view))
                 .count();
-            match all.len() == size && in_it == size {
-                true => Ok(()),
-                false => Err(format!("{in_it} of {} tasks are in", all.len())),
-            }
+            ensure!(
+                all.len() == size && in_it == size,
+                "{in_it} of {} tasks are in",
+                all.len()
+            );
+            Ok(())
         })
         .await
         .map(drop)

@@ -1,6 +1,8 @@
 //! What every scenario about rollouts begins and ends with.
 //! Owns: their worlds, their steps. Must not: contain a scenario.
 
+use anyhow::ensure;
+
 use super::prelude::*;
 use super::repairing::begin_under;
 pub(super) use super::repairing::{Points, end_unnoticed as end};
@@ -80,10 +82,8 @@ pub(super) async fn replaced(world: &World, count: usize) -> Result<(), Failure>
             let tasks = world.ecs.tasks();
             let old = tasks.iter().take(world.size());
             let ended = old.filter(|task| task.ended().is_some()).count();
-            match ended >= count {
-                true => Ok(()),
-                false => Err(format!("{ended} have ended")),
-            }
+            ensure!(ended >= count, "{ended} have ended");
+            Ok(())
         })
         .await
         .map(drop)

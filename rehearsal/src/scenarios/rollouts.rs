@@ -1,5 +1,7 @@
 //! Scenarios in which ECS rolls a revision out or back under load.
 
+use anyhow::Context;
+
 use super::prelude::*;
 use super::repairing::{self, Wanted};
 use super::rolling::{
@@ -146,7 +148,7 @@ async fn bad_revision(world: &World, bad: Change) -> Result<(), Failure> {
         let launched = tasks.any(|task| task.revision == revision);
         launched
             .then(|| world.ecs.steady())
-            .ok_or("no task of it was launched")?
+            .context("no task of it was launched")?
     };
     world.until("the rollback", bound, rolled_back).await?;
     points.more(world, 100).await?;

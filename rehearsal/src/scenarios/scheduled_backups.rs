@@ -2,7 +2,7 @@
 //! that a backup survives the controller that began it, and that who asks for one gets one, and not
 //! two.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 
 use super::prelude::*;
 use super::repairing::{USUAL, begin, end, follower, setup_of_several};
@@ -167,10 +167,10 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
             "the backup of the dead controller is over",
             PATIENCE,
             |_| {
-                let all = backups::all(world).map_err(|error| format!("{error:#}"))?;
+                let all = backups::all(world)?;
                 match all.iter().find(|backup| backup.id == open) {
                     Some(backup) if backup.manifest.is_none() && !backup.tombstone => {
-                        Err(format!("backup {open} is open"))
+                        bail!("backup {open} is open")
                     }
                     _ => Ok(()),
                 }

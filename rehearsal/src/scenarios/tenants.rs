@@ -132,7 +132,7 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
         rafts
             .any(|raft| !raft.peers.contains_key(&from))
             .then_some(())
-            .ok_or_else(|| sample.describe())
+            .with_context(|| sample.describe())
     };
     world
         .until("the dead peer is removed", timing::REPAIRED, removed)

@@ -200,10 +200,11 @@ async fn all_ready(world: &World, gone: Option<usize>) -> Result<(), Failure> {
     let ready = world.until("all tasks are ready", timing::REST, |sample| {
         let ready = sample.running().filter(|view| view.ready()).count();
         let stays = sample.running().any(|view| Some(view.task) == gone);
-        match !stays && ready == world.size() && sample.running().count() == ready {
-            true => Ok(()),
-            false => Err(sample.describe()),
-        }
+        ensure!(
+            !stays && ready == world.size() && sample.running().count() == ready,
+            sample.describe()
+        );
+        Ok(())
     });
     ready.await.map(drop)
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use entrypoint::backup::restore_request::Ask;
 use planner::records::backup::VerificationLevel;
 
@@ -205,7 +205,7 @@ async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Re
         .until("the end of half of the old tasks", bound, |_| {
             match over(world) {
                 over if over >= half => Ok(()),
-                over => Err(format!("{over} have ended")),
+                over => bail!("{over} have ended"),
             }
         })
         .await?;

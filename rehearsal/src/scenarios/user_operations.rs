@@ -11,6 +11,7 @@ use super::repairing::{self, COLLECTION, USUAL, Wanted};
 use crate::direct::Direct;
 use crate::observe::ask;
 use crate::observe::copies::Look;
+use crate::world::repair::NewCollection;
 
 /// See the head of this file.
 pub const SCENARIO: Scenario = Scenario {
@@ -181,7 +182,7 @@ async fn key_in_transfer(world: &World) -> Result<(), Failure> {
         let all = look.live().filter_map(|node| node.collections.as_ref());
         let mut views = all.filter_map(|all| all.get(COLLECTION));
         let both = views.any(|collection| collection.shards.len() == 2);
-        both.then_some(()).ok_or_else(|| "none has".to_owned())
+        both.then_some(()).context("none has")
     };
     // The request waits for the frozen node, or for the one that it deadlocks.
     let created = async {
@@ -200,10 +201,11 @@ async fn key_in_transfer(world: &World) -> Result<(), Failure> {
 /// The controller raises the replication factor only when the recovery has ended, here by a failed download.
 async fn recovery(world: &World) -> Result<(), Failure> {
     let user = User::new(world).await?;
-    let single = Some(Wanted { copies: 1, ..USUAL });
-    world
-        .create_as(&user.leader, COLLECTION, single, USUAL)
-        .await?;
+    let single = NewCollection {
+        asked: Some(Wanted { copies: 1, ..USUAL }),
+        wanted: USUAL,
+    };
+    world.create(&user.leader, COLLECTION, single).await?;
     let server = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
     let address = server.local_addr().context("listen")?;
     let snapshot = json!({"location": format!("http://{address}/points.snapshot")});

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Result, anyhow};
 use axum::http::Uri;
 use serde::{Deserialize, Serialize};
 
@@ -67,8 +68,8 @@ pub async fn prepare(
     Ok(())
 }
 
-async fn ask(settings: &Settings, of: &Uri, id: u64) -> Result<JoinReply, String> {
-    let client = client::new(BOOTSTRAP).map_err(|why| why.to_string())?;
+async fn ask(settings: &Settings, of: &Uri, id: u64) -> Result<JoinReply> {
+    let client = client::new(BOOTSTRAP).map_err(|why| anyhow!("{why}"))?;
     let uri = match &settings.uri {
         Some(uri) => uri.to_string(),
         None => format!("http://{}:{}/", settings.host, settings.p2p_port),
@@ -78,8 +79,8 @@ async fn ask(settings: &Settings, of: &Uri, id: u64) -> Result<JoinReply, String
     client::post_with(&client, settings, &of, "join", &request, BOOTSTRAP)
         .await
         .map_err(|why| match why {
-            CallError::Connect { .. } => why.to_string(),
-            _ => format!("Failed to add peer to known: {why}"),
+            CallError::Connect { .. } => anyhow!("{why}"),
+            _ => anyhow!("Failed to add peer to known: {why}"),
         })
 }
 

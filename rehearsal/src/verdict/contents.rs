@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::{Result, bail};
+
 /// The points of one copy: id and version.
 pub type Content = BTreeMap<u64, u64>;
 
@@ -16,7 +18,7 @@ const NAMED: usize = 5;
 ///
 /// # Errors
 /// How many points differ, and of the first of them which peer has which version.
-pub fn same(shard: &str, copies: &BTreeMap<u64, Content>) -> Result<(), String> {
+pub fn same(shard: &str, copies: &BTreeMap<u64, Content>) -> Result<()> {
     let ids: BTreeSet<u64> = copies.values().flat_map(BTreeMap::keys).copied().collect();
     let versions = |id: &u64| {
         copies
@@ -46,7 +48,7 @@ pub fn same(shard: &str, copies: &BTreeMap<u64, Content>) -> Result<(), String> 
             seen.collect::<Vec<_>>().join(", ")
         ));
     }
-    Err(why)
+    bail!(why)
 }
 
 #[cfg(test)]
@@ -57,14 +59,14 @@ mod tests {
     fn a_point_too_few_and_an_old_version_are_named_with_their_peers() {
         let whole: Content = [(1, 1), (2, 4)].into();
         let mut copies: BTreeMap<u64, Content> = [(7, whole.clone()), (8, whole)].into();
-        assert_eq!(same("c/0", &copies), Ok(()));
+        same("c/0", &copies).unwrap();
         copies.insert(9, [(1, 1), (2, 3)].into());
-        let why = same("c/0", &copies).unwrap_err();
+        let why = same("c/0", &copies).unwrap_err().to_string();
         assert!(why.contains("1 points of c/0 differ"), "{why}");
         let which = "point 2: 7 has version 4, 8 has version 4, 9 has version 3";
         assert!(why.contains(which), "{why}");
         copies.insert(9, [(2, 4)].into());
-        let why = same("c/0", &copies).unwrap_err();
+        let why = same("c/0", &copies).unwrap_err().to_string();
         assert!(why.contains("{7: 2, 8: 2, 9: 1} by peer"), "{why}");
         assert!(why.contains("9 lacks it"), "{why}");
     }

@@ -11,6 +11,7 @@ pub mod visible;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use anyhow::{Result, anyhow};
 use planner::alarms::AlarmName;
 use serde::Serialize;
 
@@ -241,9 +242,9 @@ fn one_generation(sample: &Sample) -> Option<(Failure, Vec<usize>)> {
 ///
 /// # Errors
 /// The first thing that is missing, with the state of every task.
-pub fn at_rest(sample: &Sample, members: usize) -> Result<(), String> {
+pub fn at_rest(sample: &Sample, members: usize) -> Result<()> {
     let views: Vec<_> = sample.running().filter(|view| !view.paused).collect();
-    let wrong = |what: String| Err(format!("{what} [{}]", sample.describe()));
+    let wrong = |what: String| Err(anyhow!("{what} [{}]", sample.describe()));
     if views.len() != members {
         return wrong(format!("{} tasks run, {members} wanted", views.len()));
     }
@@ -376,20 +377,14 @@ mod tests {
     #[test]
     fn rest_needs_one_cluster() {
         let good = vec![member(1, "a"), member(2, "a")];
-        assert_eq!(
-            at_rest(
-                &Sample {
-                    at: 0.0,
-                    views: good.clone()
-                },
-                2
-            ),
-            Ok(())
-        );
+        let views = good.clone();
+        at_rest(&Sample { at: 0.0, views }, 2).unwrap();
         let spoil = |change: fn(&mut View)| {
             let mut views = good.clone();
             change(&mut views[1]);
-            at_rest(&Sample { at: 0.0, views }, 2).unwrap_err()
+            at_rest(&Sample { at: 0.0, views }, 2)
+                .unwrap_err()
+                .to_string()
         };
         assert!(spoil(|view| view.running = false).contains("1 tasks run, 2 wanted"));
         assert!(spoil(|view| view.raft.as_mut().unwrap().is_voter = false).contains("no voter"));

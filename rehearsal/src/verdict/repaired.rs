@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::{Context, Result, bail, ensure};
+
 use crate::observe::copies::{Collection, Holder, Look};
 
 /// What a scenario asked for when it created a collection.
@@ -18,22 +20,20 @@ pub struct Wanted {
 ///
 /// # Errors
 /// The first difference.
-pub fn voters(look: &Look) -> Result<(), String> {
+pub fn voters(look: &Look) -> Result<()> {
     let live = live_peers(look)?;
     for holder in look.live() {
         let Some(raft) = &holder.raft else {
-            return Err(format!("t{} does not answer", holder.task));
+            bail!("t{} does not answer", holder.task);
         };
-        if !raft.is_voter {
-            return Err(format!("t{} does not vote", holder.task));
-        }
+        ensure!(raft.is_voter, "t{} does not vote", holder.task);
         let listed: BTreeSet<u64> = raft.peers.keys().copied().collect();
         if let Some(dead) = listed.difference(&live).next() {
             let task = holder.task;
-            return Err(format!("t{task} lists peer {dead}, which is no live task"));
+            bail!("t{task} lists peer {dead}, which is no live task");
         }
         if let Some(missing) = live.difference(&listed).next() {
-            return Err(format!("t{} does not list peer {missing}", holder.task));
+            bail!("t{} does not list peer {missing}", holder.task);
         }
     }
     Ok(())
@@ -44,7 +44,7 @@ pub fn voters(look: &Look) -> Result<(), String> {
 ///
 /// # Errors
 /// The first thing that is missing.
-pub fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(), String> {
+pub fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     whole_with(look, wanted, 0)
 }
 
@@ -52,11 +52,7 @@ pub fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(), Strin
 ///
 /// # Errors
 /// The first thing that is missing.
-pub fn whole_with(
-    look: &Look,
-    wanted: &BTreeMap<String, Wanted>,
-    extra: usize,
-) -> Result<(), String> {
+pub fn whole_with(look: &Look, wanted: &BTreeMap<String, Wanted>, extra: usize) -> Result<()> {
     let live = live_peers(look)?;
     for (name, wanted) in wanted {
         let copies = wanted.copies.min(live.len());
@@ -65,26 +61,27 @@ pub fn whole_with(
             let task = holder.task;
             if let Some(transfer) = there.transfers.first() {
                 let (shard, from, to) = (transfer.shard, transfer.from, transfer.to);
-                return Err(format!("{name}/{shard} is on its way from {from} to {to}"));
+                bail!("{name}/{shard} is on its way from {from} to {to}");
             }
             if there.shards.len() != wanted.shards {
                 let (seen, all) = (there.shards.len(), wanted.shards);
-                return Err(format!("t{task} sees {seen} of {all} shards of {name}"));
+                bail!("t{task} sees {seen} of {all} shards of {name}");
             }
             for (shard, holders) in &there.shards {
                 for (peer, copy) in holders {
-                    if !live.contains(peer) {
-                        return Err(format!("{name}/{shard} has a copy on dead peer {peer}"));
-                    }
+                    ensure!(
+                        live.contains(peer),
+                        "{name}/{shard} has a copy on dead peer {peer}"
+                    );
                     if !copy.active() {
                         let state = &copy.state;
                         let what = format!("the copy of {name}/{shard} on peer {peer} is {state}");
-                        return Err(format!("{what} for t{task}"));
+                        bail!("{what} for t{task}");
                     }
                 }
                 if !(copies..=copies + extra).contains(&holders.len()) {
                     let seen = holders.len();
-                    return Err(format!("{name}/{shard} has {seen} of {copies} copies"));
+                    bail!("{name}/{shard} has {seen} of {copies} copies");
                 }
             }
         }
@@ -97,24 +94,25 @@ pub fn whole_with(
 ///
 /// # Errors
 /// The first thing that is missing.
-pub fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(), String> {
+pub fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     let live = live_peers(look)?;
-    let newest = look.newest().ok_or("no task answers about collections")?;
+    let newest = look.newest().context("no task answers about collections")?;
     for (name, wanted) in wanted {
         let there = collection(newest, name)?;
-        if there.shards.len() != wanted.shards {
-            return Err(format!("{name} has {} shards", there.shards.len()));
-        }
+        ensure!(
+            there.shards.len() == wanted.shards,
+            "{name} has {} shards",
+            there.shards.len()
+        );
         for (shard, holders) in &there.shards {
             let active = holders
                 .iter()
                 .filter(|(peer, copy)| live.contains(peer) && copy.active());
             let (active, copies) = (active.count(), wanted.copies.min(live.len()));
-            if active < copies {
-                return Err(format!(
-                    "{name}/{shard} has {active} of {copies} copies on live tasks"
-                ));
-            }
+            ensure!(
+                active >= copies,
+                "{name}/{shard} has {active} of {copies} copies on live tasks"
+            );
         }
     }
     Ok(())
@@ -127,33 +125,33 @@ pub fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(), S
 ///
 /// # Errors
 /// The first crowd.
-pub fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(), String> {
+pub fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     let mut zones: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for holder in look.live() {
         let peer = answering(holder)?;
         zones.entry(&holder.zone).or_default().insert(peer);
     }
-    let newest = look.newest().ok_or("no task answers about collections")?;
+    let newest = look.newest().context("no task answers about collections")?;
     let mut all: BTreeMap<u64, usize> = BTreeMap::new();
     for name in wanted.keys() {
         let mut loads: BTreeMap<u64, usize> = BTreeMap::new();
         for (shard, copies) in &collection(newest, name)?.shards {
-            over_zones(&zones, copies.keys()).map_err(|why| format!("{name}/{shard}: {why}"))?;
+            over_zones(&zones, copies.keys()).with_context(|| format!("{name}/{shard}"))?;
             for peer in copies.keys() {
                 *loads.entry(*peer).or_default() += 1;
                 *all.entry(*peer).or_default() += 1;
             }
         }
-        over_tasks(&zones, &loads).map_err(|why| format!("{name}: {why}"))?;
+        over_tasks(&zones, &loads).with_context(|| name.clone())?;
     }
-    over_tasks(&zones, &all).map_err(|why| format!("all collections: {why}"))
+    over_tasks(&zones, &all).context("all collections")
 }
 
 /// No zone has two copies more than another that could take one.
 fn over_zones<'a>(
     zones: &BTreeMap<&str, BTreeSet<u64>>,
     holders: impl Iterator<Item = &'a u64>,
-) -> Result<(), String> {
+) -> Result<()> {
     let holders: BTreeSet<u64> = holders.copied().collect();
     let of = |peers: &BTreeSet<u64>| peers.intersection(&holders).count();
     for (crowded, there) in zones {
@@ -162,17 +160,14 @@ fn over_zones<'a>(
         };
         if let Some((zone, peers)) = zones.iter().find(roomy) {
             let (many, few) = (of(there), of(peers));
-            return Err(format!("{many} copies in zone {crowded}, {few} in {zone}"));
+            bail!("{many} copies in zone {crowded}, {few} in {zone}");
         }
     }
     Ok(())
 }
 
 /// No task has two copies more than another one in its zone.
-fn over_tasks(
-    zones: &BTreeMap<&str, BTreeSet<u64>>,
-    loads: &BTreeMap<u64, usize>,
-) -> Result<(), String> {
+fn over_tasks(zones: &BTreeMap<&str, BTreeSet<u64>>, loads: &BTreeMap<u64, usize>) -> Result<()> {
     for (zone, peers) in zones {
         let here = peers
             .iter()
@@ -181,31 +176,27 @@ fn over_tasks(
         if let (Some(few), Some(many)) = (few, many)
             && few + 2 <= many
         {
-            return Err(format!(
-                "in zone {zone} one task has {many} copies, one {few}"
-            ));
+            bail!("in zone {zone} one task has {many} copies, one {few}");
         }
     }
     Ok(())
 }
 
-fn live_peers(look: &Look) -> Result<BTreeSet<u64>, String> {
-    let peers: BTreeSet<u64> = look.live().map(answering).collect::<Result<_, _>>()?;
-    if peers.is_empty() {
-        return Err("no task runs".into());
-    }
+fn live_peers(look: &Look) -> Result<BTreeSet<u64>> {
+    let peers: BTreeSet<u64> = look.live().map(answering).collect::<Result<_>>()?;
+    ensure!(!peers.is_empty(), "no task runs");
     Ok(peers)
 }
 
-fn answering(holder: &Holder) -> Result<u64, String> {
+fn answering(holder: &Holder) -> Result<u64> {
     let silent = || format!("the Qdrant of t{} does not answer", holder.task);
-    holder.peer().ok_or_else(silent)
+    holder.peer().with_context(silent)
 }
 
-fn collection<'a>(holder: &'a Holder, name: &str) -> Result<&'a Collection, String> {
+fn collection<'a>(holder: &'a Holder, name: &str) -> Result<&'a Collection> {
     let task = holder.task;
     let all = holder.collections.as_ref();
-    let all = all.ok_or_else(|| format!("t{task} does not answer about collections"))?;
+    let all = all.with_context(|| format!("t{task} does not answer about collections"))?;
     let there = all.get(name);
-    there.ok_or_else(|| format!("t{task} has no collection {name}"))
+    there.with_context(|| format!("t{task} has no collection {name}"))
 }

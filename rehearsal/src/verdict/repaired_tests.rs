@@ -48,6 +48,10 @@ fn look(zones: &str, layout: Layout<'_>) -> Look {
     Look { at: 0.0, holders }
 }
 
+fn complaint(verdict: anyhow::Result<()>) -> String {
+    format!("{:#}", verdict.unwrap_err())
+}
+
 const SIX: Layout<'_> = &[(0, &[1, 2, 3]), (1, &[4, 5, 6])];
 
 fn collection(look: &mut Look, at: usize) -> &mut Collection {
@@ -58,9 +62,9 @@ fn collection(look: &mut Look, at: usize) -> &mut Collection {
 #[test]
 fn six_tasks_in_three_zones_with_one_copy_each_are_healed() {
     let (six, wanted) = (look("abcabc", SIX), wanted(2, 3));
-    assert_eq!(voters(&six), Ok(()));
-    assert_eq!(whole(&six, &wanted), Ok(()));
-    assert_eq!(spread(&six, &wanted), Ok(()));
+    voters(&six).unwrap();
+    whole(&six, &wanted).unwrap();
+    spread(&six, &wanted).unwrap();
 }
 
 #[test]
@@ -72,34 +76,34 @@ fn a_dead_a_silent_or_a_missing_voter_is_seen() {
         }
     };
     books(&mut six, |peers| drop(peers.insert(9, String::new())));
-    assert!(voters(&six).unwrap_err().contains("lists peer 9"));
+    assert!(complaint(voters(&six)).contains("lists peer 9"));
     books(&mut six, |peers| drop((peers.remove(&9), peers.remove(&2))));
-    assert!(voters(&six).unwrap_err().contains("does not list peer 2"));
+    assert!(complaint(voters(&six)).contains("does not list peer 2"));
     books(&mut six, |peers| drop(peers.insert(2, String::new())));
-    assert_eq!(voters(&six), Ok(()));
+    voters(&six).unwrap();
     six.holders[3].raft.as_mut().unwrap().is_voter = false;
-    assert!(voters(&six).unwrap_err().contains("t4 does not vote"));
+    assert!(complaint(voters(&six)).contains("t4 does not vote"));
     six.holders[3].raft = None;
-    assert!(voters(&six).unwrap_err().contains("t4 does not answer"));
+    assert!(complaint(voters(&six)).contains("t4 does not answer"));
 }
 
 #[test]
 fn copies_are_counted_on_live_tasks_and_only_when_active() {
     let wanted = wanted(2, 3);
     let short = look("abcabc", &[(0, &[1, 2]), (1, &[4, 5, 6])]);
-    let why = whole(&short, &wanted).unwrap_err();
+    let why = complaint(whole(&short, &wanted));
     assert_eq!(why, "c/0 has 2 of 3 copies");
     let dead = look("abcabc", &[(0, &[1, 2, 9]), (1, &[4, 5, 6])]);
-    assert!(whole(&dead, &wanted).unwrap_err().contains("dead peer 9"));
+    assert!(complaint(whole(&dead, &wanted)).contains("dead peer 9"));
     let many = look("abcabc", &[(0, &[1, 2, 3, 4]), (1, &[4, 5, 6])]);
-    assert!(whole(&many, &wanted).unwrap_err().contains("4 of 3 copies"));
+    assert!(complaint(whole(&many, &wanted)).contains("4 of 3 copies"));
     let lost = look("abcabc", &[(0, &[1, 2, 3])]);
-    assert!(whole(&lost, &wanted).unwrap_err().contains("1 of 2 shards"));
+    assert!(complaint(whole(&lost, &wanted)).contains("1 of 2 shards"));
     // One task that has not heard of it yet is enough.
     let mut late = look("abcabc", SIX);
     let copy = collection(&mut late, 5).shards.get_mut(&0).unwrap();
     copy.get_mut(&1).unwrap().state = "Recovery".into();
-    let why = whole(&late, &wanted).unwrap_err();
+    let why = complaint(whole(&late, &wanted));
     assert!(why.contains("peer 1 is Recovery for t6"), "{why}");
     let mut moving = look("abcabc", SIX);
     let (shard, from, to) = (0, 1, 4);
@@ -110,13 +114,13 @@ fn copies_are_counted_on_live_tasks_and_only_when_active() {
         keeps: true,
         revives: false,
     });
-    assert!(whole(&moving, &wanted).unwrap_err().contains("on its way"));
+    assert!(complaint(whole(&moving, &wanted)).contains("on its way"));
 }
 
 #[test]
 fn fewer_tasks_than_copies_need_fewer_copies() {
     let two = look("ab", &[(0, &[1, 2])]);
-    assert_eq!(whole(&two, &wanted(1, 3)), Ok(()));
+    whole(&two, &wanted(1, 3)).unwrap();
     let one = look("ab", &[(0, &[1])]);
     assert!(whole(&one, &wanted(1, 3)).is_err());
 }
@@ -124,24 +128,18 @@ fn fewer_tasks_than_copies_need_fewer_copies() {
 #[test]
 fn two_copies_in_one_zone_are_a_crowd_where_another_zone_has_room() {
     let crowded = look("abcabc", &[(0, &[1, 4, 2]), (1, &[3, 5, 6])]);
-    let why = spread(&crowded, &wanted(2, 3)).unwrap_err();
+    let why = complaint(spread(&crowded, &wanted(2, 3)));
     assert!(why.contains("2 copies in zone a, 0 in c"), "{why}");
     // Two zones, three copies: two and one is as even as can be, three and none is not.
-    assert_eq!(
-        spread(&look("aaabbb", &[(0, &[1, 2, 4])]), &wanted(1, 3)),
-        Ok(())
-    );
+    spread(&look("aaabbb", &[(0, &[1, 2, 4])]), &wanted(1, 3)).unwrap();
     assert!(spread(&look("aaabbb", &[(0, &[1, 2, 3])]), &wanted(1, 3)).is_err());
     // A zone whose only task has a copy already can take no more.
-    assert_eq!(
-        spread(&look("aaab", &[(0, &[1, 2, 3, 4])]), &wanted(1, 4)),
-        Ok(())
-    );
+    spread(&look("aaab", &[(0, &[1, 2, 3, 4])]), &wanted(1, 4)).unwrap();
 }
 
 #[test]
 fn two_copies_on_one_task_are_too_many_where_its_neighbour_has_none() {
     let uneven = look("abcabc", &[(0, &[1, 2, 3]), (1, &[1, 5, 6])]);
-    let why = spread(&uneven, &wanted(2, 3)).unwrap_err();
+    let why = complaint(spread(&uneven, &wanted(2, 3)));
     assert_eq!(why, "c: in zone a one task has 2 copies, one 0");
 }

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow, bail};
 use tempfile::TempDir;
 
 use self::qdrants::Breakable;
@@ -343,15 +343,15 @@ impl World {
         &self,
         what: &str,
         bound: Duration,
-        mut condition: impl FnMut(&Sample) -> Result<(), String>,
+        mut condition: impl FnMut(&Sample) -> Result<()>,
     ) -> Result<Arc<Sample>, Failure> {
         let (started, bound) = (Instant::now(), self.patience(bound));
         let mut samples = self.observer.samples();
-        let mut last = "nothing was seen".to_owned();
+        let mut last = anyhow!("nothing was seen");
         loop {
             let left = bound.saturating_sub(started.elapsed());
             if tokio::time::timeout(left, samples.changed()).await.is_err() {
-                let detail = format!("{what} not within {:.0} s: {last}", bound.as_secs_f64());
+                let detail = format!("{what} not within {:.0} s: {last:#}", bound.as_secs_f64());
                 return Err(Failure::new("bounded time to rest", detail));
             }
             let sample = samples.borrow_and_update().clone();
@@ -375,7 +375,7 @@ impl World {
             .until(&what, timing::REST, |sample| {
                 match at_rest(sample, members) {
                     Ok(()) if sample.at - *since.get_or_insert(sample.at) >= still => Ok(()),
-                    Ok(()) => Err("at rest, but only just".into()),
+                    Ok(()) => bail!("at rest, but only just"),
                     Err(complaint) => {
                         since = None;
                         Err(complaint)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
@@ -149,6 +149,22 @@ impl Repairing {
     }
 }
 
+/// The shards and replicas of a collection that is created.
+#[derive(Debug, Clone, Copy)]
+pub struct NewCollection {
+    /// What the request says; without it, the defaults apply.
+    pub asked: Option<Wanted>,
+    /// What the collection must have at rest.
+    pub wanted: Wanted,
+}
+
+impl From<Wanted> for NewCollection {
+    fn from(wanted: Wanted) -> Self {
+        let asked = Some(wanted);
+        Self { asked, wanted }
+    }
+}
+
 impl World {
     /// The watcher of copies.
     ///
@@ -179,22 +195,9 @@ impl World {
         &self,
         through: &Arc<Task>,
         name: &str,
-        wanted: Wanted,
+        collection: impl Into<NewCollection>,
     ) -> Result<(), Failure> {
-        self.create_as(through, name, Some(wanted), wanted).await
-    }
-
-    /// The same with other numbers than the collection should have at rest, or with none.
-    ///
-    /// # Errors
-    /// The last refusal, when it cannot be had in time.
-    pub async fn create_as(
-        &self,
-        through: &Arc<Task>,
-        name: &str,
-        asked: Option<Wanted>,
-        wanted: Wanted,
-    ) -> Result<(), Failure> {
+        let NewCollection { asked, wanted } = collection.into();
         let rest = Rest::new().context("build a client")?;
         let limit = Instant::now() + self.patience(timing::REST);
         loop {
@@ -257,18 +260,18 @@ impl World {
         &self,
         what: &str,
         bound: Duration,
-        mut condition: impl FnMut(&Look) -> Result<(), String>,
+        mut condition: impl FnMut(&Look) -> Result<()>,
     ) -> Result<Arc<Look>, Failure> {
         let bound = self.patience(bound);
         let limit = Instant::now() + bound;
         let mut looks = self.watcher()?.looks();
-        let mut last = "nothing was seen".to_owned();
+        let mut last = anyhow!("nothing was seen");
         loop {
             let left = limit.saturating_duration_since(Instant::now());
             if tokio::time::timeout(left, looks.changed()).await.is_err() {
                 let state = self.observer.latest().describe();
                 let bound = bound.as_secs_f64();
-                let detail = format!("{what} not within {bound:.0} s: {last} [{state}]");
+                let detail = format!("{what} not within {bound:.0} s: {last:#} [{state}]");
                 return Err(Failure::new("bounded time to rest", detail));
             }
             let look = looks.borrow_and_update().clone();
@@ -295,7 +298,7 @@ impl World {
         let what = format!("the copies are elsewhere after {fault}");
         let condition = |look: &Look| match look.at > since {
             true => elsewhere(look, &wanted),
-            false => Err("nobody has looked since".into()),
+            false => bail!("nobody has looked since"),
         };
         let look = self.until_copies(&what, bound, condition).await?;
         self.step(format!("{what}: {:.1} s", look.at - since));
@@ -335,9 +338,7 @@ impl World {
         let what = format!("{members} members repaired after {fault}");
         self.until_copies(&what, bound, |look| {
             let after = look.at - since;
-            if after < 0.0 {
-                return Err("nobody has looked since".into());
-            }
+            ensure!(after >= 0.0, "nobody has looked since");
             // What does not last was not reached.
             let mark = |time: &mut Option<f64>, now: bool| {
                 *time = now.then(|| time.unwrap_or(after));
@@ -352,10 +353,11 @@ impl World {
                 return Err(complaint);
             }
             repaired.rest_s = *still.get_or_insert(after);
-            match after - repaired.rest_s >= timing::STILL.as_secs_f64() {
-                true => Ok(()),
-                false => Err("repaired, but only just".into()),
-            }
+            ensure!(
+                after - repaired.rest_s >= timing::STILL.as_secs_f64(),
+                "repaired, but only just"
+            );
+            Ok(())
         })
         .await?;
         self.watcher()?.repaired();

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use serde::Serialize;
 
 use super::World;
@@ -121,10 +122,8 @@ impl World {
                 .into_iter()
                 .filter(|task| task.ended().is_none());
             let names: Vec<String> = left.map(|task| task.name()).collect();
-            match names.is_empty() {
-                true => Ok(()),
-                false => Err(format!("{} run", names.join(", "))),
-            }
+            ensure!(names.is_empty(), "{} run", names.join(", "));
+            Ok(())
         })
         .await?;
         Ok(self.timeline.now() - since)

@@ -1,5 +1,7 @@
 //! API keys on REST and between peers (trap T4's remedy).
 
+use anyhow::bail;
+
 use crate::subject::{Lab, assert_took, s, until};
 
 /// Everything but the four open paths answers 401 without the right key.
@@ -12,7 +14,7 @@ async fn rest_asks_for_the_key(lab: Lab) {
     node.leads_itself().await;
     until("ready", s(20), async || match node.get("/readyz").await {
         answer if answer.status == 200 => Ok(()),
-        answer => Err(format!("{answer:?}")),
+        answer => bail!("{answer:?}"),
     })
     .await;
     for path in ["/", "/healthz", "/livez", "/readyz"] {

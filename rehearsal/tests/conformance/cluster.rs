@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::subject::{Node, s, until};
@@ -23,17 +24,15 @@ pub struct View {
 
 impl Node {
     /// `/cluster`, or why it cannot be read.
-    pub async fn cluster(&self) -> Result<View, String> {
+    pub async fn cluster(&self) -> Result<View> {
         let answer = self.call("GET", "/cluster", None).await?;
-        if answer.status != 200 {
-            return Err(format!("{answer:?}"));
-        }
+        ensure!(answer.status == 200, "{answer:?}");
         let result = &answer.body["result"];
         let raft = &result["raft_info"];
-        let number = |v: &Value| v.as_u64().ok_or_else(|| format!("no number: {result}"));
+        let number = |v: &Value| v.as_u64().with_context(|| format!("no number: {result}"));
         let peers = result["peers"]
             .as_object()
-            .ok_or_else(|| format!("no peers: {result}"))?;
+            .with_context(|| format!("no peers: {result}"))?;
         let uri = |v: &Value| v["uri"].as_str().unwrap_or_default().to_owned();
         Ok(View {
             id: number(&result["peer_id"])?,
@@ -55,7 +54,7 @@ impl Node {
     pub async fn view(&self) -> View {
         self.cluster()
             .await
-            .unwrap_or_else(|why| panic!("{why}; {}", self.tail()))
+            .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 
     /// Wait until `/cluster` is as wanted.
@@ -67,11 +66,8 @@ impl Node {
     ) -> View {
         until(what, s(seconds), async || {
             let view = self.cluster().await?;
-            if wanted(&view) {
-                Ok(view)
-            } else {
-                Err(format!("{view:?}"))
-            }
+            ensure!(wanted(&view), "{view:?}");
+            Ok(view)
         })
         .await
     }
@@ -102,7 +98,7 @@ impl Node {
             let path = format!("/cluster/metadata/keys/absent-{n}?wait=true");
             match self.call("DELETE", &path, None).await? {
                 answer if answer.status == 200 => Ok(()),
-                answer => Err(format!("{answer:?}")),
+                answer => bail!("{answer:?}"),
             }
         })
         .await;
@@ -145,23 +141,23 @@ impl Node {
     }
 
     /// Exact count as this node sees it.
-    pub async fn count(&self) -> Result<u64, String> {
+    pub async fn count(&self) -> Result<u64> {
         let body = Some(json!({"exact": true}));
         let answer = self
             .call("POST", "/collections/c/points/count", body)
             .await?;
         answer.body["result"]["count"]
             .as_u64()
-            .ok_or_else(|| format!("{answer:?}"))
+            .with_context(|| format!("{answer:?}"))
     }
 
     /// States of the replicas of `c` by shard and peer, as this node sees them.
-    pub async fn replicas(&self) -> Result<BTreeMap<(u64, u64), String>, String> {
+    pub async fn replicas(&self) -> Result<BTreeMap<(u64, u64), String>> {
         let answer = self.call("GET", "/collections/c/cluster", None).await?;
         let result = &answer.body["result"];
         let me = result["peer_id"]
             .as_u64()
-            .ok_or_else(|| format!("{answer:?}"))?;
+            .with_context(|| format!("{answer:?}"))?;
         let both = ["local_shards", "remote_shards"];
         let rows = both
             .iter()
@@ -177,10 +173,10 @@ impl Node {
     }
 
     /// Points in this node's own replicas.
-    pub async fn local_points(&self) -> Result<u64, String> {
+    pub async fn local_points(&self) -> Result<u64> {
         let answer = self.call("GET", "/collections/c/cluster", None).await?;
         let local = answer.body["result"]["local_shards"].as_array();
-        let local = local.ok_or_else(|| format!("{answer:?}"))?;
+        let local = local.with_context(|| format!("{answer:?}"))?;
         Ok(local
             .iter()
             .filter_map(|r| r["points_count"].as_u64())
@@ -192,11 +188,8 @@ impl Node {
         until(&format!("replica {state}"), s(seconds), async || {
             let replicas = self.replicas().await?;
             let now = replicas.get(&(shard, peer));
-            if now.is_some_and(|now| now == state) {
-                Ok(())
-            } else {
-                Err(format!("{replicas:?}"))
-            }
+            ensure!(now.is_some_and(|now| now == state), "{replicas:?}");
+            Ok(())
         })
         .await;
     }
@@ -211,7 +204,7 @@ pub async fn leader_first(nodes: &mut [Node]) {
                 return Ok(at);
             }
         }
-        Err(format!("none among {} nodes", nodes.len()))
+        bail!("none among {} nodes", nodes.len())
     })
     .await;
     nodes.swap(0, at);

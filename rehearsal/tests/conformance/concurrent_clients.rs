@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::bail;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -47,7 +48,7 @@ async fn until_all_active(node: &Node, replicas: usize) {
         let states = node.replicas().await?;
         match states.values().filter(|state| *state == "Active").count() {
             active if active == replicas && states.len() == replicas => Ok(()),
-            _ => Err(format!("{states:?}")),
+            _ => bail!("{states:?}"),
         }
     })
     .await;
@@ -241,7 +242,10 @@ async fn a_newcomer_replays_the_log_as_the_others_applied_it(lab: Lab) {
     let newcomer = lab.node(4).join(&lab.uri(1)).start_joined().await;
     newcomer.is_voter_among(4).await;
     until_all_active(&newcomer, 5).await;
-    assert_eq!(newcomer.replicas().await, nodes[0].replicas().await);
+    assert_eq!(
+        newcomer.replicas().await.unwrap(),
+        nodes[0].replicas().await.unwrap()
+    );
 }
 
 async fn shard_keys_change_during_a_transfer(lab: Lab) {

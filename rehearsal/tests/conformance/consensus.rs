@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use serde_json::json;
 
 use crate::cluster::leader_first;
@@ -127,11 +128,8 @@ async fn expelled_absentee_disturbs(lab: Lab) {
             .await;
         holds("undisturbed", s(5), async || {
             let now = nodes[0].cluster().await?;
-            if now.term == before {
-                Ok(())
-            } else {
-                Err(format!("{now:?}"))
-            }
+            ensure!(now.term == before, "{now:?}");
+            Ok(())
         })
         .await;
         return;

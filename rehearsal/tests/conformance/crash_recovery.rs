@@ -1,5 +1,6 @@
 //! What the patch `durable-writes` guarantees after `kill -9`. Each test is skipped without it.
 
+use anyhow::Context;
 use serde_json::{Value, json};
 
 use crate::concurrent_clients::lacks;
@@ -64,11 +65,11 @@ async fn a_large_update_survives_flushes_beside_it(lab: Lab) {
     upsert(&node, POINTS..POINTS + 1).await;
     upsert(&node, POINTS + 1..POINTS + 2).await;
     until("the update has left the log", s(30), async || {
-        let text = std::fs::read_to_string(&log).map_err(|error| error.to_string())?;
-        let first: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        let text = std::fs::read_to_string(&log)?;
+        let first: Value = serde_json::from_str(&text)?;
         // After an empty entry, the upsert and the update.
         let past = first["ack_index"].as_u64() > Some(2);
-        past.then_some(()).ok_or(text)
+        past.then_some(()).context(text)
     })
     .await;
     let filter = json!({"must": [{"key": "n", "match": {"value": 1}}]});

@@ -1,6 +1,7 @@
 //! What a collection is said to be, and that an equal one can be made from it: configuration,
 //! payload indexes, other names.
 
+use anyhow::{Context, bail, ensure};
 use qdrant_api::{Alias, AliasChange, Client, Description, ShardKey, UpdateStatus};
 use serde_json::{Value, json};
 
@@ -53,7 +54,7 @@ impl Node {
             let answer = self.call("GET", "/collections/c", None).await?;
             match &answer.body["result"]["payload_schema"] {
                 shown if *shown == wanted => Ok(()),
-                other => Err(format!("{} {other}", answer.status)),
+                other => bail!("{} {other}", answer.status),
             }
         })
         .await;
@@ -180,9 +181,9 @@ async fn a_plain_collection_is_made_again_equal(lab: Lab) {
         for node in &nodes {
             until("d is gone", s(10), async || {
                 let all = node.api().collections().await;
-                match all.map_err(|why| why.to_string())?.as_slice() {
+                match all?.as_slice() {
                     [only] if only == "c" => Ok(()),
-                    all => Err(format!("{all:?}")),
+                    all => bail!("{all:?}"),
                 }
             })
             .await;
@@ -457,13 +458,11 @@ async fn aliases_vanish_with_their_collection(lab: Lab) {
     nodes[2].is_voter_among(3).await;
     let names = async |node: &Node, wanted: &[&str]| {
         until("the aliases", s(20), async || {
-            let listed = node.api().aliases().await.map_err(|why| why.to_string())?;
+            let listed = node.api().aliases().await?;
             let mut names: Vec<String> = listed.into_iter().map(|a| a.alias_name).collect();
             names.sort();
-            match names == wanted {
-                true => Ok(()),
-                false => Err(format!("{names:?}")),
-            }
+            ensure!(names == wanted, "{names:?}");
+            Ok(())
         })
         .await;
     };
@@ -493,15 +492,12 @@ async fn a_collection_is_told_from_its_successor(lab: Lab) {
     };
     let seen = async |node: &Node, wanted: &Value| {
         until("the metadata", s(20), async || {
-            let all = node.api().collection_identities().await;
-            let all = all.map_err(|why| why.to_string())?;
-            let there = all.get("c").ok_or("there is no c")?;
+            let all = node.api().collection_identities().await?;
+            let there = all.get("c").context("there is no c")?;
             let shown = json!(there.metadata);
-            let uuid = there.uuid.clone().ok_or("it has no uuid")?;
-            match shown == *wanted {
-                true => Ok(uuid),
-                false => Err(shown.to_string()),
-            }
+            let uuid = there.uuid.clone().context("it has no uuid")?;
+            ensure!(shown == *wanted, "{shown}");
+            Ok(uuid)
         })
         .await
     };

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use anyhow::ensure;
 use futures::future::join_all;
 use serde_json::json;
 
@@ -33,16 +34,14 @@ async fn who_was_suspended_shows_what_was_written(lab: Lab) {
     };
     third.pause();
     until("written without it", s(60), async || {
-        match first.try_write(10..20).await {
-            true => Ok(()),
-            false => Err("not acknowledged".to_owned()),
-        }
+        ensure!(first.try_write(10..20).await, "not acknowledged");
+        Ok(())
     })
     .await;
     let counts = join_all((0..16).map(|_| third.count()));
     let (counts, ()) = tokio::join!(counts, async { third.resume() });
     for count in counts {
-        assert_eq!(count, Ok(20));
+        assert_eq!(count.unwrap(), 20);
     }
 }
 

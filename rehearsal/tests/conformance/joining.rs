@@ -1,5 +1,6 @@
 //! Newcomers (traps T2, T3).
 
+use anyhow::{bail, ensure};
 use futures::future::join_all;
 
 use crate::subject::{Lab, assert_took, holds, s, until};
@@ -65,11 +66,8 @@ async fn silent_until_joined(lab: Lab) {
             .into_iter()
             .filter(|port| second.listens(*port))
             .collect();
-        if open.is_empty() && second.alive() {
-            Ok(())
-        } else {
-            Err(format!("open: {open:?}"))
-        }
+        ensure!(open.is_empty() && second.alive(), "open: {open:?}");
+        Ok(())
     })
     .await;
     first.resume();
@@ -169,7 +167,7 @@ async fn reused_id_with_an_empty_disk_never_catches_up(lab: Lab) {
     let again = third.empty_disk("new").start_joined().await;
     holds("never a voter again", s(8), async || {
         match again.cluster().await? {
-            view if view.is_voter => Err(format!("{view:?}")),
+            view if view.is_voter => bail!("{view:?}"),
             _ => Ok(()),
         }
     })

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use anyhow::{bail, ensure};
 use serde_json::json;
 
 use crate::cluster::leader_first;
@@ -51,11 +52,8 @@ async fn metadata_keys(lab: Lab) {
     for node in &nodes {
         until("the key elsewhere", s(20), async || {
             let read = node.get(path).await.result();
-            if read == value {
-                Ok(())
-            } else {
-                Err(read.to_string())
-            }
+            ensure!(read == value, "{read}");
+            Ok(())
         })
         .await;
     }
@@ -82,7 +80,7 @@ async fn readyz_is_a_latch(lab: Lab) {
         let answer = nodes[1].get("/readyz").await;
         match answer.status {
             200 => Ok(()),
-            503 => Err(format!("{answer:?}")),
+            503 => bail!("{answer:?}"),
             other => panic!("/readyz answered {other}"),
         }
     };

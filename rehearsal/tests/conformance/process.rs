@@ -1,5 +1,7 @@
 //! The process: how it ends.
 
+use anyhow::bail;
+
 use crate::subject::{Lab, s};
 
 /// SIGTERM: says so, ends with 0, soon.
@@ -23,7 +25,7 @@ async fn sigkill_loses_nothing(lab: Lab) {
     again.leads_itself().await;
     crate::subject::until("all points", s(10), async || match again.count().await? {
         200 => Ok(()),
-        n => Err(n.to_string()),
+        n => bail!("{n}"),
     })
     .await;
 }
@@ -55,7 +57,7 @@ async fn sigint_under_load_loses_nothing(lab: Lab) {
     crate::subject::until("all acknowledged points", s(10), async || {
         match again.count().await? {
             n if n == acknowledged || n == acknowledged + 1 => Ok(()),
-            n => Err(format!("{n} of {acknowledged}")),
+            n => bail!("{n} of {acknowledged}"),
         }
     })
     .await;

@@ -4,6 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
+use anyhow::{Result, bail, ensure};
 use qdrant_api::{Client, RecoveryPoint};
 use serde_json::json;
 
@@ -12,11 +13,10 @@ use crate::replicas::copy_all;
 use crate::subject::{Lab, Node, s, until};
 
 /// What this node's copy has seen, over the port of the peers.
-async fn seen(node: &Node) -> Result<RecoveryPoint, String> {
+async fn seen(node: &Node) -> Result<RecoveryPoint> {
     let base = format!("http://{}:6335", node.spec.ip).parse().unwrap();
     let client = Client::new(base, None, Duration::from_secs(5)).unwrap();
-    let point = client.recovery_point("c", 0).await;
-    point.map_err(|error| error.to_string())
+    Ok(client.recovery_point("c", 0).await?)
 }
 
 /// Until the copies of these have seen the same.
@@ -25,9 +25,7 @@ async fn until_equal(nodes: &[Node]) -> RecoveryPoint {
         let first = seen(&nodes[0]).await?;
         for node in &nodes[1..] {
             let other = seen(node).await?;
-            if other != first {
-                return Err(format!("{first:?} and {other:?}"));
-            }
+            ensure!(other == first, "{first:?} and {other:?}");
         }
         Ok(first)
     })
@@ -71,7 +69,7 @@ async fn equal_copies_have_seen_the_same(lab: Lab) {
         until("it is gone", s(10), async || {
             match seen(&nodes[free]).await {
                 Err(_) => Ok(()),
-                Ok(point) => Err(format!("{point:?}")),
+                Ok(point) => bail!("{point:?}"),
             }
         })
         .await;
@@ -104,7 +102,7 @@ async fn an_incomplete_copy_is_replaced(lab: Lab) {
     until("the older copy", s(20), async || {
         match nodes[2].local_points().await? {
             10 => Ok(()),
-            n => Err(n.to_string()),
+            n => bail!("{n}"),
         }
     })
     .await;
@@ -117,8 +115,8 @@ async fn an_incomplete_copy_is_replaced(lab: Lab) {
     nodes[0].write(20..30).await;
     until_equal(&nodes).await;
     assert_eq!(
-        nodes[2].local_points().await,
-        Ok(20),
+        nodes[2].local_points().await.unwrap(),
+        20,
         "ten are missing, and hidden"
     );
 
@@ -137,7 +135,7 @@ async fn an_incomplete_copy_is_replaced(lab: Lab) {
         let state = nodes[0].replicas().await?.remove(&(0, id));
         match (nodes[2].local_points().await?, state.as_deref()) {
             (35, Some("Active")) => Ok(()),
-            other => Err(format!("{other:?}")),
+            other => bail!("{other:?}"),
         }
     })
     .await;

@@ -1,5 +1,6 @@
 //! `--reinit`: what outlives a lost quorum, what stays behind, and what it must not be trusted with.
 
+use anyhow::{bail, ensure};
 use serde_json::json;
 
 use crate::cluster::View;
@@ -28,7 +29,7 @@ async fn holds_key(node: &Node) {
     until("the key", s(20), async || {
         match node.get("/cluster/metadata/keys/k").await.result() {
             value if value == json!(7) => Ok(()),
-            value => Err(value.to_string()),
+            value => bail!("{value}"),
         }
     })
     .await;
@@ -37,7 +38,7 @@ async fn holds_key(node: &Node) {
 async fn until_count(node: &Node, points: u64) {
     until("points", s(20), async || match node.count().await? {
         n if n == points => Ok(()),
-        n => Err(n.to_string()),
+        n => bail!("{n}"),
     })
     .await;
 }
@@ -46,7 +47,7 @@ async fn until_local(node: &Node, points: u64) {
     until("own points", s(20), async || {
         match node.local_points().await? {
             n if n == points => Ok(()),
-            n => Err(n.to_string()),
+            n => bail!("{n}"),
         }
     })
     .await;
@@ -210,7 +211,7 @@ async fn a_stale_copy_is_called_active(lab: Lab) {
     holds("what it missed is missing", s(3), async || {
         match third.local_points().await? {
             10 => Ok(()),
-            n => Err(n.to_string()),
+            n => bail!("{n}"),
         }
     })
     .await;
@@ -275,11 +276,8 @@ async fn a_term_ahead_shuts_out_the_former_peers(lab: Lab) {
     holds("undisturbed", s(5), async || {
         let now = node.cluster().await?;
         let same = now.leader == Some(now.id) && now.term == view.term && now.peers.len() == 1;
-        if same {
-            Ok(())
-        } else {
-            Err(format!("{now:?}"))
-        }
+        ensure!(same, "{now:?}");
+        Ok(())
     })
     .await;
     set_key(&node).await;

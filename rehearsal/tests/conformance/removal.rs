@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::bail;
 use serde_json::json;
 
 use crate::subject::{Lab, until};
@@ -113,7 +114,7 @@ async fn leader_removes_itself(lab: Lab) {
         .until_view("stopped", 10, |v| v.thread == "\"stopped\"")
         .await;
     assert_eq!(view.peers.len(), 1, "{view:?}");
-    assert_eq!(leader.local_points().await, Ok(0));
+    assert_eq!(leader.local_points().await.unwrap(), 0);
     for other in nodes.iter().filter(|node| node.spec.ip != leader.spec.ip) {
         other
             .until_view("another leader", 30, |v| {
@@ -122,7 +123,7 @@ async fn leader_removes_itself(lab: Lab) {
             .await;
         let replicas = other.replicas().await.unwrap();
         assert_eq!(replicas.len(), 2, "{replicas:?}");
-        assert_eq!(other.local_points().await, Ok(10));
+        assert_eq!(other.local_points().await.unwrap(), 10);
         let path = "/cluster/metadata/keys/k?wait=true";
         other.put(path, json!(1)).await.result();
     }
@@ -139,7 +140,7 @@ async fn removed_live_holder_deletes_its_points(lab: Lab) {
         ids.push(node.view().await.id);
     }
     let at = ids.iter().rposition(|id| Some(*id) != leader).unwrap();
-    assert_eq!(nodes[at].local_points().await, Ok(10));
+    assert_eq!(nodes[at].local_points().await.unwrap(), 10);
     let by = nodes
         .iter()
         .position(|node| node.spec.ip != nodes[at].spec.ip);
@@ -151,9 +152,9 @@ async fn removed_live_holder_deletes_its_points(lab: Lab) {
         .await;
     // One that never heard of it keeps them (see removed_live_peer_stops_or_campaigns).
     if view.thread.contains("stopped") {
-        assert_eq!(nodes[at].local_points().await, Ok(0));
+        assert_eq!(nodes[at].local_points().await.unwrap(), 0);
     }
-    assert_eq!(nodes[by.unwrap()].count().await, Ok(10));
+    assert_eq!(nodes[by.unwrap()].count().await.unwrap(), 10);
 }
 
 /// Every peer has a directory for every collection, also one that never held a replica, and keeps it
@@ -164,7 +165,7 @@ async fn a_removed_peer_keeps_the_directories_of_collections(lab: Lab) {
     for node in &nodes {
         let seen = async || match node.has_folder() {
             true => Ok(()),
-            false => Err("no directory".to_owned()),
+            false => bail!("no directory"),
         };
         until("a directory", Duration::from_secs(10), seen).await;
     }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
+use anyhow::bail;
 use serde_json::json;
 
 use crate::cluster::points;
@@ -15,7 +16,7 @@ async fn points_are_served_by_all(lab: Lab) {
     nodes[0].create(2, 1, 10).await;
     nodes[1].write(0..30).await;
     for node in &nodes {
-        assert_eq!(node.count().await, Ok(30));
+        assert_eq!(node.count().await.unwrap(), 30);
     }
     let got = nodes[0]
         .post("/collections/c/points", json!({"ids": [3, 4, 999]}))
@@ -73,7 +74,7 @@ async fn an_older_copy_stays_active(lab: Lab) {
     until("both have them", s(10), async || {
         match nodes[1].local_points().await? {
             10 => Ok(()),
-            n => Err(n.to_string()),
+            n => bail!("{n}"),
         }
     })
     .await;
@@ -97,7 +98,7 @@ async fn an_older_copy_stays_active(lab: Lab) {
     until("the older copy", s(20), async || {
         match nodes[1].local_points().await? {
             10 => Ok(()),
-            n => Err(n.to_string()),
+            n => bail!("{n}"),
         }
     })
     .await;
@@ -105,7 +106,7 @@ async fn an_older_copy_stays_active(lab: Lab) {
         let (points, all) = (nodes[1].local_points().await?, nodes[0].replicas().await?);
         match (points, all[&(0, id)].as_str()) {
             (10, "Active") => Ok(()),
-            other => Err(format!("{other:?}")),
+            other => bail!("{other:?}"),
         }
     })
     .await;
@@ -140,7 +141,7 @@ async fn missing_copies_are_never_added(lab: Lab) {
     second.is_voter_among(2).await;
     holds("one copy", s(3), async || match node.replicas().await? {
         replicas if replicas.len() == 1 => Ok(()),
-        replicas => Err(format!("{replicas:?}")),
+        replicas => bail!("{replicas:?}"),
     })
     .await;
 }
@@ -178,7 +179,7 @@ async fn missed_writes_and_recovery(lab: Lab) {
     until("its own copy is complete", s(20), async || {
         match again.local_points().await? {
             30 => Ok(()),
-            n => Err(n.to_string()),
+            n => bail!("{n}"),
         }
     })
     .await;
@@ -235,7 +236,7 @@ async fn unconfirmed_first_write_is_lost(lab: Lab) {
     nodes[1].kill();
     nodes[2].kill();
     unconfirmed(&nodes[0], 0..5).await;
-    assert_eq!(nodes[0].count().await, Ok(0));
+    assert_eq!(nodes[0].count().await.unwrap(), 0);
 }
 
 /// The other half: after a write that went well the unconfirmed one is there.
@@ -246,7 +247,7 @@ async fn unconfirmed_later_write_is_kept(lab: Lab) {
     nodes[1].kill();
     nodes[2].kill();
     unconfirmed(&nodes[0], 5..10).await;
-    assert_eq!(nodes[0].count().await, Ok(10));
+    assert_eq!(nodes[0].count().await.unwrap(), 10);
 }
 
 /// A write that reaches fewer replicas than the collection asks for is refused, and takes none out
@@ -276,7 +277,7 @@ async fn too_few_replicas_refuse_a_write(lab: Lab) {
         assert_eq!(nodes[0].replicas().await.unwrap()[&(0, id)], "Active");
     }
     // Refused, and there all the same.
-    assert_eq!(nodes[0].count().await, Ok(20));
+    assert_eq!(nodes[0].count().await.unwrap(), 20);
     needs(&nodes[0], 2).await;
     nodes[0].write(20..30).await;
     nodes[0].until_replica(0, id, "Dead", 10).await;
@@ -335,14 +336,14 @@ async fn a_raised_factor_copies_nothing(lab: Lab) {
         let info = nodes[1].get("/collections/c").await.result();
         match info["config"]["params"]["replication_factor"].as_u64() {
             Some(2) => Ok(()),
-            _ => Err(info.to_string()),
+            _ => bail!("{info}"),
         }
     })
     .await;
     holds("one copy", s(3), async || {
         match nodes[0].replicas().await? {
             replicas if replicas.len() == 1 => Ok(()),
-            replicas => Err(format!("{replicas:?}")),
+            replicas => bail!("{replicas:?}"),
         }
     })
     .await;

@@ -1,5 +1,6 @@
 //! Restarts on a disk that holds something.
 
+use anyhow::{bail, ensure};
 use serde_json::json;
 
 use crate::subject::{Lab, s, until};
@@ -27,11 +28,8 @@ async fn all_restart(lab: Lab) {
         assert_eq!(node.is_voter_among(3).await.peers, peers);
         until("metadata", s(10), async || {
             let value = node.get("/cluster/metadata/keys/k").await.result();
-            if value == json!("v") {
-                Ok(())
-            } else {
-                Err(value.to_string())
-            }
+            ensure!(value == json!("v"), "{value}");
+            Ok(())
         })
         .await;
     }
@@ -47,7 +45,7 @@ async fn lone_restart_keeps_points(lab: Lab) {
     again.leads_itself().await;
     until("points", s(10), async || match again.count().await? {
         50 => Ok(()),
-        n => Err(n.to_string()),
+        n => bail!("{n}"),
     })
     .await;
 }
@@ -95,7 +93,7 @@ async fn reinit_one_survivor_then_the_other(lab: Lab) {
     for node in [&third, &fourth] {
         until("points", s(20), async || match node.count().await? {
             20 => Ok(()),
-            n => Err(n.to_string()),
+            n => bail!("{n}"),
         })
         .await;
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::bail;
 use serde_json::{Value, json};
 
 use crate::cluster::points;
@@ -64,7 +65,7 @@ impl Node {
         until("so many shards", s(10), async || {
             match self.keys_of_shards().await {
                 (count, keys) if count == wanted => Ok(keys),
-                other => Err(format!("{other:?}")),
+                other => bail!("{other:?}"),
             }
         })
         .await
@@ -77,7 +78,7 @@ async fn a_key_has_its_own_shards(lab: Lab) {
     nodes[0].create_custom(1).await;
     for node in &nodes {
         assert_eq!(node.keys_of_shards().await, (0, BTreeMap::new()));
-        assert_eq!(node.count().await, Ok(0));
+        assert_eq!(node.count().await.unwrap(), 0);
         let keys = node.get(SHARDS).await.result();
         assert_eq!(keys, json!({"shard_keys": []}));
     }
@@ -107,7 +108,7 @@ async fn a_key_has_its_own_shards(lab: Lab) {
         assert_eq!(answer.result()["status"], "completed");
     }
     for node in &nodes {
-        assert_eq!(node.count().await, Ok(25));
+        assert_eq!(node.count().await.unwrap(), 25);
         for (key, count) in [(json!("a"), 20), (json!(7), 5), (json!(["a", 7]), 25)] {
             let counted = node.count_of(key.clone()).await.result();
             assert_eq!(counted["count"], count, "{key}");
@@ -197,14 +198,14 @@ async fn ids_of_a_deleted_key_come_back(lab: Lab) {
     }
     for node in &nodes {
         assert_eq!(node.until_shards(1).await, [(2, json!("b"))].into());
-        assert_eq!(node.count().await, Ok(10));
+        assert_eq!(node.count().await.unwrap(), 10);
     }
     nodes[1].key(json!({"shard_key": "d"})).await;
     for node in &nodes {
         let keys = node.until_shards(2).await;
         assert_eq!(keys, [(2, json!("b")), (3, json!("d"))].into());
         assert_eq!(node.count_of(json!("d")).await.result()["count"], 0);
-        assert_eq!(node.count().await, Ok(10));
+        assert_eq!(node.count().await.unwrap(), 10);
     }
 }
 
@@ -262,7 +263,7 @@ async fn versions_known(node: &Node, wanted: usize) {
     until("all versions known", s(90), async || {
         match &node.spec.raft_state()["peer_metadata_by_id"] {
             Value::Object(known) if known.len() == wanted => Ok(()),
-            other => Err(other.to_string()),
+            other => bail!("{other}"),
         }
     })
     .await;
@@ -293,7 +294,7 @@ async fn shards_of_a_key_are_like_any_other(lab: Lab) {
         .await;
     assert_eq!(answer.result(), json!(true));
     nodes[1].until_replica(1, ids[1], "Active", 30).await;
-    assert_eq!(nodes[1].local_points().await, Ok(50));
+    assert_eq!(nodes[1].local_points().await.unwrap(), 50);
     let request = json!({"drop_replica": {"shard_id": 1, "peer_id": ids[0]}});
     assert_eq!(nodes[1].post(cluster, request).await.result(), json!(true));
     nodes[1].kill();
@@ -308,7 +309,7 @@ async fn shards_of_a_key_are_like_any_other(lab: Lab) {
             let counted = node.count_of(json!("a")).await;
             match counted.body["result"]["count"].as_u64() {
                 Some(50) => Ok(()),
-                _ => Err(format!("{counted:?}")),
+                _ => bail!("{counted:?}"),
             }
         })
         .await;
@@ -326,14 +327,14 @@ async fn a_key_without_any_copy(lab: Lab) {
         nodes[0].key(request).await;
         assert_eq!(nodes[0].write_to(json!(key), ids).await.status, 200);
     }
-    assert_eq!(nodes[0].count().await, Ok(15));
+    assert_eq!(nodes[0].count().await.unwrap(), 15);
     nodes[2].kill();
     let leads = |view: &crate::cluster::View| view.leader.is_some_and(|l| l != gone && l != 0);
     nodes[0].until_view("a leader that lives", 30, leads).await;
     nodes[0].force_out(gone).await;
     let keys = nodes[0].keys_of_shards().await;
     assert_eq!(keys, (2, [(2, json!("kept"))].into()));
-    assert_eq!(nodes[0].count().await, Ok(5));
+    assert_eq!(nodes[0].count().await.unwrap(), 5);
     let request = Some(json!({"exact": true, "shard_key": "lost"}));
     let path = "/collections/c/points/count";
     let answer = nodes[0].call("POST", path, request).await;

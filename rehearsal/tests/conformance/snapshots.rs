@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use anyhow::bail;
 use entrypoint::store::sha256;
 use serde_json::json;
 use tar::Archive;
@@ -109,11 +110,11 @@ async fn one_file_restores_every_holder(lab: Lab) {
             let active = replicas.values().all(|state| state == "Active");
             match (active && replicas.len() == 3, node.local_points().await?) {
                 (true, 100) => Ok(()),
-                (_, points) => Err(format!("{points} points, {replicas:?}")),
+                (_, points) => bail!("{points} points, {replicas:?}"),
             }
         })
         .await;
-        assert_eq!(node.count().await, Ok(100));
+        assert_eq!(node.count().await.unwrap(), 100);
     }
 }
 
@@ -130,7 +131,7 @@ async fn a_stream_is_the_state_at_its_start(lab: Lab) {
     until("the older state", s(20), async || {
         match node.count().await? {
             50 => Ok(()),
-            now => Err(format!("{now}")),
+            now => bail!("{now}"),
         }
     })
     .await;
@@ -153,7 +154,7 @@ async fn a_bad_file_is_refused(lab: Lab) {
     ] {
         let refused = recover(&node, 0, body.clone()).await;
         assert!((400..=500).contains(&refused.status), "{body}: {refused:?}");
-        assert_eq!(node.count().await, Ok(50), "{body}");
+        assert_eq!(node.count().await.unwrap(), 50, "{body}");
     }
 }
 
@@ -172,7 +173,7 @@ async fn a_file_makes_a_holder(lab: Lab) {
     let id = other.view().await.id;
     other.until_replica(0, id, "Active", 20).await;
     assert_eq!(other.replicas().await.unwrap().len(), 2);
-    assert_eq!(other.local_points().await, Ok(20));
+    assert_eq!(other.local_points().await.unwrap(), 20);
 }
 
 /// Every start deletes `tmp` of the snapshots directory, also where temporary files have a directory of

@@ -8,6 +8,7 @@ use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result};
 use entrypoint::qdrant::Build;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
@@ -395,12 +396,7 @@ impl Node {
     }
 
     /// A request with the node's own key.
-    pub async fn call(
-        &self,
-        method: &str,
-        path: &str,
-        body: Option<Value>,
-    ) -> Result<Answer, String> {
+    pub async fn call(&self, method: &str, path: &str, body: Option<Value>) -> Result<Answer> {
         self.call_with(self.spec.key.as_deref(), method, path, body)
             .await
     }
@@ -412,7 +408,7 @@ impl Node {
         method: &str,
         path: &str,
         body: Option<Value>,
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer> {
         let url = format!("http://{}:6333{path}", self.spec.ip);
         let mut request = self.client.request(method.parse().unwrap(), url);
         if let Some(key) = key {
@@ -424,9 +420,9 @@ impl Node {
         let response = request
             .send()
             .await
-            .map_err(|why| format!("{method} {path}: {why}"))?;
+            .with_context(|| format!("{method} {path}"))?;
         let status = response.status().as_u16();
-        let text = response.text().await.map_err(|why| why.to_string())?;
+        let text = response.text().await?;
         let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
         Ok(Answer { status, body })
     }
@@ -443,28 +439,28 @@ impl Node {
     pub async fn get(&self, path: &str) -> Answer {
         self.call("GET", path, None)
             .await
-            .unwrap_or_else(|why| panic!("{why}; {}", self.tail()))
+            .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 
     /// PUT.
     pub async fn put(&self, path: &str, body: Value) -> Answer {
         self.call("PUT", path, Some(body))
             .await
-            .unwrap_or_else(|why| panic!("{why}; {}", self.tail()))
+            .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 
     /// POST.
     pub async fn post(&self, path: &str, body: Value) -> Answer {
         self.call("POST", path, Some(body))
             .await
-            .unwrap_or_else(|why| panic!("{why}; {}", self.tail()))
+            .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 
     /// DELETE.
     pub async fn delete(&self, path: &str) -> Answer {
         self.call("DELETE", path, None)
             .await
-            .unwrap_or_else(|why| panic!("{why}; {}", self.tail()))
+            .unwrap_or_else(|why| panic!("{why:#}; {}", self.tail()))
     }
 }
 
@@ -472,7 +468,7 @@ impl Node {
 pub async fn until<T>(
     what: &str,
     limit: Duration,
-    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+    mut attempt: impl AsyncFnMut() -> Result<T>,
 ) -> T {
     let end = Instant::now() + limit;
     loop {
@@ -480,7 +476,7 @@ pub async fn until<T>(
             Ok(value) => return value,
             Err(last) => assert!(
                 Instant::now() < end,
-                "{what}: not within {limit:?}; last: {last}"
+                "{what}: not within {limit:?}; last: {last:#}"
             ),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -488,11 +484,11 @@ pub async fn until<T>(
 }
 
 /// Look again and again for so long: it must stay true all the time.
-pub async fn holds(what: &str, time: Duration, mut check: impl AsyncFnMut() -> Result<(), String>) {
+pub async fn holds(what: &str, time: Duration, mut check: impl AsyncFnMut() -> Result<()>) {
     let end = Instant::now() + time;
     while Instant::now() < end {
         if let Err(now) = check().await {
-            panic!("{what}: no longer: {now}");
+            panic!("{what}: no longer: {now:#}");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

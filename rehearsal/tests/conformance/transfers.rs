@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, bail, ensure};
 use serde_json::json;
 
 use crate::subject::{Lab, Node, holds, s, until};
@@ -26,14 +27,14 @@ async fn replicate_then_drop(lab: Lab) {
     assert_eq!(answer.result(), json!(true));
     nodes[0].until_replica(0, to, "Active", 30).await;
     target.until_replica(0, to, "Active", 10).await;
-    assert_eq!(target.local_points().await, Ok(100));
+    assert_eq!(target.local_points().await.unwrap(), 100);
 
     let drop = |peer: u64| json!({"drop_replica": {"shard_id": 0, "peer_id": peer}});
     assert_eq!(
         nodes[0].post(CLUSTER, drop(from)).await.result(),
         json!(true)
     );
-    assert_eq!(nodes[0].count().await, Ok(100));
+    assert_eq!(nodes[0].count().await.unwrap(), 100);
     let answer = nodes[0].post(CLUSTER, drop(to)).await;
     assert_eq!(answer.status, 400, "{answer:?}");
     assert!(
@@ -60,13 +61,13 @@ async fn move_takes_the_source_away(lab: Lab) {
     until("one replica", s(10), async || {
         match nodes[1].replicas().await? {
             after if after.len() == 1 && after.contains_key(&(0, to)) => Ok(()),
-            after => Err(format!("{after:?}")),
+            after => bail!("{after:?}"),
         }
     })
     .await;
     for node in &nodes {
         node.catch_up().await;
-        assert_eq!(node.count().await, Ok(10));
+        assert_eq!(node.count().await.unwrap(), 10);
     }
 }
 
@@ -168,7 +169,7 @@ async fn restart_by_another_method(lab: Lab) {
     let again = nodes[0].post(CLUSTER, restart.clone()).await;
     assert_eq!(again.status, 400, "{again:?}");
     nodes[0].until_replica(0, ids[to], "Active", 60).await;
-    assert_eq!(nodes[to].local_points().await, Ok(10));
+    assert_eq!(nodes[to].local_points().await.unwrap(), 10);
     // The replica is Active a moment before the transfer is unlisted.
     nodes[0].catch_up().await;
     let over = nodes[0].post(CLUSTER, restart).await;
@@ -212,7 +213,7 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
     ask("move_shard").await.result();
     let has_all = async || match target.local_points().await? {
         POINTS => Ok(()),
-        points => Err(format!("{points} points")),
+        points => bail!("{points} points"),
     };
     until("all points have arrived", s(60), has_all).await;
     // The moment to hit, and for less than makes the source forget its leader. A busy machine may miss it: then the
@@ -224,16 +225,17 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
     holds("the others go on", Duration::from_millis(1200), answered).await;
     source.resume();
     until("the end", s(60), async || under_way(target, 0).await).await;
-    assert_eq!(target.count().await, Ok(POINTS), "{answers:?}");
+    assert_eq!(target.count().await.unwrap(), POINTS, "{answers:?}");
 }
 
 /// Whether this node lists so many transfers.
-async fn under_way(node: &Node, transfers: usize) -> Result<(), String> {
+async fn under_way(node: &Node, transfers: usize) -> Result<()> {
     let listed = &node.get(CLUSTER).await.result()["shard_transfers"];
-    match listed.as_array().map(Vec::len) == Some(transfers) {
-        true => Ok(()),
-        false => Err(listed.to_string()),
-    }
+    ensure!(
+        listed.as_array().map(Vec::len) == Some(transfers),
+        "{listed}"
+    );
+    Ok(())
 }
 
 crate::behaviours!(

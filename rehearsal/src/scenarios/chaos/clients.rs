@@ -170,7 +170,7 @@ impl<'w> Clients<'w> {
             },
         );
         if let Some(history) = lock(&self.points).get_mut(&write.target) {
-            let recorded = answer.clone().map_err(|error| error.to_string());
+            let recorded = answer.clone().map_err(anyhow::Error::from);
             history.end(stamp, timeline.now(), recorded);
         }
         answer
@@ -206,7 +206,7 @@ impl<'w> Clients<'w> {
             let request = request.json(&body).timeout(Duration::from_secs(3));
             let answer = client::result(request).await;
             let acknowledged = answer.is_ok();
-            let answer = answer.map(drop).map_err(|error| error.to_string());
+            let answer = answer.map(drop).map_err(anyhow::Error::from);
             lock(&self.objects).end(stamp, timeline.now(), answer);
             if acknowledged {
                 return true;

@@ -77,11 +77,11 @@ impl<K: Ord> History<K> {
     }
 
     /// Records the answer to a write.
-    pub(super) fn end(&mut self, stamp: Stamp, at: f64, answer: Result<(), String>) {
+    pub(super) fn end(&mut self, stamp: Stamp, at: f64, answer: anyhow::Result<()>) {
         if let Some(write) = self.writes.get_mut(stamp) {
             write.outcome = match answer {
                 Ok(()) => Outcome::Acknowledged(at),
-                Err(why) => Outcome::Failed(at, why),
+                Err(why) => Outcome::Failed(at, format!("{why:#}")),
             };
         }
     }
@@ -227,7 +227,7 @@ pub(super) mod tests {
             let stamp = history.begin([1], *op, "t1".into(), f64::from(*began));
             match acknowledged {
                 Some(at) => history.end(stamp, f64::from(*at), Ok(())),
-                None => history.end(stamp, f64::from(*began), Err("timeout".into())),
+                None => history.end(stamp, f64::from(*began), Err(anyhow::anyhow!("timeout"))),
             }
         }
         history

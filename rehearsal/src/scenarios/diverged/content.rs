@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use planner::repair::content::FEW_POINTS;
 use qdrant_api::{ApiKey, Client, PointId, StoredPoints};
 use serde_json::{Value, json};
@@ -217,7 +217,7 @@ impl<'w> Shard<'w> {
     async fn alarm(&self, expected: impl Fn(&str) -> bool) -> Result<(), Failure> {
         let raised = |sample: &Sample| match divergence(sample) {
             Some(alarm) if expected(&alarm) => Ok(()),
-            other => Err(format!("{other:?}")),
+            other => bail!("{other:?}"),
         };
         self.world
             .until("the alarm names the points", FOUND, raised)

@@ -5,6 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result, anyhow, bail, ensure};
+
 use super::ledger::{Difference, Ledger};
 use super::workers::Shared;
 use super::{MENDED, SETTLE};
@@ -30,7 +32,7 @@ pub(super) async fn equal(world: &World, shared: &Shared) -> Result<(), Failure>
     };
     match until(world, shared, SETTLE, differ).await? {
         None => Ok(()),
-        Some(why) => Err(Failure::new("equal copies at rest", why)),
+        Some(why) => Err(Failure::new("equal copies at rest", format!("{why:#}"))),
     }
 }
 
@@ -59,11 +61,11 @@ async fn until<C>(
 ) -> Result<Option<C>, Failure> {
     let limit = Instant::now() + bound;
     let mut looks = world.watcher()?.looks();
-    let mut last = Err("no copy was seen".to_owned());
+    let mut last = Err(anyhow!("no copy was seen"));
     loop {
         let left = limit.saturating_duration_since(Instant::now());
         if tokio::time::timeout(left, looks.changed()).await.is_err() {
-            let unread = |why| Failure::new("every copy can be read at rest", why);
+            let unread = |why| Failure::new("every copy can be read at rest", format!("{why:#}"));
             return last.map(Some).map_err(unread);
         }
         let look = looks.borrow_and_update().clone();
@@ -78,7 +80,7 @@ async fn until<C>(
     }
 }
 
-async fn read(world: &World, shared: &Shared, look: &Look) -> Result<Shards, String> {
+async fn read(world: &World, shared: &Shared, look: &Look) -> Result<Shards> {
     let mut shards = Shards::new();
     let (collection, key) = (&shared.target.collection, shared.target.key.as_ref());
     for task in world.ecs.running().iter().filter(|task| !task.paused()) {
@@ -88,7 +90,7 @@ async fn read(world: &World, shared: &Shared, look: &Look) -> Result<Shards, Str
             holder.and_then(|holder| holder.peer()),
             holder.and_then(|holder| holder.collections.as_ref()?.get(collection)),
         ) else {
-            return Err(format!("{name} does not say what it holds"));
+            bail!("{name} does not say what it holds");
         };
         let of_key = |shard: &u32| key.is_none() || there.keys.get(shard) == key;
         for (shard, holders) in &there.shards {
@@ -96,15 +98,12 @@ async fn read(world: &World, shared: &Shared, look: &Look) -> Result<Shards, Str
                 continue;
             }
             let content = shared.rest.copy(task, collection, *shard).await;
-            let content =
-                content.map_err(|error| format!("{name}: {:#}", anyhow::Error::from(error)))?;
+            let content = content.with_context(|| name.clone())?;
             shards.entry(*shard).or_default().insert(peer, content);
         }
     }
-    match shards.is_empty() {
-        true => Err("no copy was seen".to_owned()),
-        false => Ok(shards),
-    }
+    ensure!(!shards.is_empty(), "no copy was seen");
+    Ok(shards)
 }
 
 /// What is wrong with each point on the copy that has it worst. A point belongs to the shard of which any
