@@ -1,6 +1,7 @@
 //! `cargo rehearse …`: arguments, and the verdict as the last line.
 //! Owns: the command line. Must not: hold anything a scenario needs.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use clap::Parser;
 
 use crate::bench;
+use crate::ecs::process;
 use crate::report;
 use crate::run::{self, Outcome};
 use crate::scenario::Scenario;
@@ -21,7 +23,7 @@ use crate::world::Plan;
 /// ECS in a box: real entrypoints and Qdrants on loopback addresses, with faults and a verdict.
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
-pub struct Args {
+pub(crate) struct Args {
     /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-verification`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
@@ -100,11 +102,50 @@ pub struct Args {
     pub runs: u16,
 }
 
+/// One program, three roles, so that a fresh clone needs nothing but this binary: the rehearsal,
+/// the guard of its children, and the stand-in Qdrant.
+///
+/// It is neither async nor generic, so that the binary does not compile the scenarios a second time.
+pub fn main() -> ExitCode {
+    let args: Vec<OsString> = std::env::args_os().collect();
+    let called = args
+        .first()
+        .map(std::path::Path::new)
+        .and_then(|path| path.file_name());
+    if called.is_some_and(tools::is_standin) {
+        return crate::standin::main();
+    }
+    if let [_, command, rest @ ..] = args.as_slice()
+        && command == process::GUARD
+    {
+        return exit_code(process::become_guarded(rest).map(|()| ExitCode::FAILURE));
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    match runtime {
+        Ok(runtime) => {
+            let result = runtime.block_on(rehearse(Args::parse_from(args)));
+            // Tasks that still wait for something must not hold up the exit.
+            runtime.shutdown_background();
+            exit_code(result)
+        }
+        Err(error) => exit_code(Err(error.into())),
+    }
+}
+
+fn exit_code(result: Result<ExitCode>) -> ExitCode {
+    result.unwrap_or_else(|error| {
+        eprintln!("rehearse: {error:#}");
+        ExitCode::from(2)
+    })
+}
+
 /// Runs the command; the exit code is 0 for pass and skipped, 1 for fail.
 ///
 /// # Errors
 /// When the command itself is wrong or cannot begin.
-pub async fn main(mut args: Args) -> Result<ExitCode> {
+async fn rehearse(mut args: Args) -> Result<ExitCode> {
     args.scenario = todays_name(&args.scenario);
     if args.list {
         for scenario in ALL {

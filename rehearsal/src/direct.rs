@@ -25,7 +25,7 @@ const PAGE: usize = 20_000;
 
 /// What each point of a big collection holds.
 #[derive(Debug, Clone, Copy)]
-pub struct Weight {
+pub(crate) struct Weight {
     /// Numbers of its vector.
     pub dimensions: usize,
     /// Characters of its payload; 0: it has none.
@@ -34,7 +34,7 @@ pub struct Weight {
 
 /// A client.
 #[derive(Debug, Clone)]
-pub struct Direct {
+pub(crate) struct Direct {
     client: reqwest::Client,
 }
 
@@ -43,7 +43,7 @@ impl Direct {
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
-    pub fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
         let client = client.pool_idle_timeout(KEEP_IDLE).build();
         Ok(Self {
@@ -69,7 +69,7 @@ impl Direct {
     ///
     /// # Errors
     /// When that is not a result.
-    pub async fn get(&self, host: &str, path: &str) -> Result<Value> {
+    pub(crate) async fn get(&self, host: &str, path: &str) -> Result<Value> {
         self.ask(self.client.get(url(host, path))).await
     }
 
@@ -77,7 +77,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it is refused.
-    pub async fn download(&self, host: &str, path: &str) -> Result<Vec<u8>> {
+    pub(crate) async fn download(&self, host: &str, path: &str) -> Result<Vec<u8>> {
         let request = self.client.get(url(host, path)).header("api-key", API_KEY);
         let answer = request.send().await?.error_for_status()?;
         Ok(answer.bytes().await?.into())
@@ -87,7 +87,7 @@ impl Direct {
     ///
     /// # Errors
     /// When that is not a result.
-    pub async fn post(&self, host: &str, path: &str, body: &Value) -> Result<Value> {
+    pub(crate) async fn post(&self, host: &str, path: &str, body: &Value) -> Result<Value> {
         self.ask(self.client.post(url(host, path)).json(body)).await
     }
 
@@ -95,7 +95,7 @@ impl Direct {
     ///
     /// # Errors
     /// When that is not a result.
-    pub async fn put(&self, host: &str, path: &str, body: &Value) -> Result<Value> {
+    pub(crate) async fn put(&self, host: &str, path: &str, body: &Value) -> Result<Value> {
         self.ask(self.client.put(url(host, path)).json(body)).await
     }
 
@@ -103,7 +103,7 @@ impl Direct {
     ///
     /// # Errors
     /// When that is not a result.
-    pub async fn delete(&self, host: &str, path: &str) -> Result<Value> {
+    pub(crate) async fn delete(&self, host: &str, path: &str) -> Result<Value> {
         self.ask(self.client.delete(url(host, path))).await
     }
 
@@ -112,7 +112,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it is refused.
-    pub async fn create(
+    pub(crate) async fn create(
         &self,
         host: &str,
         name: &str,
@@ -135,7 +135,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it is refused.
-    pub async fn change(&self, host: &str, name: &str, body: &Value) -> Result<()> {
+    pub(crate) async fn change(&self, host: &str, name: &str, body: &Value) -> Result<()> {
         let url = url(host, &format!("/collections/{name}?timeout=60"));
         self.ask(self.client.patch(url).json(body)).await.map(drop)
     }
@@ -144,7 +144,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it is refused.
-    pub async fn seal(&self, host: &str, name: &str) -> Result<()> {
+    pub(crate) async fn seal(&self, host: &str, name: &str) -> Result<()> {
         let body =
             json!({"hnsw_config": {"m": 0}, "optimizers_config": {"indexing_threshold": 10_000}});
         self.change(host, name, &body).await
@@ -154,7 +154,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it is not in time.
-    pub async fn until_status(&self, host: &str, name: &str, status: &str) -> Result<()> {
+    pub(crate) async fn until_status(&self, host: &str, name: &str, status: &str) -> Result<()> {
         let path = format!("/collections/{name}");
         let reached = async {
             while self
@@ -175,7 +175,7 @@ impl Direct {
     ///
     /// # Errors
     /// The first refusal.
-    pub async fn fill(
+    pub(crate) async fn fill(
         &self,
         hosts: &[String],
         name: &str,
@@ -210,7 +210,13 @@ impl Direct {
     ///
     /// # Errors
     /// When that is not what the answer says.
-    pub async fn write(&self, host: &str, name: &str, id: u64, weight: Weight) -> Result<()> {
+    pub(crate) async fn write(
+        &self,
+        host: &str,
+        name: &str,
+        id: u64,
+        weight: Weight,
+    ) -> Result<()> {
         self.upsert(host, name, id..id + 1, weight, "wait=true")
             .await
     }
@@ -219,7 +225,7 @@ impl Direct {
     ///
     /// # Errors
     /// When the answer does not say that they are applied.
-    pub async fn upsert(
+    pub(crate) async fn upsert(
         &self,
         host: &str,
         name: &str,
@@ -241,7 +247,7 @@ impl Direct {
     ///
     /// # Errors
     /// When a page is refused.
-    pub async fn ids(&self, host: &str, name: &str) -> Result<BTreeSet<u64>> {
+    pub(crate) async fn ids(&self, host: &str, name: &str) -> Result<BTreeSet<u64>> {
         let path = format!("/collections/{name}/points/scroll");
         let (mut found, mut offset) = (BTreeSet::new(), Value::Null);
         loop {
@@ -263,7 +269,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it is not said.
-    pub async fn count_copy(&self, host: &str, name: &str, shard: u64) -> Result<u64> {
+    pub(crate) async fn count_copy(&self, host: &str, name: &str, shard: u64) -> Result<u64> {
         let path = format!("/collections/{name}/shards/{shard}/points/count");
         let count = self.post(host, &path, &json!({"exact": true})).await?;
         let number = count.get("count").and_then(Value::as_u64);
@@ -274,7 +280,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it does not say.
-    pub async fn copies(&self, host: &str, name: &str) -> Result<Copies> {
+    pub(crate) async fn copies(&self, host: &str, name: &str) -> Result<Copies> {
         let path = format!("/collections/{name}/cluster");
         let answer = self.get(host, &path).await?;
         Copies::read(&answer).with_context(|| format!("no copies in {answer}"))
@@ -284,7 +290,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it does not say.
-    pub async fn local_shards(&self, host: &str, name: &str) -> Result<Vec<u64>> {
+    pub(crate) async fn local_shards(&self, host: &str, name: &str) -> Result<Vec<u64>> {
         let path = format!("/collections/{name}/cluster");
         let answer = self.get(host, &path).await?;
         let rows = answer.get("local_shards").and_then(Value::as_array);
@@ -300,7 +306,7 @@ impl Direct {
     ///
     /// # Errors
     /// When it could not.
-    pub async fn recover(
+    pub(crate) async fn recover(
         &self,
         host: &str,
         name: &str,
@@ -319,7 +325,12 @@ impl Direct {
     ///
     /// # Errors
     /// When it is refused.
-    pub async fn stream(&self, host: &str, name: &str, shard: u64) -> Result<reqwest::Response> {
+    pub(crate) async fn stream(
+        &self,
+        host: &str,
+        name: &str,
+        shard: u64,
+    ) -> Result<reqwest::Response> {
         let path = format!("/collections/{name}/shards/{shard}/snapshot");
         let request = self.client.get(url(host, &path)).header("api-key", API_KEY);
         let answer = request.send().await.context("ask for a stream")?;
@@ -329,7 +340,7 @@ impl Direct {
 
 /// The copies of a collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Copies {
+pub(crate) struct Copies {
     /// Shard, peer, and whether the copy is Active; sorted.
     pub all: Vec<(u64, u64, bool)>,
     /// Whether any copy is on its way.
@@ -354,7 +365,7 @@ impl Copies {
 
     /// Whether so many of them are there, all Active, and none moves.
     #[must_use]
-    pub fn settled(&self, wanted: usize) -> bool {
+    pub(crate) fn settled(&self, wanted: usize) -> bool {
         let active = self.all.iter().all(|(.., active)| *active);
         self.all.len() == wanted && active && !self.moving
     }

@@ -5,25 +5,25 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub mod bench;
+mod bench;
 pub mod cli;
-pub mod direct;
+mod direct;
 pub mod dns;
-pub mod ecs;
-pub mod efs;
-pub mod observe;
-pub mod older;
-pub mod report;
-pub mod run;
-pub mod scenario;
-pub mod scenarios;
+mod ecs;
+mod efs;
+mod observe;
+mod older;
+mod report;
+mod run;
+mod scenario;
+mod scenarios;
 pub mod standin;
-pub mod template;
-pub mod timeline;
+mod template;
+mod timeline;
 pub mod timing;
-pub mod tools;
-pub mod verdict;
-pub mod world;
+mod tools;
+mod verdict;
+mod world;
 
 /// Locks, also after a panic elsewhere: what we guard is only bookkeeping.
 pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -19,7 +19,7 @@ const RELEASED: &str = "ENTRYPOINT_BIN_OLD";
 const PRETENDED: &str = "1.18.3";
 
 /// Why there is none; the stand-in can be any.
-pub fn missing(qdrant: &Qdrant) -> Option<String> {
+pub(crate) fn missing(qdrant: &Qdrant) -> Option<String> {
     let named = std::env::var_os(VARIABLE).is_some_and(|path| !path.is_empty());
     let none = || {
         format!(
@@ -34,7 +34,7 @@ pub fn missing(qdrant: &Qdrant) -> Option<String> {
 ///
 /// # Errors
 /// When none is named, or there is none.
-pub fn entrypoint() -> Result<PathBuf> {
+pub(crate) fn entrypoint() -> Result<PathBuf> {
     let named = std::env::var_os(RELEASED).filter(|path| !path.is_empty());
     let named = named.with_context(|| format!("it needs a released entrypoint: set {RELEASED}"))?;
     Path::new(&named)
@@ -46,7 +46,7 @@ pub fn entrypoint() -> Result<PathBuf> {
 ///
 /// # Errors
 /// When either cannot be found.
-pub fn image(qdrant: &Qdrant, folder: &Path) -> Result<Change> {
+pub(crate) fn image(qdrant: &Qdrant, folder: &Path) -> Result<Change> {
     let mut image = Change {
         program: Some(entrypoint()?),
         ..Change::default()
@@ -69,7 +69,7 @@ fn named(folder: &Path) -> Result<Qdrant> {
 ///
 /// # Errors
 /// When it cannot be found, or is not older.
-pub fn beside(qdrant: &Qdrant, folder: &Path) -> Result<Qdrant> {
+pub(crate) fn beside(qdrant: &Qdrant, folder: &Path) -> Result<Qdrant> {
     let older = match qdrant.standin {
         true => pretended(folder)?,
         false => named(folder)?,
@@ -85,7 +85,7 @@ pub fn beside(qdrant: &Qdrant, folder: &Path) -> Result<Qdrant> {
 ///
 /// # Errors
 /// When it says something else.
-pub fn release(qdrant: &Qdrant) -> Result<String> {
+pub(crate) fn release(qdrant: &Qdrant) -> Result<String> {
     if qdrant.standin {
         return Ok(version_of(&qdrant.program));
     }

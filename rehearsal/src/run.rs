@@ -22,7 +22,7 @@ const TRIES: usize = 5;
 /// How a case ended.
 #[derive(Debug, Clone, Serialize, PartialEq)]
 #[serde(rename_all = "lowercase", tag = "verdict", content = "why")]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// Nothing was broken.
     Pass,
     /// These were.
@@ -33,7 +33,7 @@ pub enum Outcome {
 
 /// Everything about one case that was run.
 #[derive(Debug, Clone, Serialize)]
-pub struct CaseReport {
+pub(crate) struct CaseReport {
     /// Scenario and case: `founder-dies/after-claim`.
     pub name: String,
     /// What it proves.
@@ -58,7 +58,7 @@ pub struct CaseReport {
 }
 
 /// Runs all cases of a scenario, or the one named `only`.
-pub async fn scenario(
+pub(crate) async fn scenario(
     plan: &Plan,
     scenario: &Scenario,
     only: Option<&str>,
@@ -109,7 +109,7 @@ fn chosen<'s>(
 }
 
 /// One line about one case.
-pub fn summary(report: &CaseReport) -> String {
+pub(crate) fn summary(report: &CaseReport) -> String {
     let result = match &report.outcome {
         Outcome::Pass => "pass".to_owned(),
         Outcome::Fail(failures) => failures

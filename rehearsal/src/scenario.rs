@@ -14,7 +14,7 @@ use crate::world::World;
 
 /// A bad day, in one or several cases that each begin with an empty world.
 #[derive(Debug)]
-pub struct Scenario {
+pub(crate) struct Scenario {
     /// Its name on the command line.
     pub name: &'static str,
     /// What it proves, in one line.
@@ -24,7 +24,7 @@ pub struct Scenario {
 }
 
 /// One case.
-pub struct Case {
+pub(crate) struct Case {
     /// Its name, or nothing.
     pub name: &'static str,
     /// How its world differs from the usual one.
@@ -43,7 +43,7 @@ impl std::fmt::Debug for Case {
 
 /// How the world of a case is made.
 #[derive(Debug, Clone)]
-pub struct Setup {
+pub(crate) struct Setup {
     /// Cluster size that every task is told.
     pub size: usize,
     /// Fewest tasks with which the case makes sense.
@@ -107,13 +107,13 @@ const POLICY: Policy = Policy {
 
 impl Setup {
     /// Backups are archives, as the first release makes them: each has files of its own to damage or to watch.
-    pub fn archives(&mut self) {
+    pub(crate) fn archives(&mut self) {
         self.env
             .push(("ENTRYPOINT_BACKUP_FORMAT", "archives".to_owned()));
     }
 
     /// The usual world for so many tasks.
-    pub fn new(size: usize) -> Self {
+    pub(crate) fn new(size: usize) -> Self {
         Self {
             size,
             at_least: 1,

@@ -12,7 +12,7 @@ use crate::lock;
 /// The kinds of events; each has its own colour and mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub(crate) enum Kind {
     /// What the scenario is about to show.
     Step,
     /// The scheduler started, replaced or scaled something.
@@ -31,7 +31,7 @@ pub enum Kind {
 
 /// One event.
 #[derive(Debug, Clone, Serialize)]
-pub struct Event {
+pub(crate) struct Event {
     /// Seconds since the start of the run.
     pub at: f64,
     /// Its kind.
@@ -44,7 +44,7 @@ pub struct Event {
 
 /// The list of one run.
 #[derive(Debug)]
-pub struct Timeline {
+pub(crate) struct Timeline {
     start: Instant,
     events: Mutex<Vec<Event>>,
     quiet: bool,
@@ -53,7 +53,7 @@ pub struct Timeline {
 
 impl Timeline {
     /// Begins now. `quiet` prints nothing.
-    pub fn new(quiet: bool) -> Self {
+    pub(crate) fn new(quiet: bool) -> Self {
         let colour = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         Self {
             start: Instant::now(),
@@ -64,17 +64,17 @@ impl Timeline {
     }
 
     /// Seconds since the start.
-    pub fn now(&self) -> f64 {
+    pub(crate) fn now(&self) -> f64 {
         self.start.elapsed().as_secs_f64()
     }
 
     /// The given moment in seconds since the start; 0 for anything earlier.
-    pub fn seconds(&self, at: Instant) -> f64 {
+    pub(crate) fn seconds(&self, at: Instant) -> f64 {
         at.saturating_duration_since(self.start).as_secs_f64()
     }
 
     /// Adds one event and prints it.
-    pub fn push(&self, kind: Kind, tasks: &[usize], text: impl Into<String>) {
+    pub(crate) fn push(&self, kind: Kind, tasks: &[usize], text: impl Into<String>) {
         let event = Event {
             at: self.now(),
             kind,
@@ -88,7 +88,7 @@ impl Timeline {
     }
 
     /// Everything so far.
-    pub fn events(&self) -> Vec<Event> {
+    pub(crate) fn events(&self) -> Vec<Event> {
         lock(&self.events).clone()
     }
 

@@ -9,17 +9,17 @@ use entrypoint::qdrant::Build;
 use serde::Serialize;
 
 /// Name of the symbolic link under which this program is the stand-in.
-pub const STANDIN_NAME: &str = "standin-qdrant";
+pub(crate) const STANDIN_NAME: &str = "standin-qdrant";
 
 /// Whether a program of this name is the stand-in, also one that pretends to be another release.
-pub fn is_standin(program: &std::ffi::OsStr) -> bool {
+pub(crate) fn is_standin(program: &std::ffi::OsStr) -> bool {
     let name = program.to_str();
     name.is_some_and(|name| name.starts_with(STANDIN_NAME))
 }
 
 /// The Qdrant that entrypoints start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Qdrant {
+pub(crate) struct Qdrant {
     /// What to execute.
     pub program: PathBuf,
     /// Whether it is the stand-in of this crate.
@@ -34,7 +34,7 @@ impl Qdrant {
     ///
     /// # Errors
     /// When the named program does not exist, or the link cannot be made.
-    pub fn choose(asked: Option<&str>, folder: &Path) -> Result<Self> {
+    pub(crate) fn choose(asked: Option<&str>, folder: &Path) -> Result<Self> {
         let named = match asked {
             Some("standin") => None,
             Some(path) => Some(PathBuf::from(path)),
@@ -69,14 +69,14 @@ impl Qdrant {
     }
 
     /// Whether this patch of ours is in it, as it says itself.
-    pub fn has_patch(&self, name: &str) -> bool {
+    pub(crate) fn has_patch(&self, name: &str) -> bool {
         let build = Build::parse(&self.label);
         build.is_ok_and(|build| build.patches.contains(name))
     }
 
     /// Whether no copy takes a write from who does not know of the newest one (`write-fence`): without it a
     /// node that was away loses what it acknowledges on its return. The stand-in has it.
-    pub fn fences_writes(&self) -> bool {
+    pub(crate) fn fences_writes(&self) -> bool {
         self.standin || self.has_patch("write-fence")
     }
 
@@ -97,7 +97,7 @@ impl Qdrant {
 ///
 /// # Errors
 /// When it cannot be built or found.
-pub fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf> {
+pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf> {
     if let Some(path) = asked {
         return path
             .canonicalize()
@@ -155,15 +155,4 @@ pub fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf> {
         );
     }
     Ok(built)
-}
-
-/// Runs this process as the stand-in Qdrant.
-pub fn be_standin(args: Vec<std::ffi::OsString>) -> std::process::ExitCode {
-    let args = args
-        .into_iter()
-        .skip(1)
-        .map(|arg| arg.to_string_lossy().into_owned());
-    let env = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    crate::standin::main(args, &env.collect())
 }

@@ -23,7 +23,7 @@ const WEIGHT: Weight = Weight {
 ///
 /// # Errors
 /// When a write fails.
-pub async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
+pub(crate) async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
     for (role, leads) in [("a follower", false), ("the leader", true)] {
         for (fault, signal) in [("killed", Signal::SIGKILL), ("frozen", Signal::SIGSTOP)] {
             let mut seconds = Vec::new();

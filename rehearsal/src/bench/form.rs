@@ -46,7 +46,12 @@ struct Cost {
 ///
 /// # Errors
 /// When one of the runs fails.
-pub async fn main(plan: &Plan, tasks: usize, runs: usize, json: Option<&Path>) -> Result<ExitCode> {
+pub(crate) async fn main(
+    plan: &Plan,
+    tasks: usize,
+    runs: usize,
+    json: Option<&Path>,
+) -> Result<ExitCode> {
     let mut raws = Vec::new();
     let mut ours = Vec::new();
     let quiet = Plan {

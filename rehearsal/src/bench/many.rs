@@ -34,7 +34,12 @@ const AT_ONCE: [usize; 3] = [4, 16, 64];
 ///
 /// # Errors
 /// When one of the runs fails.
-pub async fn main(plan: &Plan, tasks: usize, runs: usize, collections: usize) -> Result<ExitCode> {
+pub(crate) async fn main(
+    plan: &Plan,
+    tasks: usize,
+    runs: usize,
+    collections: usize,
+) -> Result<ExitCode> {
     let many = Many {
         direct: Direct::new()?,
         names: (0..collections)

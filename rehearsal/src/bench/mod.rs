@@ -1,15 +1,15 @@
 //! Figures of ours beside the same done by hand to the same Qdrant, in the same run.
 //! Owns: what the benchmarks share. Must not: judge what is fast enough.
 
-pub mod backup;
-pub mod failover;
-pub mod form;
-pub mod many;
-pub mod ordering;
+pub(crate) mod backup;
+pub(crate) mod failover;
+pub(crate) mod form;
+pub(crate) mod many;
+pub(crate) mod ordering;
 pub(crate) mod raw;
-pub mod repair;
-pub mod verification;
-pub mod writes;
+pub(crate) mod repair;
+pub(crate) mod verification;
+pub(crate) mod writes;
 
 use anyhow::anyhow;
 use serde::Serialize;
@@ -19,7 +19,7 @@ use crate::verdict::Failure;
 
 /// Ours beside raw.
 #[derive(Debug, Serialize)]
-pub struct Pair {
+pub(crate) struct Pair {
     ours: Option<Spread>,
     raw: Option<Spread>,
     ratio_of_medians: Option<f64>,

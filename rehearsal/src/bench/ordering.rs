@@ -74,7 +74,7 @@ struct Cluster {
 ///
 /// # Errors
 /// When a write fails.
-pub async fn main(plan: &Plan, tasks: usize, runs: usize) -> Result<ExitCode> {
+pub(crate) async fn main(plan: &Plan, tasks: usize, runs: usize) -> Result<ExitCode> {
     let mut nodes = Bench::new(&plan.qdrant, 1)?;
     let first = nodes.form(tasks).await?.to_string();
     let cluster = Cluster {

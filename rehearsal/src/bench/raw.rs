@@ -17,7 +17,7 @@ use crate::world::API_KEY;
 
 /// Seconds that raw Qdrants took.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
-pub struct Raw {
+pub(crate) struct Raw {
     /// Start of the first until all are voters that list all.
     pub all_voters_s: f64,
     /// … until every `/readyz` says 200.
@@ -59,7 +59,7 @@ impl Drop for Bench<'_> {
 ///
 /// # Errors
 /// When a Qdrant ends, or something takes longer than a minute.
-pub async fn measure(qdrant: &Qdrant, size: usize, zones: usize) -> Result<Raw> {
+pub(crate) async fn measure(qdrant: &Qdrant, size: usize, zones: usize) -> Result<Raw> {
     let mut bench = Bench::new(qdrant, zones)?;
     let begun = Instant::now();
     let first = bench.form(size).await?;

@@ -101,7 +101,12 @@ impl Row {
 ///
 /// # Errors
 /// When one of the runs fails.
-pub async fn main(plan: &Plan, tasks: usize, runs: usize, json: Option<&Path>) -> Result<ExitCode> {
+pub(crate) async fn main(
+    plan: &Plan,
+    tasks: usize,
+    runs: usize,
+    json: Option<&Path>,
+) -> Result<ExitCode> {
     if tasks < 4 {
         bail!("with fewer than four tasks a death cannot be repaired to {COPIES} copies elsewhere");
     }

@@ -30,7 +30,7 @@ const WARM_UP: u32 = 500;
 ///
 /// # Errors
 /// When a request fails, or the comparison does not start and stop as expected.
-pub async fn main(plan: &Plan, runs: usize, amount: Amount) -> Result<ExitCode> {
+pub(crate) async fn main(plan: &Plan, runs: usize, amount: Amount) -> Result<ExitCode> {
     let mut setup = Setup::new(TASKS);
     let env = [
         ("ENTRYPOINT_HEARTBEAT", "2s"),

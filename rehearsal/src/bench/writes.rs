@@ -23,7 +23,7 @@ const WEIGHT: Weight = Weight {
 ///
 /// # Errors
 /// When a write fails.
-pub async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
+pub(crate) async fn main(plan: &Plan, runs: usize) -> Result<ExitCode> {
     let plain = std::env::var("QDRANT_BIN_PLAIN")
         .context("set QDRANT_BIN_PLAIN to a Qdrant without our patches")?;
     let plain = Qdrant::choose(Some(&plain), &std::env::temp_dir())?;

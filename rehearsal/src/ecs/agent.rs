@@ -29,16 +29,16 @@ const MOST_MINUTES: i64 = 2880;
 
 /// How the endpoint behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// As ECS does it: refuses when a deployment or scale-in is blocked.
     Ecs,
     /// Tasks are not told of it at all.
     Absent,
     /// Every request gets this status code: 400, 403 or 500.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests set it"))]
     Answers(u16),
-    /// It takes requests and never answers.
-    Hangs,
     /// Every request to protect is refused with `DEPLOYMENT_BLOCKED`.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests set it"))]
     Blocked,
 }
 
@@ -49,7 +49,7 @@ pub(super) trait Blocks: Send + Sync {
 }
 
 /// The running endpoint.
-pub struct Agent {
+pub(crate) struct Agent {
     at: SocketAddr,
     shared: Arc<Shared>,
     _server: AbortOnDropHandle<()>,
@@ -79,7 +79,7 @@ impl Agent {
     ///
     /// # Errors
     /// When the address cannot be bound.
-    pub async fn start(at: SocketAddr, mode: Mode) -> Result<Self> {
+    pub(crate) async fn start(at: SocketAddr, mode: Mode) -> Result<Self> {
         let shared = Arc::new(Shared {
             mode: Mutex::new(mode),
             protected: Mutex::default(),
@@ -111,19 +111,20 @@ impl Agent {
     }
 
     /// Changes the behaviour. Tasks that run keep the environment they were given.
-    pub fn set(&self, mode: Mode) {
+    #[cfg(test)]
+    fn set(&self, mode: Mode) {
         *lock(&self.shared.mode) = mode;
     }
 
     /// Makes a task known and returns its `ECS_AGENT_URI`, where there is one.
-    pub fn publish(&self, id: &str, arn: &str) -> Option<String> {
+    pub(crate) fn publish(&self, id: &str, arn: &str) -> Option<String> {
         lock(&self.shared.known).insert(id.into(), arn.into());
         let there = *lock(&self.shared.mode) != Mode::Absent;
         there.then(|| format!("http://{}/api/{id}", self.at))
     }
 
     /// Lets this much time pass for every protection that is in force.
-    pub fn skip(&self, time: Duration) {
+    pub(crate) fn skip(&self, time: Duration) {
         let now = Instant::now();
         for until in lock(&self.shared.protected).values_mut() {
             *until = now + until.saturating_duration_since(now).saturating_sub(time);
@@ -131,7 +132,7 @@ impl Agent {
     }
 
     /// Whether the task with this ARN is protected now.
-    pub fn protects(&self, arn: &str) -> bool {
+    pub(crate) fn protects(&self, arn: &str) -> bool {
         self.shared.left(arn).is_some()
     }
 }
@@ -157,10 +158,9 @@ impl Shared {
     }
 
     /// The task's ARN, or what is answered instead.
-    async fn greet(&self, id: &str) -> Result<String, Response> {
+    fn greet(&self, id: &str) -> Result<String, Box<Response>> {
         let mode = *lock(&self.mode);
         match mode {
-            Mode::Hangs => std::future::pending().await,
             Mode::Answers(code) => {
                 let arn = lock(&self.known).get(id).cloned();
                 let (code, name) = match code {
@@ -168,18 +168,15 @@ impl Shared {
                     403 => (StatusCode::FORBIDDEN, "AccessDeniedException"),
                     _ => (StatusCode::INTERNAL_SERVER_ERROR, "ServerException"),
                 };
-                Err(error(
-                    code,
-                    &arn.unwrap_or_default(),
-                    name,
-                    "so it was told",
-                ))
+                let arn = arn.unwrap_or_default();
+                Err(Box::new(error(code, &arn, name, "so it was told")))
             }
             Mode::Ecs | Mode::Absent | Mode::Blocked => {
                 let known = lock(&self.known).get(id).cloned();
                 known.ok_or_else(|| {
                     let why = "Failed to find a task for the request";
-                    error(StatusCode::NOT_FOUND, "", "ResourceNotFoundException", why)
+                    let name = "ResourceNotFoundException";
+                    Box::new(error(StatusCode::NOT_FOUND, "", name, why))
                 })
             }
         }
@@ -203,9 +200,9 @@ fn error(code: StatusCode, arn: &str, name: &str, why: &str) -> Response {
 }
 
 async fn current(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
-    match shared.greet(&id).await {
+    match shared.greet(&id) {
         Ok(arn) => Json(shared.stands(&arn)).into_response(),
-        Err(other) => other,
+        Err(other) => *other,
     }
 }
 
@@ -225,9 +222,9 @@ async fn change(
     let Ok(request) = serde_json::from_str::<Request>(&body) else {
         return bad("", "UpdateTaskProtection: failed to decode request");
     };
-    let arn = match shared.greet(&id).await {
+    let arn = match shared.greet(&id) {
         Ok(arn) => arn,
-        Err(other) => return other,
+        Err(other) => return *other,
     };
     let Some(enabled) = request.protection_enabled else {
         return bad(

@@ -31,7 +31,7 @@ type StopTask = Box<dyn Fn(&str) -> Option<()> + Send>;
 
 /// How the API behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// It answers.
     Answers,
     /// The task role does not permit it.
@@ -44,7 +44,7 @@ pub enum Mode {
 
 /// One deployment of the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Deployment {
+pub(crate) struct Deployment {
     /// Its number.
     pub id: u32,
     /// Revision of its task definition.
@@ -59,7 +59,7 @@ pub struct Deployment {
 
 /// The service as the API describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Description {
+pub(crate) struct Description {
     /// Its name; also the task definition family.
     pub service: String,
     /// `ACTIVE`; after its deletion `DRAINING`, and `INACTIVE` once all its tasks are stopping.
@@ -73,7 +73,7 @@ pub struct Description {
 }
 
 /// The running stub.
-pub struct Api {
+pub(crate) struct Api {
     at: SocketAddr,
     shared: Arc<Shared>,
     server: Mutex<Option<AbortOnDropHandle<()>>>,
@@ -93,7 +93,7 @@ impl Api {
     ///
     /// # Errors
     /// When the address cannot be bound.
-    pub fn start(at: SocketAddr, mode: Mode) -> Result<Self> {
+    pub(crate) fn start(at: SocketAddr, mode: Mode) -> Result<Self> {
         let api = Self {
             at,
             shared: Arc::new(Shared {
@@ -112,7 +112,7 @@ impl Api {
     ///
     /// # Errors
     /// When the address cannot be bound again.
-    pub fn set(&self, mode: Mode) -> Result<()> {
+    pub(crate) fn set(&self, mode: Mode) -> Result<()> {
         *lock(&self.shared.mode) = mode;
         let mut server = lock(&self.server);
         if matches!(mode, Mode::Unreachable | Mode::Absent) {

@@ -19,7 +19,7 @@ use super::task::{GROUPS, Task};
 
 /// A cut; it ends when this is dropped.
 #[derive(Debug)]
-pub struct Cut {
+pub(crate) struct Cut {
     table: String,
 }
 
@@ -29,7 +29,7 @@ impl Cut {
     ///
     /// # Errors
     /// When the packet filter refuses.
-    pub fn off(tasks: &[Arc<Task>], network: &Network) -> Result<Self> {
+    pub(crate) fn off(tasks: &[Arc<Task>], network: &Network) -> Result<Self> {
         let who: Vec<_> = tasks.iter().map(|t| (t.address, t.group())).collect();
         Self::between(&who, network.metadata().ip())
     }
@@ -38,7 +38,7 @@ impl Cut {
     ///
     /// # Errors
     /// When the packet filter refuses.
-    pub fn ports(tasks: &[Arc<Task>], ports: &BTreeSet<u64>) -> Result<Self> {
+    pub(crate) fn ports(tasks: &[Arc<Task>], ports: &BTreeSet<u64>) -> Result<Self> {
         let first = tasks.first().context("there is no task")?;
         let table = format!("rehearsal_ports_{}", first.address.to_bits());
         let mut rules = String::new();
@@ -91,7 +91,7 @@ impl Cut {
     }
 
     /// Why nothing can be cut off on this machine, if so.
-    pub fn cannot() -> Option<String> {
+    pub(crate) fn cannot() -> Option<String> {
         let at = Ipv4Addr::new(127, 255, 0, 1);
         let probe = || {
             Self::between(&[(at, GROUPS.start)], at.into())?;

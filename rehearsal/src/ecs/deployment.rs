@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// How far a deployment may go below and above the desired count, in percent of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Percent {
+pub(crate) struct Percent {
     /// `minimumHealthyPercent`.
     pub minimum: usize,
     /// `maximumPercent`.
@@ -23,7 +23,7 @@ pub struct Percent {
 
 /// What is wanted of the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Service {
+pub(crate) struct Service {
     /// `desiredCount`.
     pub desired: usize,
     /// The number of the primary deployment.
@@ -36,19 +36,19 @@ pub struct Service {
 
 impl Service {
     /// So many healthy tasks are left alone: rounded up.
-    pub fn floor(&self) -> usize {
+    pub(crate) fn floor(&self) -> usize {
         (self.desired * self.percent.minimum).div_ceil(100)
     }
 
     /// So many tasks may exist: rounded down.
-    pub fn ceiling(&self) -> usize {
+    pub(crate) fn ceiling(&self) -> usize {
         self.desired * self.percent.maximum / 100
     }
 }
 
 /// What load balancer and container health check say of a task together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Health {
+pub(crate) enum Health {
     /// Not healthy yet, or within its grace period.
     Pending,
     /// Counts for the deployment.
@@ -59,7 +59,7 @@ pub enum Health {
 
 /// A task that is neither over nor asked to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// Task number.
     pub task: usize,
     /// The deployment that launched it. Two deployments can have the same task definition.
@@ -76,7 +76,7 @@ pub struct Seen {
 
 /// The service at one moment.
 #[derive(Debug, Clone, Default)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     /// Its tasks.
     pub tasks: Vec<Seen>,
     /// Deployments of tasks that were asked to stop or have ended so lately that their places are
@@ -90,7 +90,7 @@ pub struct Snapshot {
 
 /// Why the scheduler stops a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Why {
+pub(crate) enum Why {
     /// A check failed for longer than the grace period.
     Unhealthy,
     /// A newer deployment takes its place.
@@ -114,7 +114,7 @@ impl std::fmt::Display for Why {
 
 /// One step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Start a task of this deployment in this zone.
     Launch {
         /// Its deployment.
@@ -132,7 +132,7 @@ pub enum Step {
 }
 
 /// The next step; nothing when the service has to be left alone for now.
-pub fn next(service: &Service, snapshot: &Snapshot) -> Option<Step> {
+pub(crate) fn next(service: &Service, snapshot: &Snapshot) -> Option<Step> {
     let round = Round { service, snapshot };
     round
         .unhealthy()
@@ -150,7 +150,7 @@ pub fn next(service: &Service, snapshot: &Snapshot) -> Option<Step> {
 }
 
 /// Whether only scale-in protection keeps the scheduler from stopping a task.
-pub fn blocked(service: &Service, snapshot: &Snapshot) -> bool {
+pub(crate) fn blocked(service: &Service, snapshot: &Snapshot) -> bool {
     if matches!(next(service, snapshot), Some(Step::Stop { .. })) {
         return false;
     }
@@ -163,7 +163,7 @@ pub fn blocked(service: &Service, snapshot: &Snapshot) -> bool {
 
 /// Whether ECS answers `DEPLOYMENT_BLOCKED` when this task asks for protection or renews it: there
 /// is something to stop, and more tasks than desired would be protected.
-pub fn refuses(service: &Service, snapshot: &Snapshot, task: usize) -> bool {
+pub(crate) fn refuses(service: &Service, snapshot: &Snapshot, task: usize) -> bool {
     let to_stop = snapshot.tasks.len() > service.desired
         || snapshot
             .tasks

@@ -17,7 +17,7 @@ const CONTROL: u16 = 6336;
 
 /// How a task is checked, and for how long it is drained before it is stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HealthChecks {
+pub(crate) struct HealthChecks {
     /// By the load balancer, where there is one.
     pub target: Option<HealthCheck>,
     /// By ECS.
@@ -28,7 +28,7 @@ pub struct HealthChecks {
 
 /// One of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HealthCheck {
+pub(crate) struct HealthCheck {
     /// The question.
     pub ask: Ask,
     /// The pause between two.
@@ -43,7 +43,7 @@ pub struct HealthCheck {
 
 /// What is asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ask {
+pub(crate) enum Ask {
     /// A page that must answer 200.
     Get {
         /// Its port.
@@ -78,7 +78,7 @@ impl Default for HealthChecks {
 
 /// One check, counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Check {
+pub(crate) struct Check {
     passes: bool,
     /// Results in a row that say otherwise.
     against: u32,
@@ -121,14 +121,14 @@ impl Check {
 
 /// The checks of one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Checks {
+pub(crate) struct Checks {
     target: Option<Check>,
     container: Check,
 }
 
 impl Checks {
     /// Before the first result.
-    pub fn new(checks: &HealthChecks) -> Self {
+    pub(crate) fn new(checks: &HealthChecks) -> Self {
         Self {
             target: checks.target.as_ref().map(Check::new),
             container: Check::new(&checks.container),
@@ -136,7 +136,7 @@ impl Checks {
     }
 
     /// What they mean together; `grace`: the task is within its grace period.
-    pub fn health(&self, grace: bool) -> Health {
+    pub(crate) fn health(&self, grace: bool) -> Health {
         let target = self.target.is_none_or(|target| target.passes);
         match (target && self.container.passes, grace) {
             (true, _) => Health::Healthy,

@@ -22,15 +22,15 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::lock;
 
 /// The region of every rehearsal.
-pub const REGION: &str = "eu-central-1";
+pub(crate) const REGION: &str = "eu-central-1";
 /// Its account.
-pub const ACCOUNT: &str = "111122223333";
+pub(crate) const ACCOUNT: &str = "111122223333";
 /// Its ECS cluster.
-pub const CLUSTER: &str = "rehearsal";
+pub(crate) const CLUSTER: &str = "rehearsal";
 
 /// What the endpoint says about one task.
 #[derive(Debug, Clone)]
-pub struct Document {
+pub(crate) struct Document {
     /// ECS service name.
     pub service: String,
     /// Task id: 32 hexadecimal digits.
@@ -53,7 +53,7 @@ type Shared = Arc<Mutex<HashMap<String, Document>>>;
 
 /// The running server.
 #[derive(Debug)]
-pub struct Metadata {
+pub(crate) struct Metadata {
     at: SocketAddr,
     documents: Shared,
     _server: AbortOnDropHandle<()>,
@@ -64,7 +64,7 @@ impl Metadata {
     ///
     /// # Errors
     /// When the address cannot be bound.
-    pub async fn start(at: SocketAddr) -> Result<Self> {
+    pub(crate) async fn start(at: SocketAddr) -> Result<Self> {
         let documents = Shared::default();
         let routes = Router::new()
             .route("/v4/{id}", get(container))
@@ -84,7 +84,7 @@ impl Metadata {
     }
 
     /// Publishes a task and returns its `ECS_CONTAINER_METADATA_URI_V4`.
-    pub fn publish(&self, document: Document) -> String {
+    pub(crate) fn publish(&self, document: Document) -> String {
         let id = docker_id(&document);
         let uri = format!("http://{}/v4/{id}", self.at);
         lock(&self.documents).insert(id, document);
@@ -98,17 +98,17 @@ pub(super) fn docker_id(document: &Document) -> String {
 }
 
 /// The name of something in ECS.
-pub fn arn(resource: &str) -> String {
+pub(crate) fn arn(resource: &str) -> String {
     format!("arn:aws:ecs:{REGION}:{ACCOUNT}:{resource}")
 }
 
 /// The name of a task.
-pub fn task_arn(id: &str) -> String {
+pub(crate) fn task_arn(id: &str) -> String {
     arn(&format!("task/{CLUSTER}/{id}"))
 }
 
 /// The name of the cluster.
-pub fn cluster_arn() -> String {
+pub(crate) fn cluster_arn() -> String {
     arn(&format!("cluster/{CLUSTER}"))
 }
 

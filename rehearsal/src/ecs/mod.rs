@@ -5,20 +5,20 @@
 //! `deployment` decides, `scheduler` does it, `launch` begins and ends tasks, `health` checks them;
 //! `metadata`, `agent` and `api` are what tasks see of it.
 
-pub mod agent;
-pub mod api;
-pub mod cut;
-pub mod deployment;
+pub(crate) mod agent;
+pub(crate) mod api;
+pub(crate) mod cut;
+pub(crate) mod deployment;
 #[cfg(test)]
 mod deployment_tests;
-pub mod health;
+pub(crate) mod health;
 mod launch;
-pub mod metadata;
-pub mod network;
-pub mod process;
-pub mod rollback;
+pub(crate) mod metadata;
+pub(crate) mod network;
+pub(crate) mod process;
+pub(crate) mod rollback;
 mod scheduler;
-pub mod task;
+pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -46,7 +46,7 @@ use crate::timeline::{Kind, Timeline};
 
 /// Service discovery as the scheduler sees it: a task's address is registered before its first
 /// process starts (ECS registers while ACTIVATING) and deregistered after its last one ended.
-pub trait Names: Send + Sync {
+pub(crate) trait Names: Send + Sync {
     /// A task begins.
     fn register(&self, task: &str, address: Ipv4Addr);
     /// The task is over.
@@ -55,7 +55,7 @@ pub trait Names: Send + Sync {
 
 /// How the service is run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
+pub(crate) struct Policy {
     /// Bounds of a deployment.
     pub percent: Percent,
     /// `availabilityZoneRebalancing`.
@@ -74,7 +74,7 @@ pub struct Policy {
 
 /// What a task is made of.
 #[derive(Debug, Clone)]
-pub struct Definition {
+pub(crate) struct Definition {
     /// The entrypoint binary.
     pub entrypoint: PathBuf,
     /// ECS service name, and the family of its task definition.
@@ -99,7 +99,7 @@ pub struct Definition {
 
 /// How a new revision differs from the primary one.
 #[derive(Debug, Clone, Default)]
-pub struct Change {
+pub(crate) struct Change {
     /// Another program instead of the entrypoint.
     pub program: Option<PathBuf>,
     /// Environment.
@@ -107,7 +107,7 @@ pub struct Change {
 }
 
 /// The scheduler.
-pub struct Ecs {
+pub(crate) struct Ecs {
     shared: Arc<Shared>,
     _scheduler: AbortOnDropHandle<()>,
 }
@@ -163,7 +163,7 @@ impl Ecs {
     ///
     /// # Errors
     /// When one of its servers or the spawner cannot start.
-    pub async fn start(
+    pub(crate) async fn start(
         definition: Definition,
         network: Arc<Network>,
         names: Arc<dyn Names>,
@@ -216,7 +216,7 @@ impl Ecs {
     }
 
     /// Sets the number of tasks wanted.
-    pub fn scale(&self, desired: usize) {
+    pub(crate) fn scale(&self, desired: usize) {
         let text = format!("{desired} tasks wanted");
         self.shared.timeline.push(Kind::Ecs, &[], text);
         let mut state = lock(&self.shared.state);
@@ -228,7 +228,7 @@ impl Ecs {
     }
 
     /// Rolls out a new revision of the task definition, and returns its number.
-    pub fn deploy(&self, change: Change) -> u32 {
+    pub(crate) fn deploy(&self, change: Change) -> u32 {
         let revision = {
             let mut state = lock(&self.shared.state);
             let mut next = state.current();
@@ -244,7 +244,7 @@ impl Ecs {
     }
 
     /// Rolls out a revision that there is, as a rollback does. Its tasks that still run stay.
-    pub fn roll_out(&self, revision: u32) {
+    pub(crate) fn roll_out(&self, revision: u32) {
         let text = format!("revision {revision} is rolled out");
         self.shared.timeline.push(Kind::Ecs, &[], text);
         let mut state = lock(&self.shared.state);
@@ -258,7 +258,7 @@ impl Ecs {
     }
 
     /// Replaces all tasks by new ones of the same revision, as `--force-new-deployment` does.
-    pub fn force_deployment(&self) {
+    pub(crate) fn force_deployment(&self) {
         self.shared
             .timeline
             .push(Kind::Ecs, &[], "a new deployment is forced");
@@ -270,7 +270,7 @@ impl Ecs {
     }
 
     /// `DeleteService` with `force`.
-    pub fn delete_service(&self) {
+    pub(crate) fn delete_service(&self) {
         self.shared
             .timeline
             .push(Kind::Ecs, &[], "the service is deleted");
@@ -279,7 +279,7 @@ impl Ecs {
     }
 
     /// Fargate retires every running task, one after the other.
-    pub fn retire_all(&self) {
+    pub(crate) fn retire_all(&self) {
         self.shared
             .timeline
             .push(Kind::Ecs, &[], "Fargate retires all tasks");
@@ -291,7 +291,7 @@ impl Ecs {
     }
 
     /// From now on the task role may call `StopTask`.
-    pub fn permit_stop_task(&self) {
+    pub(crate) fn permit_stop_task(&self) {
         let shared = Arc::downgrade(&self.shared);
         self.shared.api.on_stop_task(Box::new(move |id| {
             let shared = shared.upgrade()?;
@@ -310,41 +310,27 @@ impl Ecs {
     ///
     /// # Errors
     /// What is not so yet.
-    pub fn steady(&self) -> Result<()> {
+    pub(crate) fn steady(&self) -> Result<()> {
         self.shared.steady()
     }
 
     /// How many tasks are wanted.
-    pub fn desired(&self) -> usize {
+    pub(crate) fn desired(&self) -> usize {
         lock(&self.shared.state).desired
     }
 
-    /// Changes how the service is run; not the agent endpoint or the API.
-    pub fn run_with(&self, percent: Percent, rebalancing: bool) {
-        let mut state = lock(&self.shared.state);
-        state.policy.percent = percent;
-        state.policy.rebalancing = rebalancing;
-        drop(state);
-        self.shared.wake.notify_one();
-    }
-
     /// The agent endpoint.
-    pub fn agent(&self) -> &Agent {
+    pub(crate) fn agent(&self) -> &Agent {
         &self.shared.agent
     }
 
-    /// The ECS API.
-    pub fn api(&self) -> &Api {
-        &self.shared.api
-    }
-
     /// Whether a task is protected from scale-in now.
-    pub fn protects(&self, task: &Task) -> bool {
+    pub(crate) fn protects(&self, task: &Task) -> bool {
         self.shared.agent.protects(&metadata::task_arn(&task.id))
     }
 
     /// A zone takes no tasks any more, or takes them again. What runs there goes on.
-    pub fn shut_zone(&self, letter: &str, shut: bool) {
+    pub(crate) fn shut_zone(&self, letter: &str, shut: bool) {
         let Some(zone) = self.shared.zone(letter) else {
             return;
         };
@@ -366,19 +352,19 @@ impl Ecs {
 
     /// Stops a task as an operator does: it is drained, gets SIGTERM, and SIGKILL when the stop
     /// time-out is over. It is replaced; no protection saves it.
-    pub fn stop(&self, task: &Arc<Task>) {
+    pub(crate) fn stop(&self, task: &Arc<Task>) {
         self.shared.failed(task);
         self.shared.stop(task, "it was asked for");
     }
 
     /// Kills every process of a task and keeps its disk and address: a container restart.
-    pub fn take_down(&self, task: &Arc<Task>) {
+    pub(crate) fn take_down(&self, task: &Arc<Task>) {
         task.restarts();
         task.destroy();
     }
 
     /// SIGTERM to a task that keeps its disk and address: a container that is stopped and started again.
-    pub fn put_down(&self, task: &Arc<Task>) {
+    pub(crate) fn put_down(&self, task: &Arc<Task>) {
         task.restarts();
         task.terminate();
     }
@@ -387,7 +373,7 @@ impl Ecs {
     ///
     /// # Errors
     /// When the process cannot be started.
-    pub async fn bring_up(&self, task: &Arc<Task>) -> Result<()> {
+    pub(crate) async fn bring_up(&self, task: &Arc<Task>) -> Result<()> {
         if let Some(process) = task.process() {
             process.wait().await;
         }
@@ -398,31 +384,31 @@ impl Ecs {
     }
 
     /// From now on a replacement gets the address of the task it replaces.
-    pub fn reuse_addresses(&self) {
+    pub(crate) fn reuse_addresses(&self) {
         lock(&self.shared.state).reuse = true;
     }
 
     /// Environment of tasks launched from now on, whatever their revision: a secret that was rotated.
-    pub fn change(&self, name: &str, value: &str) {
+    pub(crate) fn change(&self, name: &str, value: &str) {
         lock(&self.shared.state)
             .overrides
             .insert(name.into(), value.into());
     }
 
     /// Every task there ever was, oldest first.
-    pub fn tasks(&self) -> Vec<Arc<Task>> {
+    pub(crate) fn tasks(&self) -> Vec<Arc<Task>> {
         lock(&self.shared.state).tasks.clone()
     }
 
     /// The task with this ECS id or number.
-    pub fn task(&self, id: &str) -> Option<Arc<Task>> {
+    pub(crate) fn task(&self, id: &str) -> Option<Arc<Task>> {
         self.tasks()
             .into_iter()
             .find(|task| task.id == id || task.name() == id)
     }
 
     /// Tasks whose process runs.
-    pub fn running(&self) -> Vec<Arc<Task>> {
+    pub(crate) fn running(&self) -> Vec<Arc<Task>> {
         self.tasks()
             .into_iter()
             .filter(|task| task.running())
@@ -430,14 +416,14 @@ impl Ecs {
     }
 
     /// The thread that starts children, for measurements beside the scheduler.
-    pub fn spawner(&self) -> &Spawner {
+    pub(crate) fn spawner(&self) -> &Spawner {
         &self.shared.spawner
     }
 }
 
 impl Ecs {
     /// Ends everything: nothing is wanted any more and every process is killed.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         {
             let mut state = lock(&self.shared.state);
             state.desired = 0;
@@ -449,7 +435,7 @@ impl Ecs {
     }
 
     /// [`Ecs::close`], and waits until the processes are gone.
-    pub async fn end(&self) {
+    pub(crate) async fn end(&self) {
         self.close();
         for task in self.tasks() {
             if let Some(process) = task.process() {

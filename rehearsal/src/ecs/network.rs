@@ -17,7 +17,7 @@ const BLOCKS: u8 = 16;
 
 /// A locked range 127.R.0.0/16. Held until dropped, so that rehearsals can run side by side.
 #[derive(Debug)]
-pub struct Network {
+pub(crate) struct Network {
     second: u8,
     used: Mutex<[u16; 8]>,
     _lock: Flock<File>,
@@ -28,7 +28,7 @@ impl Network {
     ///
     /// # Errors
     /// When all ranges are taken or the lock directory cannot be made.
-    pub fn claim() -> Result<Self> {
+    pub(crate) fn claim() -> Result<Self> {
         let folder = std::env::temp_dir().join("qdrant-rehearsal-networks");
         std::fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
         for second in 64..=250u8 {
@@ -61,32 +61,32 @@ impl Network {
     }
 
     /// Where the DNS server listens.
-    pub fn dns(&self) -> SocketAddr {
+    pub(crate) fn dns(&self) -> SocketAddr {
         (self.address(0, 2), 5353).into()
     }
 
     /// Where the task metadata server listens.
-    pub fn metadata(&self) -> SocketAddr {
+    pub(crate) fn metadata(&self) -> SocketAddr {
         (self.address(0, 170), 8051).into()
     }
 
     /// Where the agent endpoint of all tasks listens.
-    pub fn agent(&self) -> SocketAddr {
+    pub(crate) fn agent(&self) -> SocketAddr {
         (self.address(0, 170), 8052).into()
     }
 
     /// Where the ECS API listens.
-    pub fn api(&self) -> SocketAddr {
+    pub(crate) fn api(&self) -> SocketAddr {
         (self.address(0, 171), 8053).into()
     }
 
     /// Where a load balancer listens.
-    pub fn balancer(&self) -> SocketAddr {
+    pub(crate) fn balancer(&self) -> SocketAddr {
         (self.address(0, 172), 8054).into()
     }
 
     /// A fresh address in a zone's subnet, a /20; `None` when the subnet is full.
-    pub fn fresh(&self, zone: usize) -> Option<Ipv4Addr> {
+    pub(crate) fn fresh(&self, zone: usize) -> Option<Ipv4Addr> {
         let mut used = lock(&self.used);
         let last = used.get_mut(zone)?;
         let (block, host) = (*last / HOSTS, *last % HOSTS);
@@ -98,7 +98,7 @@ impl Network {
     }
 
     /// An address of this range that no task ever gets.
-    pub fn stranger(&self) -> Ipv4Addr {
+    pub(crate) fn stranger(&self) -> Ipv4Addr {
         self.address(240, 7)
     }
 

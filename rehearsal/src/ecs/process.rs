@@ -22,11 +22,11 @@ use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 
 /// The hidden sub-command under which this program turns itself into a guarded child.
-pub const GUARD: &str = "__exec";
+pub(crate) const GUARD: &str = "__exec";
 
 /// What to start and where its output goes.
 #[derive(Debug, Clone)]
-pub struct Launch {
+pub(crate) struct Launch {
     /// The program.
     pub program: PathBuf,
     /// Its arguments.
@@ -43,7 +43,7 @@ pub struct Launch {
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Exit {
+pub(crate) struct Exit {
     /// Exit code, when it ended by itself.
     pub code: Option<i32>,
     /// Signal number, when a signal ended it.
@@ -65,7 +65,7 @@ impl std::fmt::Display for Exit {
 
 /// A running (or ended) child.
 #[derive(Debug, Clone)]
-pub struct Spawned {
+pub(crate) struct Spawned {
     /// Its process id, which is also its process group.
     pub pid: i32,
     /// When it was started.
@@ -75,12 +75,12 @@ pub struct Spawned {
 
 impl Spawned {
     /// How it ended, or `None` while it runs.
-    pub fn exit(&self) -> Option<Exit> {
+    pub(crate) fn exit(&self) -> Option<Exit> {
         *self.exit.borrow()
     }
 
     /// Waits for its end.
-    pub async fn wait(&self) -> Option<Exit> {
+    pub(crate) async fn wait(&self) -> Option<Exit> {
         let mut exit = self.exit.clone();
         exit.wait_for(Option::is_some)
             .await
@@ -89,7 +89,7 @@ impl Spawned {
     }
 
     /// Sends a signal to the process alone; a process that is gone already is fine.
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         if self.exit().is_none() {
             send(self.pid, signal);
         }
@@ -100,7 +100,7 @@ type Order = (Launch, oneshot::Sender<Result<Spawned>>);
 
 /// The thread that starts children.
 #[derive(Debug, Clone)]
-pub struct Spawner {
+pub(crate) struct Spawner {
     orders: mpsc::Sender<Order>,
 }
 
@@ -109,7 +109,7 @@ impl Spawner {
     ///
     /// # Errors
     /// When the thread cannot be started.
-    pub fn start(guard: PathBuf) -> Result<Self> {
+    pub(crate) fn start(guard: PathBuf) -> Result<Self> {
         let (orders, inbox) = mpsc::channel::<Order>();
         std::thread::Builder::new()
             .name("spawner".into())
@@ -126,7 +126,7 @@ impl Spawner {
     ///
     /// # Errors
     /// When the log file cannot be opened or the program cannot be started.
-    pub async fn spawn(&self, launch: Launch) -> Result<Spawned> {
+    pub(crate) async fn spawn(&self, launch: Launch) -> Result<Spawned> {
         let (reply, answer) = oneshot::channel();
         self.orders
             .send((launch, reply))
@@ -180,7 +180,7 @@ fn spawn(guard: &PathBuf, launch: &Launch) -> Result<Spawned> {
 ///
 /// # Errors
 /// When the arguments are wrong, the parent is gone already, or the program cannot be executed.
-pub fn become_guarded(args: &[OsString]) -> Result<()> {
+pub(crate) fn become_guarded(args: &[OsString]) -> Result<()> {
     let [parent, program, rest @ ..] = args else {
         return Err(anyhow!("{GUARD} needs a parent process id and a program"));
     };
@@ -197,12 +197,12 @@ pub fn become_guarded(args: &[OsString]) -> Result<()> {
 }
 
 /// Sends a signal to one process; one that is gone already is fine.
-pub fn send(pid: i32, signal: Signal) {
+pub(crate) fn send(pid: i32, signal: Signal) {
     let _ = kill(Pid::from_raw(pid), signal);
 }
 
 /// Every process below `pid`, nearest first. A process that vanishes meanwhile is left out.
-pub fn descendants(pid: i32) -> Vec<i32> {
+pub(crate) fn descendants(pid: i32) -> Vec<i32> {
     let mut pairs: Vec<(i32, i32)> = Vec::new();
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         let Some(child) = entry
@@ -231,7 +231,7 @@ pub fn descendants(pid: i32) -> Vec<i32> {
 }
 
 /// Whether a process exists and is not a zombie.
-pub fn alive(pid: i32) -> bool {
+pub(crate) fn alive(pid: i32) -> bool {
     stat(pid).is_ok_and(|fields| {
         fields
             .first()
@@ -251,7 +251,7 @@ fn stat(pid: i32) -> io::Result<Vec<String>> {
 }
 
 /// Processor time a process has used, in seconds (its own threads, not its children).
-pub fn cpu_seconds(pid: i32) -> Option<f64> {
+pub(crate) fn cpu_seconds(pid: i32) -> Option<f64> {
     let fields = stat(pid).ok()?;
     let ticks: f64 = fields.get(11)?.parse::<f64>().ok()? + fields.get(12)?.parse::<f64>().ok()?;
     let hertz = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK).ok()??;
@@ -259,12 +259,12 @@ pub fn cpu_seconds(pid: i32) -> Option<f64> {
 }
 
 /// Resident memory of a process in KiB.
-pub fn resident_kib(pid: i32) -> Option<u64> {
+pub(crate) fn resident_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "VmRSS:")
 }
 
 /// The most resident memory that a process ever had, in KiB.
-pub fn peak_kib(pid: i32) -> Option<u64> {
+pub(crate) fn peak_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "VmHWM:")
 }
 

@@ -8,7 +8,7 @@ use super::deployment::{Health, Service, Snapshot};
 
 /// How the service is configured; by default nothing is rolled back.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Rollback {
+pub(crate) struct Rollback {
     /// After this many tasks of the deployment have ended by themselves.
     pub failures: Option<usize>,
     /// After a task has been unready for this long, while as many as desired are healthy.

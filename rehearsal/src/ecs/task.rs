@@ -14,11 +14,11 @@ use super::process::{self, Exit, Spawned};
 use crate::lock;
 
 /// The groups that tasks run as: those of people and services are below or above.
-pub const GROUPS: std::ops::Range<u32> = 20_000..60_000;
+pub(crate) const GROUPS: std::ops::Range<u32> = 20_000..60_000;
 
 /// What to stop when a task is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pause {
+pub(crate) enum Pause {
     /// The entrypoint alone: its Qdrant goes on.
     Entrypoint,
     /// Everything, like a frozen micro virtual machine.
@@ -29,7 +29,7 @@ pub enum Pause {
 
 /// The record of one task.
 #[derive(Debug)]
-pub struct Task {
+pub(crate) struct Task {
     /// Number in the run, from 1; `t1` in every print.
     pub number: usize,
     /// ECS task id.
@@ -73,17 +73,17 @@ pub(super) struct Life {
 
 impl Task {
     /// `t1`, `t2`, …
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("t{}", self.number)
     }
 
     /// The running (or last) process.
-    pub fn process(&self) -> Option<Spawned> {
+    pub(crate) fn process(&self) -> Option<Spawned> {
         lock(&self.liveness).process.clone()
     }
 
     /// Whether its process runs, paused or not.
-    pub fn running(&self) -> bool {
+    pub(crate) fn running(&self) -> bool {
         lock(&self.liveness)
             .process
             .as_ref()
@@ -91,12 +91,12 @@ impl Task {
     }
 
     /// Whether the task is over for good, and how its process ended.
-    pub fn ended(&self) -> Option<Exit> {
+    pub(crate) fn ended(&self) -> Option<Exit> {
         lock(&self.liveness).ended
     }
 
     /// When it was asked to stop. From then on the load balancer sends it nothing.
-    pub fn stopping(&self) -> Option<Instant> {
+    pub(crate) fn stopping(&self) -> Option<Instant> {
         lock(&self.liveness).stopping
     }
 
@@ -109,7 +109,7 @@ impl Task {
     }
 
     /// What the checks say, with this grace period from its launch on.
-    pub fn health(&self, grace: Duration) -> Health {
+    pub(crate) fn health(&self, grace: Duration) -> Health {
         let checks = lock(&self.liveness).checks;
         checks.health(health::in_grace(self.launched.elapsed(), grace))
     }
@@ -119,17 +119,17 @@ impl Task {
     }
 
     /// Whether a scenario has it paused.
-    pub fn paused(&self) -> bool {
+    pub(crate) fn paused(&self) -> bool {
         lock(&self.liveness).paused.is_some()
     }
 
     /// The group that its processes run as, where each task has one.
-    pub fn group(&self) -> u32 {
+    pub(crate) fn group(&self) -> u32 {
         GROUPS.start + self.number as u32 % (GROUPS.end - GROUPS.start)
     }
 
     /// For how long it has gone on since it was last paused, if it was.
-    pub fn awake_for(&self) -> Option<Duration> {
+    pub(crate) fn awake_for(&self) -> Option<Duration> {
         lock(&self.liveness).resumed.map(|at| at.elapsed())
     }
 
@@ -160,28 +160,28 @@ impl Task {
     }
 
     /// SIGKILL to the entrypoint alone. Its Qdrant has to die with it.
-    pub fn kill(&self) {
+    pub(crate) fn kill(&self) {
         if let Some(process) = self.process() {
             process.signal(Signal::SIGKILL);
         }
     }
 
     /// SIGKILL to its Qdrant alone.
-    pub fn crash(&self) {
+    pub(crate) fn crash(&self) {
         for pid in self.below() {
             process::send(pid, Signal::SIGKILL);
         }
     }
 
     /// SIGTERM to the entrypoint, as ECS sends it.
-    pub fn terminate(&self) {
+    pub(crate) fn terminate(&self) {
         if let Some(process) = self.process() {
             process.signal(Signal::SIGTERM);
         }
     }
 
     /// Kills everything below and including the entrypoint.
-    pub fn destroy(&self) {
+    pub(crate) fn destroy(&self) {
         let Some(process) = self.process() else {
             return;
         };
@@ -193,7 +193,7 @@ impl Task {
     }
 
     /// Stops the clock of the task.
-    pub fn pause(&self, what: Pause) {
+    pub(crate) fn pause(&self, what: Pause) {
         let Some(process) = self.process() else {
             return;
         };
@@ -210,7 +210,7 @@ impl Task {
     }
 
     /// Lets it continue.
-    pub fn resume(&self) {
+    pub(crate) fn resume(&self) {
         let Some(process) = self.process() else {
             return;
         };
@@ -227,7 +227,7 @@ impl Task {
     }
 
     /// Process ids of its Qdrant (whatever runs below the entrypoint).
-    pub fn below(&self) -> Vec<i32> {
+    pub(crate) fn below(&self) -> Vec<i32> {
         self.process()
             .map(|process| process::descendants(process.pid))
             .unwrap_or_default()

@@ -47,7 +47,7 @@ const SHARD: &str = ".shard.";
 
 /// The fault in force, shared with the scenario.
 #[derive(Debug, Default)]
-pub struct Gate {
+pub(crate) struct Gate {
     fault: Mutex<Fault>,
     /// For processes of these groups it hangs in any case.
     cut_off: Mutex<BTreeSet<u32>>,
@@ -56,13 +56,13 @@ pub struct Gate {
 
 impl Gate {
     /// Puts another fault in force; operations that hang go on.
-    pub fn set(&self, fault: Fault) {
+    pub(crate) fn set(&self, fault: Fault) {
         *lock(&self.fault) = fault;
         self.changed.notify_all();
     }
 
     /// From now on it hangs for processes of these groups, or goes on for them.
-    pub fn cut_off(&self, groups: &[u32], cut: bool) {
+    pub(crate) fn cut_off(&self, groups: &[u32], cut: bool) {
         let mut all = lock(&self.cut_off);
         all.retain(|group| !groups.contains(group));
         all.extend(groups.iter().filter(|_| cut));
@@ -136,7 +136,7 @@ fn is_killed(thread: u32) -> bool {
 }
 
 /// The file system.
-pub struct Through {
+pub(crate) struct Through {
     root: PathBuf,
     gate: Arc<Gate>,
     names: Mutex<HashMap<u64, BTreeSet<PathBuf>>>,
@@ -147,7 +147,7 @@ pub struct Through {
 
 impl Through {
     /// Shows `root` through `gate`.
-    pub fn new(root: PathBuf, gate: Arc<Gate>) -> Self {
+    pub(crate) fn new(root: PathBuf, gate: Arc<Gate>) -> Self {
         let (names, open, shards) = Default::default();
         Self {
             root,

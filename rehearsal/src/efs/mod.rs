@@ -2,7 +2,7 @@
 //! Owns: the place, faults, and reading records as a witness. Must not: write records.
 
 mod bucket;
-pub mod fuse;
+pub(crate) mod fuse;
 mod translate;
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use self::fuse::{Gate, Through};
 
 /// What is wrong with the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Nothing.
     #[default]
     None,
@@ -37,15 +37,16 @@ pub enum Fault {
 
 /// A claim as it lies in the store.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Claim {
+pub(crate) struct Claim {
     /// Its token.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests read it"))]
     pub token: String,
     /// ECS id of the task that made it.
     pub task: String,
 }
 
 /// The store.
-pub struct Efs {
+pub(crate) struct Efs {
     real: PathBuf,
     seen: PathBuf,
     gate: Arc<Gate>,
@@ -58,7 +59,7 @@ impl Efs {
     ///
     /// # Errors
     /// When it cannot be made.
-    pub fn plain(folder: &Path) -> Result<Self> {
+    pub(crate) fn plain(folder: &Path) -> Result<Self> {
         let real = folder.join("efs");
         std::fs::create_dir_all(&real).context("make the store's directory")?;
         Ok(Self {
@@ -74,7 +75,7 @@ impl Efs {
     ///
     /// # Errors
     /// When the mount fails; ask [`Efs::cannot_break`] first.
-    pub fn breakable(folder: &Path) -> Result<Self> {
+    pub(crate) fn breakable(folder: &Path) -> Result<Self> {
         let mut efs = Self::plain(folder)?;
         efs.seen = folder.join("efs-mount");
         std::fs::create_dir_all(&efs.seen).context("make the mount point")?;
@@ -95,14 +96,14 @@ impl Efs {
     ///
     /// # Errors
     /// When there is no such server.
-    pub fn bucket(folder: &Path) -> Result<Self> {
+    pub(crate) fn bucket(folder: &Path) -> Result<Self> {
         let mut efs = Self::plain(folder)?;
         efs.bucket = Some(Bucket::start(efs.records())?);
         Ok(efs)
     }
 
     /// Why this machine has no bucket; `None` when it has one.
-    pub fn no_bucket() -> Option<String> {
+    pub(crate) fn no_bucket() -> Option<String> {
         let test = || -> Result<()> {
             let folder = tempfile::tempdir().context("make a folder")?;
             Self::bucket(folder.path()).map(drop)
@@ -111,7 +112,7 @@ impl Efs {
     }
 
     /// What the tasks are told of it.
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         match &self.bucket {
             Some(bucket) => bucket.url(),
             None => format!("file://{}", self.path().join("cluster").display()),
@@ -119,13 +120,13 @@ impl Efs {
     }
 
     /// The variables that it takes to reach it.
-    pub fn env(&self) -> Vec<(String, String)> {
+    pub(crate) fn env(&self) -> Vec<(String, String)> {
         let env = self.bucket.as_ref().map(Bucket::env);
         env.unwrap_or_default()
     }
 
     /// Why this machine cannot have a breakable store; `None` when it can.
-    pub fn cannot_break() -> Option<String> {
+    pub(crate) fn cannot_break() -> Option<String> {
         let test = || -> Result<()> {
             if !Path::new("/dev/fuse").exists() {
                 bail!("there is no /dev/fuse");
@@ -140,17 +141,17 @@ impl Efs {
 
     /// Where the records lie: a folder of its own, which the entrypoints have to make. Seen from behind
     /// the faults; of a bucket it is a copy.
-    pub fn records(&self) -> PathBuf {
+    pub(crate) fn records(&self) -> PathBuf {
         self.real.join("cluster")
     }
 
     /// The shared directory as the tasks see it.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.seen
     }
 
     /// Sets the fault; a plain directory has none.
-    pub fn set(&self, fault: Fault) {
+    pub(crate) fn set(&self, fault: Fault) {
         self.gate.set(fault);
         if let Some(bucket) = &self.bucket {
             bucket.set(fault);
@@ -158,7 +159,7 @@ impl Efs {
     }
 
     /// Cuts processes of these groups off from the store, as the network would, or lets them back.
-    pub fn cut_off(&self, groups: &[u32], cut: bool) {
+    pub(crate) fn cut_off(&self, groups: &[u32], cut: bool) {
         self.gate.cut_off(groups, cut);
     }
 
@@ -166,7 +167,7 @@ impl Efs {
     ///
     /// # Errors
     /// When something cannot be removed.
-    pub fn wipe(&self) -> Result<()> {
+    pub(crate) fn wipe(&self) -> Result<()> {
         for entry in std::fs::read_dir(&self.real).context("list the store")? {
             let path = entry.context("list the store")?.path();
             let removed = if path.is_dir() {
@@ -190,7 +191,7 @@ impl Efs {
     ///
     /// # Errors
     /// When there is no readable identity.
-    pub fn give_to(&self, service: &str) -> Result<String> {
+    pub(crate) fn give_to(&self, service: &str) -> Result<String> {
         let path = self.records().join("identity.json");
         let text = std::fs::read_to_string(&path).context("read identity.json")?;
         let mut identity: Value = serde_json::from_str(&text).context("parse identity.json")?;
@@ -207,7 +208,7 @@ impl Efs {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn give_back(&self, identity: &str) -> Result<()> {
+    pub(crate) fn give_back(&self, identity: &str) -> Result<()> {
         let path = self.records().join("identity.json");
         let fresh = path.with_extension("other");
         std::fs::write(&fresh, identity).context("write identity.json")?;
@@ -215,24 +216,24 @@ impl Efs {
     }
 
     /// The claim of a generation, when it lies there.
-    pub fn claim(&self, generation: u64) -> Option<Claim> {
+    pub(crate) fn claim(&self, generation: u64) -> Option<Claim> {
         self.record(generation, "claim.json")
     }
 
     /// Whether a generation's outcome is *formed*.
-    pub fn formed(&self, generation: u64) -> bool {
+    pub(crate) fn formed(&self, generation: u64) -> bool {
         let outcome: Option<Value> = self.record(generation, "outcome.json");
         outcome.is_some_and(|outcome| outcome.get("formed").is_some())
     }
 
     /// Whether a generation's outcome is *abandoned*.
-    pub fn abandoned(&self, generation: u64) -> bool {
+    pub(crate) fn abandoned(&self, generation: u64) -> bool {
         let outcome: Option<Value> = self.record(generation, "outcome.json");
         outcome.is_some_and(|outcome| outcome.get("abandoned").is_some())
     }
 
     /// Numbers of all generations whose outcome is *formed*, ascending.
-    pub fn all_formed(&self) -> Vec<u64> {
+    pub(crate) fn all_formed(&self) -> Vec<u64> {
         let entries = std::fs::read_dir(self.records().join("generations"))
             .into_iter()
             .flatten();
@@ -246,7 +247,7 @@ impl Efs {
     }
 
     /// How many files the store holds.
-    pub fn files(&self) -> usize {
+    pub(crate) fn files(&self) -> usize {
         fn count(folder: &Path) -> usize {
             let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
             entries
@@ -260,7 +261,7 @@ impl Efs {
     }
 
     /// The tasks that have a member record.
-    pub fn members(&self) -> BTreeSet<String> {
+    pub(crate) fn members(&self) -> BTreeSet<String> {
         let entries = std::fs::read_dir(self.records().join("members"));
         let names = entries.into_iter().flatten().flatten();
         names

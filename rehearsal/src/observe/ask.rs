@@ -22,7 +22,7 @@ const REST: u16 = 6333;
 ///
 /// # Errors
 /// When it cannot be built.
-pub fn client() -> reqwest::Result<reqwest::Client> {
+pub(crate) fn client() -> reqwest::Result<reqwest::Client> {
     // Every question has its own connection: while one is kept alive and asked every 50 ms, a Qdrant
     // that was told to stop waits for it (actix, graceful shutdown), and the witness would be the
     // fault.
@@ -34,7 +34,7 @@ pub fn client() -> reqwest::Result<reqwest::Client> {
 }
 
 /// Everything about one task, asked at once.
-pub async fn look(client: &reqwest::Client, task: &Task) -> View {
+pub(crate) async fn look(client: &reqwest::Client, task: &Task) -> View {
     let mut view = View {
         task: task.number,
         id: task.id.clone(),
@@ -62,13 +62,13 @@ pub async fn look(client: &reqwest::Client, task: &Task) -> View {
 }
 
 /// What the page of a task would show now.
-pub async fn overview(client: &reqwest::Client, task: &Task) -> Option<Value> {
+pub(crate) async fn overview(client: &reqwest::Client, task: &Task) -> Option<Value> {
     let url = format!("http://{}:{CONTROL}/v1/overview", task.address);
     get(client, url, &task.api_key).await
 }
 
 /// One figure of a task's metrics, named with its labels.
-pub async fn figure(client: &reqwest::Client, task: &Task, figure: &str) -> Option<f64> {
+pub(crate) async fn figure(client: &reqwest::Client, task: &Task, figure: &str) -> Option<f64> {
     let scrape = client.get(format!("http://{}:{CONTROL}/metrics", task.address));
     let text = scrape
         .header("api-key", &task.api_key)
@@ -86,7 +86,7 @@ pub async fn figure(client: &reqwest::Client, task: &Task, figure: &str) -> Opti
 ///
 /// # Errors
 /// The task refuses, or is unreachable.
-pub async fn pause(task: &Task, paused: bool) -> anyhow::Result<()> {
+pub(crate) async fn pause(task: &Task, paused: bool) -> anyhow::Result<()> {
     let url = format!("http://{}:{CONTROL}/v1/pause", task.address);
     let pause = serde_json::json!({"owner": "rehearsal", "reason": "a test", "seconds": 60});
     let request = match paused {
@@ -107,7 +107,7 @@ pub async fn pause(task: &Task, paused: bool) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// There is none.
-pub async fn canary(task: &Task) -> reqwest::Result<String> {
+pub(crate) async fn canary(task: &Task) -> reqwest::Result<String> {
     let request = client()?.post(format!("http://{}:{CONTROL}/v1/canary", task.address));
     request
         .timeout(timing::REST)
@@ -119,14 +119,14 @@ pub async fn canary(task: &Task) -> reqwest::Result<String> {
 }
 
 /// Whether the container health check of a task would pass.
-pub async fn healthy(client: &reqwest::Client, task: &Task) -> bool {
+pub(crate) async fn healthy(client: &reqwest::Client, task: &Task) -> bool {
     let livez = format!("http://{}:{CONTROL}/livez", task.address);
     let answer = client.get(livez).send().await;
     answer.is_ok_and(|answer| answer.status().is_success())
 }
 
 /// `GET /cluster` of the Qdrant at `host`; `None` when it does not answer as a cluster node.
-pub async fn raft(client: &reqwest::Client, host: &str, api_key: &str) -> Option<Raft> {
+pub(crate) async fn raft(client: &reqwest::Client, host: &str, api_key: &str) -> Option<Raft> {
     let answer = get::<Value>(client, format!("http://{host}:{REST}/cluster"), api_key).await?;
     let result = answer.get("result")?;
     let info = result.get("raft_info")?;
@@ -150,7 +150,7 @@ pub async fn raft(client: &reqwest::Client, host: &str, api_key: &str) -> Option
 }
 
 /// The `result` of a GET at the Qdrant at `host`; `None` when it does not answer with 200.
-pub async fn qdrant(
+pub(crate) async fn qdrant(
     client: &reqwest::Client,
     host: &str,
     path: &str,
@@ -161,7 +161,7 @@ pub async fn qdrant(
 }
 
 /// Whether Qdrant's own `/readyz` says 200.
-pub async fn qdrant_ready(client: &reqwest::Client, host: &str) -> bool {
+pub(crate) async fn qdrant_ready(client: &reqwest::Client, host: &str) -> bool {
     let answer = client
         .get(format!("http://{host}:{REST}/readyz"))
         .send()

@@ -13,7 +13,7 @@ use crate::ecs::task::Task;
 
 /// One copy of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Copy {
+pub(crate) struct Copy {
     /// State as Qdrant spells it.
     pub state: String,
     /// Its number of points; only its own node says.
@@ -22,14 +22,14 @@ pub struct Copy {
 
 impl Copy {
     /// Whether it is complete and readable.
-    pub fn active(&self) -> bool {
+    pub(crate) fn active(&self) -> bool {
         self.state == "Active"
     }
 }
 
 /// A copy on its way.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Transfer {
+pub(crate) struct Transfer {
     /// Shard number.
     pub shard: u32,
     /// Source peer.
@@ -44,7 +44,7 @@ pub struct Transfer {
 
 /// One collection as one node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Collection {
+pub(crate) struct Collection {
     /// Copies by shard and peer.
     pub shards: BTreeMap<u32, BTreeMap<u64, Copy>>,
     /// The user's key of each shard, with custom sharding.
@@ -56,7 +56,7 @@ pub struct Collection {
 
 /// Everything one task says at one moment.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Holder {
+pub(crate) struct Holder {
     /// Task number.
     pub task: usize,
     /// Where it is.
@@ -73,19 +73,19 @@ pub struct Holder {
 
 impl Holder {
     /// Its peer id, when it answered.
-    pub fn peer(&self) -> Option<u64> {
+    pub(crate) fn peer(&self) -> Option<u64> {
         self.raft.as_ref().map(|raft| raft.peer_id)
     }
 
     /// Whether it is a voter by its own word: then it has applied the whole log up to its join.
-    pub fn votes(&self) -> bool {
+    pub(crate) fn votes(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.is_voter)
     }
 }
 
 /// All running tasks at one moment.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Look {
+pub(crate) struct Look {
     /// Seconds since the start of the run, when the questions were sent.
     pub at: f64,
     /// Running tasks, oldest first.
@@ -95,7 +95,7 @@ pub struct Look {
 impl Look {
     /// The same look without these collections.
     #[must_use]
-    pub fn without(&self, names: &BTreeSet<String>) -> Self {
+    pub(crate) fn without(&self, names: &BTreeSet<String>) -> Self {
         let mut look = self.clone();
         for collections in look
             .holders
@@ -108,19 +108,19 @@ impl Look {
     }
 
     /// Tasks that are not paused.
-    pub fn live(&self) -> impl Iterator<Item = &Holder> {
+    pub(crate) fn live(&self) -> impl Iterator<Item = &Holder> {
         self.holders.iter().filter(|holder| !holder.paused)
     }
 
     /// The view of the voter that has seen most of the log: what is newest about the cluster.
-    pub fn newest(&self) -> Option<&Holder> {
+    pub(crate) fn newest(&self) -> Option<&Holder> {
         let readable = |holder: &&Holder| holder.votes() && holder.collections.is_some();
         let readable = self.live().filter(readable);
         readable.max_by_key(|holder| holder.raft.as_ref().map(|raft| raft.commit))
     }
 
     /// Every copy on its way, as the newest view says, with its collection.
-    pub fn transfers(&self) -> Vec<(&str, &Transfer)> {
+    pub(crate) fn transfers(&self) -> Vec<(&str, &Transfer)> {
         let collections = self.newest().and_then(|view| view.collections.as_ref());
         collections
             .into_iter()
@@ -130,7 +130,7 @@ impl Look {
     }
 
     /// The task beside which this peer runs, among those that answered.
-    pub fn task_of(&self, peer: u64) -> Option<usize> {
+    pub(crate) fn task_of(&self, peer: u64) -> Option<usize> {
         let found = self
             .holders
             .iter()
@@ -140,7 +140,11 @@ impl Look {
 }
 
 /// Asks every running task about all of its collections.
-pub async fn look(client: &reqwest::Client, at: f64, tasks: &[std::sync::Arc<Task>]) -> Look {
+pub(crate) async fn look(
+    client: &reqwest::Client,
+    at: f64,
+    tasks: &[std::sync::Arc<Task>],
+) -> Look {
     let running = tasks.iter().filter(|task| task.running());
     let holders = join_all(running.map(|task| holder(client, task))).await;
     Look { at, holders }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 /// One structured line of an entrypoint.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Line {
+pub(crate) struct Line {
     /// Task number.
     pub task: usize,
     /// `INFO`, `WARN`, …
@@ -26,7 +26,7 @@ pub struct Line {
 
 /// How far each file was read.
 #[derive(Debug, Default)]
-pub struct Tails {
+pub(crate) struct Tails {
     tails: BTreeMap<usize, Tail>,
 }
 
@@ -39,7 +39,7 @@ struct Tail {
 impl Tails {
     /// New complete lines of one task's file that are the entrypoint's own; Qdrant's lines in the
     /// same file have no `event` and are skipped. A file that cannot be read has no new lines.
-    pub fn read(&mut self, task: usize, path: &Path) -> Vec<Line> {
+    pub(crate) fn read(&mut self, task: usize, path: &Path) -> Vec<Line> {
         let tail = self.tails.entry(task).or_default();
         let mut fresh = Vec::new();
         let Ok(mut file) = File::open(path) else {

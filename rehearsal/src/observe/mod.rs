@@ -1,13 +1,13 @@
 //! Watches every task all the time and keeps what changed.
 //! Owns: the loop of looks, milestones and spans. Must not: change anything, or judge.
 
-pub mod ask;
-pub mod copies;
-pub mod logs;
-pub mod moments;
-pub mod sample;
-pub mod story;
-pub mod watcher;
+pub(crate) mod ask;
+pub(crate) mod copies;
+pub(crate) mod logs;
+pub(crate) mod moments;
+pub(crate) mod sample;
+pub(crate) mod story;
+pub(crate) mod watcher;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -29,7 +29,7 @@ use crate::timing;
 use crate::verdict::Judge;
 
 /// The observers of one run.
-pub struct Observer {
+pub(crate) struct Observer {
     latest: watch::Receiver<Arc<Sample>>,
     story: Arc<Mutex<Story>>,
     looks: AbortOnDropHandle<()>,
@@ -42,7 +42,7 @@ impl Observer {
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
-    pub fn start(ecs: Arc<Ecs>, timeline: Arc<Timeline>, judge: Arc<Judge>) -> Result<Self> {
+    pub(crate) fn start(ecs: Arc<Ecs>, timeline: Arc<Timeline>, judge: Arc<Judge>) -> Result<Self> {
         let client = ask::client().context("build the observers' client")?;
         let (publish, latest) = watch::channel(Arc::new(Sample::default()));
         let story = Arc::new(Mutex::new(Story::default()));
@@ -95,40 +95,40 @@ impl Observer {
 
     /// Ends the looks, for measurements that they would disturb: twenty a second cost more than a
     /// task at rest does by itself.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.looks.abort();
         lock(&self.moments).take();
     }
 
     /// Looks once a second from now on, for measurements that still need to know who leads.
-    pub fn slow_down(&self) {
+    pub(crate) fn slow_down(&self) {
         self.sample_every(timing::STILL * 2);
     }
 
     /// Sets the interval between two samples.
-    pub fn sample_every(&self, interval: Duration) {
+    pub(crate) fn sample_every(&self, interval: Duration) {
         *lock(&self.interval) = Some(interval);
     }
 
     /// A receiver of samples.
-    pub fn samples(&self) -> watch::Receiver<Arc<Sample>> {
+    pub(crate) fn samples(&self) -> watch::Receiver<Arc<Sample>> {
         self.latest.clone()
     }
 
     /// The newest sample.
-    pub fn latest(&self) -> Arc<Sample> {
+    pub(crate) fn latest(&self) -> Arc<Sample> {
         self.latest.borrow().clone()
     }
 
     /// What the product's own page has shown.
-    pub fn moments(&self) -> Vec<serde_json::Value> {
+    pub(crate) fn moments(&self) -> Vec<serde_json::Value> {
         lock(&self.moments)
             .as_ref()
             .map_or_else(Vec::new, Moments::all)
     }
 
     /// What changed so far.
-    pub fn story(&self) -> Story {
+    pub(crate) fn story(&self) -> Story {
         lock(&self.story).clone()
     }
 }

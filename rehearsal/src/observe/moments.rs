@@ -21,14 +21,14 @@ const RUNNING: [&str; 3] = ["now", "repair", "events"];
 
 /// Records while it lives.
 #[derive(Debug)]
-pub struct Moments {
+pub(crate) struct Moments {
     kept: Arc<Mutex<Vec<Value>>>,
     _asks: AbortOnDropHandle<()>,
 }
 
 impl Moments {
     /// Starts asking.
-    pub fn start(client: reqwest::Client, ecs: Arc<Ecs>, timeline: Arc<Timeline>) -> Self {
+    pub(crate) fn start(client: reqwest::Client, ecs: Arc<Ecs>, timeline: Arc<Timeline>) -> Self {
         let kept = Arc::new(Mutex::new(Vec::new()));
         let keep = kept.clone();
         let asks = tokio::spawn(async move {
@@ -57,7 +57,7 @@ impl Moments {
     }
 
     /// What was kept so far.
-    pub fn all(&self) -> Vec<Value> {
+    pub(crate) fn all(&self) -> Vec<Value> {
         lock(&self.kept).clone()
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The entrypoint's own account of itself (`/v1/status`), as far as we look at it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Status {
+pub(crate) struct Status {
     /// Phase name.
     pub phase: String,
     /// Why it is in that phase.
@@ -28,7 +28,7 @@ pub struct Status {
 /// A generation with its token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Generation {
+pub(crate) struct Generation {
     /// 1, 2, …
     pub number: u64,
     /// Random token.
@@ -37,7 +37,7 @@ pub struct Generation {
 
 /// Qdrant's account (`GET /cluster`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Raft {
+pub(crate) struct Raft {
     /// Its peer id.
     pub peer_id: u64,
     /// Everybody it knows: id and uri.
@@ -54,7 +54,7 @@ pub struct Raft {
 
 /// One task at one moment. `None` = it did not answer.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct View {
+pub(crate) struct View {
     /// Task number.
     pub task: usize,
     /// ECS task id.
@@ -77,7 +77,7 @@ pub struct View {
 
 impl View {
     /// The phase, `silent` when it did not answer, `gone` when there is no process.
-    pub fn phase(&self) -> &str {
+    pub(crate) fn phase(&self) -> &str {
         match (&self.status, self.running, self.paused) {
             (_, false, _) => "gone",
             (_, _, true) => "paused",
@@ -87,26 +87,26 @@ impl View {
     }
 
     /// Whether it calls itself member or ready.
-    pub fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         self.status
             .as_ref()
             .is_some_and(|status| status.phase == "member" || status.ready)
     }
 
     /// Whether its Qdrant is a voter of a formed generation.
-    pub fn votes(&self) -> bool {
+    pub(crate) fn votes(&self) -> bool {
         self.formed.is_some() && self.raft.as_ref().is_some_and(|raft| raft.is_voter)
     }
 
     /// Whether it calls itself ready.
-    pub fn ready(&self) -> bool {
+    pub(crate) fn ready(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.ready)
     }
 }
 
 /// All tasks at one moment.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Seconds since the start of the run, when the questions were sent.
     pub at: f64,
     /// Every task there ever was, oldest first.
@@ -115,12 +115,12 @@ pub struct Sample {
 
 impl Sample {
     /// Tasks whose process runs.
-    pub fn running(&self) -> impl Iterator<Item = &View> {
+    pub(crate) fn running(&self) -> impl Iterator<Item = &View> {
         self.views.iter().filter(|view| view.running)
     }
 
     /// One line for each running task: what a failed wait shows.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let line = |view: &View| {
             let reason = view
                 .status

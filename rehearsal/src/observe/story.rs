@@ -11,7 +11,7 @@ use crate::timeline::{Kind, Timeline};
 
 /// A task in one phase.
 #[derive(Debug, Clone, Serialize)]
-pub struct Span {
+pub(crate) struct Span {
     /// Seconds since the start of the run.
     pub from: f64,
     /// End; the time of the last look while it lasts.
@@ -26,7 +26,7 @@ pub struct Span {
 
 /// First times, in seconds since the start of the run.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Milestones {
+pub(crate) struct Milestones {
     /// First answer of the control port.
     pub answered: Option<f64>,
     /// Its Qdrant answers.
@@ -41,7 +41,7 @@ pub struct Milestones {
 
 /// What is remembered of one task.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct TaskStory {
+pub(crate) struct TaskStory {
     /// Its zone letter.
     pub zone: String,
     /// Its address.
@@ -56,7 +56,7 @@ pub struct TaskStory {
 
 /// A leader seen by most, or a generation that serves, from a time on.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Mark<T> {
+pub(crate) struct Mark<T> {
     /// Seconds since the start of the run.
     pub at: f64,
     /// What it is.
@@ -65,7 +65,7 @@ pub struct Mark<T> {
 
 /// Everything.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Story {
+pub(crate) struct Story {
     /// By task number.
     pub tasks: BTreeMap<usize, TaskStory>,
     /// Changes of the leader: task number, or none.
@@ -86,7 +86,7 @@ pub struct Story {
 
 impl Story {
     /// Adds one sample and the log lines that came with it, and tells the timeline what is new.
-    pub fn add(&mut self, sample: &Sample, lines: &[Line], timeline: &Timeline) {
+    pub(crate) fn add(&mut self, sample: &Sample, lines: &[Line], timeline: &Timeline) {
         self.looks += 1;
         self.end = sample.at;
         let mut changes: BTreeMap<(String, String), Vec<usize>> = BTreeMap::new();
@@ -217,7 +217,7 @@ fn mark<T: PartialEq + Default>(marks: &mut Vec<Mark<T>>, at: f64, what: T) -> b
 }
 
 /// The running task that most running Qdrants name as their leader.
-pub fn leader(sample: &Sample) -> Option<usize> {
+pub(crate) fn leader(sample: &Sample) -> Option<usize> {
     let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
     for raft in sample
         .running()

@@ -19,7 +19,7 @@ use crate::verdict::copies::Watch;
 
 /// What a scenario has done to tasks, and what that did.
 #[derive(Debug, Default)]
-pub struct Harm {
+pub(crate) struct Harm {
     /// Tasks that were killed, or paused and are not repaired yet.
     pub tasks: BTreeSet<usize>,
     /// Copies on living tasks that Qdrant itself took out of service, over all views.
@@ -35,7 +35,7 @@ pub struct Harm {
 }
 
 /// The watcher of one run.
-pub struct Watcher {
+pub(crate) struct Watcher {
     latest: watch::Receiver<Arc<Look>>,
     harm: Arc<Mutex<Harm>>,
     _looks: AbortOnDropHandle<()>,
@@ -46,7 +46,7 @@ impl Watcher {
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
-    pub fn start(ecs: Arc<Ecs>, timeline: Arc<Timeline>, judge: Arc<Judge>) -> Result<Self> {
+    pub(crate) fn start(ecs: Arc<Ecs>, timeline: Arc<Timeline>, judge: Arc<Judge>) -> Result<Self> {
         let client = ask::client().context("build the watcher's client")?;
         let (publish, latest) = watch::channel(Arc::new(Look::default()));
         let harm = Arc::new(Mutex::new(Harm::default()));
@@ -108,50 +108,50 @@ impl Watcher {
     }
 
     /// A receiver of looks.
-    pub fn looks(&self) -> watch::Receiver<Arc<Look>> {
+    pub(crate) fn looks(&self) -> watch::Receiver<Arc<Look>> {
         self.latest.clone()
     }
 
     /// The newest look.
-    pub fn latest(&self) -> Arc<Look> {
+    pub(crate) fn latest(&self) -> Arc<Look> {
         self.latest.borrow().clone()
     }
 
     /// Notes that a task is about to be harmed.
-    pub fn harm(&self, task: usize) {
+    pub(crate) fn harm(&self, task: usize) {
         lock(&self.harm).tasks.insert(task);
     }
 
     /// From now on every shard must have so many copies on living tasks, less those on tasks that the
     /// scenario harms.
-    pub fn require(&self, least: Option<usize>) {
+    pub(crate) fn require(&self, least: Option<usize>) {
         lock(&self.harm).least = least;
     }
 
     /// Seconds so far during which a copy was on its way.
-    pub fn transferring(&self) -> f64 {
+    pub(crate) fn transferring(&self) -> f64 {
         lock(&self.harm).transferring
     }
 
     /// Everything is about to be lost: until that is repaired no copy counts.
-    pub fn lost(&self) {
+    pub(crate) fn lost(&self) {
         lock(&self.harm).lost = true;
     }
 
     /// Nothing is promised of this collection: a restore makes it.
-    pub fn unpromised(&self, collection: &str) {
+    pub(crate) fn unpromised(&self, collection: &str) {
         lock(&self.harm).unpromised.insert(collection.to_owned());
     }
 
     /// What was harmed is repaired: from now on the copies of these tasks count again.
-    pub fn repaired(&self) {
+    pub(crate) fn repaired(&self) {
         let mut harm = lock(&self.harm);
         harm.tasks.clear();
         harm.lost = false;
     }
 
     /// Copies on living tasks that Qdrant took out of service, over all views.
-    pub fn deactivated(&self) -> usize {
+    pub(crate) fn deactivated(&self) -> usize {
         lock(&self.harm).deactivated
     }
 }

@@ -11,7 +11,7 @@ use crate::world::repair::RepairFigures;
 
 /// Figures of one case; times in seconds.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Figures {
+pub(crate) struct Figures {
     /// First launch until every task of the first formation is a voter.
     pub all_voters_s: Option<f64>,
     /// First launch until every task of the first formation is ready.
@@ -36,7 +36,7 @@ pub struct Figures {
 
 /// One replacement.
 #[derive(Debug, Clone, Serialize)]
-pub struct Replacement {
+pub(crate) struct Replacement {
     /// Task number.
     pub task: usize,
     /// From its launch to its vote.
@@ -46,7 +46,7 @@ pub struct Replacement {
 }
 
 /// Figures of a world that has ended.
-pub fn figures(world: &World, story: &Story) -> Figures {
+pub(crate) fn figures(world: &World, story: &Story) -> Figures {
     let tasks = world.ecs.tasks();
     let launched: BTreeMap<usize, f64> = tasks
         .iter()
@@ -87,7 +87,7 @@ pub fn figures(world: &World, story: &Story) -> Figures {
 
 /// Median and extremes.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Spread {
+pub(crate) struct Spread {
     /// How many.
     pub count: usize,
     /// Smallest.
@@ -100,7 +100,7 @@ pub struct Spread {
 
 impl Spread {
     /// Of these values; `None` when there is none.
-    pub fn of(mut values: Vec<f64>) -> Option<Self> {
+    pub(crate) fn of(mut values: Vec<f64>) -> Option<Self> {
         values.sort_by(f64::total_cmp);
         let (min, max) = (*values.first()?, *values.last()?);
         let middle = values.len() / 2;

@@ -9,7 +9,7 @@ use crate::run::{CaseReport, Outcome};
 use crate::timeline::Kind;
 
 /// A whole page.
-pub fn page(report: &Report) -> String {
+pub(crate) fn page(report: &Report) -> String {
     let pass = report.verdict == "verdict: pass";
     let skipped = report.verdict.starts_with("verdict: skipped");
     let class = if pass {
@@ -44,7 +44,7 @@ pub fn page(report: &Report) -> String {
 }
 
 /// Makes text safe between tags and in attributes.
-pub fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")

@@ -1,8 +1,8 @@
 //! What a command leaves behind: figures, a JSON file, a page, the last line.
 //! Owns: the shape of a report. Must not: run or judge anything.
 
-pub mod figures;
-pub mod html;
+pub(crate) mod figures;
+pub(crate) mod html;
 mod svg;
 
 use serde::Serialize;
@@ -30,7 +30,7 @@ const PHASES: [&str; 11] = [
 
 /// Everything, as `--json` writes it.
 #[derive(Debug, Clone, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     /// Version of this shape.
     pub format: u32,
     /// What was asked for.
@@ -57,7 +57,7 @@ pub struct Report {
 
 impl Report {
     /// Puts the cases together.
-    pub fn new(args: &Args, plan: &Plan, cases: Vec<CaseReport>) -> Self {
+    pub(crate) fn new(args: &Args, plan: &Plan, cases: Vec<CaseReport>) -> Self {
         let all = |pick: fn(&CaseReport) -> Option<f64>| {
             Spread::of(cases.iter().filter_map(pick).collect())
         };
@@ -78,7 +78,7 @@ impl Report {
     }
 
     /// Prints one line for each case and the figures.
-    pub fn print(&self) {
+    pub(crate) fn print(&self) {
         println!();
         if self.cases.iter().all(|case| case.repetition == 1) {
             for case in &self.cases {

@@ -17,7 +17,7 @@ const GAP: f64 = 7.0;
 const TOP: f64 = 78.0;
 
 /// Draws it.
-pub fn draw(case: &CaseReport) -> String {
+pub(crate) fn draw(case: &CaseReport) -> String {
     let end = case.story.end.max(0.5);
     let x = |at: f64| LEFT + (at / end).clamp(0.0, 1.0) * (WIDTH - LEFT - RIGHT);
     let lanes: Vec<_> = case.story.tasks.iter().collect();

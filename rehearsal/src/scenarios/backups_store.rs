@@ -17,7 +17,7 @@ use crate::observe::sample::{Sample, View};
 use crate::world::backups::{self, Backup};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "backups-store",
     about: "the store of the backups is full, hangs, is slow, read-only; a source dies in mid-stream",
     cases: &[

@@ -18,7 +18,7 @@ use crate::world::API_KEY;
 use crate::world::balancer::Balancer;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "balancer",
     about: "every task is replaced behind a load balancer that repeats nothing: no request fails",
     cases: &[Case {

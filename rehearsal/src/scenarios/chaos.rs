@@ -21,7 +21,7 @@ use crate::ecs::cut::Cut;
 use crate::efs::Efs;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "chaos",
     about: "random faults under contended writes, schema changes and snapshots; all replicas checked after each",
     cases: &[Case {

@@ -8,7 +8,7 @@ use super::prelude::*;
 use super::repairing::{Wanted, begin, end, setup};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "collections-uneven",
     about: "collections created at odd moments: all copies in their zones at rest",
     cases: &[Case {

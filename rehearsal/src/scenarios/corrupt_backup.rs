@@ -13,7 +13,7 @@ use crate::world::damage::Damage;
 use crate::world::points::Points;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "corrupt-backup",
     about: "backups are damaged in the store: verification finds it, and a restore takes the one that is good",
     cases: &[Case {

@@ -13,7 +13,7 @@ use crate::efs::Fault;
 use crate::world::backups::{self, Backup};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "daily-shutdown",
     about: "the only task is stopped and an empty one started, again and again: nothing is lost",
     cases: &[

@@ -14,7 +14,7 @@ use crate::world::absence::Away;
 use crate::world::{API_KEY, backups};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "deployments",
     about: "a forced deployment, a retirement, a slow scale-in, a key rotation and a frozen task all end without a loss",
     cases: &[

@@ -20,7 +20,7 @@ use crate::world::points::ledger::Write;
 use crate::world::points::rest::Rest;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "diverged",
     about: "replicas differ in their clocks or points: that is found and repaired, or an alarm names the points",
     cases: &[

@@ -9,7 +9,7 @@ use super::prelude::*;
 use crate::direct::{Direct, Weight};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "early-writes",
     about: "a client writes while everything is restored: what is acknowledged stays",
     cases: &[Case {

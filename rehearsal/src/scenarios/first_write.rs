@@ -8,7 +8,7 @@ use super::prelude::*;
 use crate::direct::{Direct, Weight};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "first-write",
     about: "a restored shard is written to for the first time while it is copied: both copies have the point",
     cases: &[Case {

@@ -11,7 +11,7 @@ use crate::direct::{Direct, Weight};
 use crate::world::API_KEY;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "increments",
     about: "a backup after each kind of change reads little, and restic and curl bring back every point",
     cases: &[

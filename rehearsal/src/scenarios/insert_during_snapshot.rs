@@ -19,7 +19,7 @@ use crate::direct::{Direct, Weight};
 use crate::world::backups::{self, Backup};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "insert-during-snapshot",
     about: "a backup taken under inserts is an exact prefix of what was acknowledged; a collection snapshot only when patched",
     cases: &[

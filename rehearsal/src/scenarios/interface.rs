@@ -15,7 +15,7 @@ use super::restore_beside::{asked, finished, under};
 use crate::observe::ask;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "interface",
     about: "routes, stored records, metrics and alarms keep their names and types",
     cases: &[Case {

@@ -4,7 +4,7 @@
 use super::prelude::*;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "key-rotated",
     about: "newcomers have another API key: they wait and say so, and nobody founds",
     cases: &[Case {

@@ -18,7 +18,7 @@ use crate::world::points::rest::Target;
 use crate::world::restores;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "lose-everything",
     about: "all tasks die at once: the newest backup comes back by itself before anybody is served",
     cases: &[

@@ -7,7 +7,7 @@ use super::repairing::{COLLECTION, USUAL, Wanted, end, kill_and_repair, setup, w
 use crate::world::repair::NewCollection;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "low-factor",
     about: "collections that ask for nothing, or for one copy, get three, and outlive a death",
     cases: &[Case {

@@ -129,7 +129,7 @@ mod prelude {
 }
 
 /// Every scenario; the first is what runs without an argument.
-pub const ALL: &[&Scenario] = &[
+pub(crate) const ALL: &[&Scenario] = &[
     &bootstrap::FIRST_LIGHT,
     &bootstrap::COLD_START,
     &bootstrap::STAGGER,

@@ -8,7 +8,7 @@ use crate::ecs::cut::Cut;
 use crate::ecs::task::Pause;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "partition",
     about: "two members are cut off until they are removed: they come back as new peers",
     cases: &[

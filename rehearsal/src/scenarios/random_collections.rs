@@ -12,7 +12,7 @@ use super::prelude::*;
 use crate::direct::Direct;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "random-collections",
     about: "collections with random settings and indexes are the same after a total loss",
     cases: &[Case {

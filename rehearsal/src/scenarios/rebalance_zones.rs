@@ -9,7 +9,7 @@ use super::repairing::end;
 use super::rolling::{begin, setup};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "rebalance-zones",
     about: "a zone was away; ECS levels its tasks when it is back, and copies follow",
     cases: &[Case {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::prelude::*;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "records-swept",
     about: "the records of killed tasks leave the store, those of the living stay",
     cases: &[Case {

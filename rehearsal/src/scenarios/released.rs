@@ -16,7 +16,7 @@ use crate::world::backups::{self, Backup};
 use crate::world::points::Points;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "released",
     about: "from the released version of the entrypoint to this one and back, each with a backup of the other",
     cases: &[

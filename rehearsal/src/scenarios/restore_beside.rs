@@ -15,7 +15,7 @@ use crate::world::backups::{self, Backup};
 use crate::world::restores;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-beside",
     about: "a collection comes back out of a backup beside what is served, under writes",
     cases: &[

@@ -13,7 +13,7 @@ use super::restore_beside::at_work;
 use crate::observe::sample::View;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-interrupted",
     about: "founder, controllers and members die at each step of a restore of everything: it ends all the same",
     cases: &[

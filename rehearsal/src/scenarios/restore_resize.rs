@@ -5,7 +5,7 @@ use super::prelude::*;
 use super::repairing::begin;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-resize",
     about: "all tasks die at once, and another number of them is wanted: everything comes back",
     cases: &[

@@ -11,7 +11,7 @@ use super::restore_beside::{
 use entrypoint::backup::restore_request::Ask;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-under-writers",
     about: "a collection is replaced by what is restored of it, by alias or by name, under writes",
     cases: &[

@@ -15,7 +15,7 @@ use crate::world::absence::Away;
 use crate::world::points::TURNOVER;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "returns",
     about: "frozen or cut off until their copies are elsewhere, tasks come back and take writes at once",
     cases: &[

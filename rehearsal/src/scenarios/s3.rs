@@ -14,7 +14,7 @@ use crate::observe::sample::{Sample, View};
 use crate::world::points::Points;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "s3",
     about: "the store is a bucket of an S3 server: founding, backups, no answer from it, total loss",
     cases: &[

@@ -7,7 +7,7 @@ use super::repairing::{Wanted, begin_with, end_unnoticed};
 use super::rolling::{setup, setup_blind};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "scale-6-9-6",
     about: "half as many tasks again, and back: copies spread over all, and nothing is lost",
     cases: &[

@@ -11,7 +11,7 @@ use crate::ecs::cut::Cut;
 use crate::ecs::{agent, api};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "scale-to-zero",
     about: "no task is wanted any more, and later they are: all end cleanly, nothing is lost",
     cases: &[

@@ -9,7 +9,7 @@ use super::repairing::{USUAL, begin, end, follower, setup_of_several};
 use crate::world::backups::{self, Backup};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "backups",
     about: "backups are made by the clock under writes, are complete, and go again; the controller dies in one",
     cases: &[

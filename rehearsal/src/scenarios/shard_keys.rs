@@ -9,7 +9,7 @@ use crate::world::points::rest::Target;
 use crate::world::points::{LIGHT, Points};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "shard-keys",
     about: "custom sharding: keys created at any time get their copies, one in each zone",
     cases: &[Case {

@@ -22,7 +22,7 @@ use super::prelude::*;
 use crate::direct::{Direct, Weight};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "shared-snapshots",
     about: "Qdrant's own snapshots in one directory of all tasks: no start takes from another, no names collide",
     cases: &[

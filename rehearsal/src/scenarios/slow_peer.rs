@@ -5,7 +5,7 @@ use super::prelude::*;
 use super::repairing::{begin, end, followers, setup};
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "slow-peer",
     about: "a member stands still for less than the gone time-out: it is not removed",
     cases: &[Case {

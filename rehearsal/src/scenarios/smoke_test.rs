@@ -16,7 +16,7 @@ use crate::world::API_KEY;
 use crate::world::balancer::Balancer;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "smoke-test",
     about: "the script that users run against a new stack passes, and fails with a wrong key",
     cases: &[Case {

@@ -11,7 +11,7 @@ use crate::direct::Direct;
 use crate::observe::sample::Sample;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "tenants",
     about: "a backup and a repair while a tenant is promoted; quotas and the factor of a key are restored",
     cases: &[

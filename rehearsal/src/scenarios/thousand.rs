@@ -7,7 +7,7 @@ use super::repairing::{Points, begin, end, setup};
 use crate::ecs::process;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "thousand",
     about: "one replacement after the other (--times): nothing is lost and nothing grows",
     cases: &[Case {

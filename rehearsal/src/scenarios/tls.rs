@@ -21,7 +21,7 @@ use super::rolling;
 use crate::ecs::Change;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "tls",
     about: "peers, and then everybody, speak TLS with certificates that the tasks make",
     cases: &[

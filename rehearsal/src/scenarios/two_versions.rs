@@ -25,7 +25,7 @@ use crate::world::deletions::Deletions;
 use crate::world::points::TURNOVER;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "two-versions",
     about: "a newer Qdrant is rolled out and taken back, and each restores a backup of the other",
     cases: &[
@@ -105,7 +105,7 @@ async fn there_and_back(world: &World) -> Result<(), Failure> {
     let carried = Carried::watch(world, COLLECTION)?;
     world.ecs.roll_out(old);
     rolled(world, &points, old, "the older Qdrant was rolled out again").await?;
-    let shards = carried.to_older()?;
+    let shards = carried.sent_to_older()?;
     world.step(format!(
         "{shards} shards went to the older Qdrant, point by point"
     ));

@@ -23,7 +23,7 @@ macro_rules! cases {
 }
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "unhealthy",
     about: "one Qdrant restarts with a damaged file or in recovery mode: it is restarted or rebuilt",
     cases: cases![

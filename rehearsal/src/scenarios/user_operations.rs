@@ -14,7 +14,7 @@ use crate::observe::copies::Look;
 use crate::world::repair::NewCollection;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "user-operations",
     about: "a user drops a replica or creates a shard key during a transfer, or recovers a snapshot",
     cases: &[

@@ -14,7 +14,7 @@ use crate::efs::Fault;
 use crate::observe::ask;
 
 /// See the head of this file.
-pub const SCENARIO: Scenario = Scenario {
+pub(crate) const SCENARIO: Scenario = Scenario {
     name: "watched",
     about: "faults show in the metrics within seconds, and as alarms; a canary tries every node",
     cases: &[

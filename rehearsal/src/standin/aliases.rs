@@ -9,7 +9,7 @@ use super::model::Model;
 /// One step of a change, in the form of the REST API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs)] // The fields repeat the names of the REST API.
-pub enum AliasChange {
+pub(crate) enum AliasChange {
     /// Takes the name from whoever had it.
     #[serde(rename = "create_alias")]
     Create {
@@ -29,7 +29,7 @@ pub enum AliasChange {
 
 impl Model {
     /// The collection that is meant by a name.
-    pub fn real<'a>(&'a self, name: &'a str) -> &'a str {
+    pub(crate) fn real<'a>(&'a self, name: &'a str) -> &'a str {
         self.aliases.get(name).map_or(name, String::as_str)
     }
 

@@ -11,7 +11,7 @@ use super::settings::Settings;
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
-pub enum CallError {
+pub(crate) enum CallError {
     /// No connection.
     #[error("Failed to create timeout channel: {uri}")]
     Connect {
@@ -35,7 +35,7 @@ pub enum CallError {
 
 impl CallError {
     /// The error for whoever asked us: that somebody is behind is told as it is.
-    pub fn into_api(self) -> ApiError {
+    pub(crate) fn into_api(self) -> ApiError {
         match self {
             Self::Refused(why) if why.is_behind() => why,
             other => ApiError::service(other),
@@ -44,7 +44,7 @@ impl CallError {
 }
 
 /// A client with Qdrant's time-out for connections.
-pub fn new(connect: Duration) -> Result<reqwest::Client, reqwest::Error> {
+pub(crate) fn new(connect: Duration) -> Result<reqwest::Client, reqwest::Error> {
     reqwest::Client::builder()
         .connect_timeout(connect)
         .no_proxy()
@@ -52,7 +52,7 @@ pub fn new(connect: Duration) -> Result<reqwest::Client, reqwest::Error> {
 }
 
 /// Call a peer, with the client and key of this node.
-pub async fn post<T: Serialize + ?Sized, R: DeserializeOwned>(
+pub(crate) async fn post<T: Serialize + ?Sized, R: DeserializeOwned>(
     node: &Node,
     uri: &str,
     path: &str,
@@ -63,7 +63,7 @@ pub async fn post<T: Serialize + ?Sized, R: DeserializeOwned>(
 }
 
 /// Call a peer before there is a node.
-pub async fn post_with<T: Serialize + ?Sized, R: DeserializeOwned>(
+pub(crate) async fn post_with<T: Serialize + ?Sized, R: DeserializeOwned>(
     client: &reqwest::Client,
     settings: &Settings,
     uri: &str,

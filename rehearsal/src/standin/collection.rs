@@ -7,7 +7,7 @@ use super::model::{Collection, Effect, ReplicaState, Transfer, no_transfer};
 
 impl Collection {
     /// A transfer by its key.
-    pub fn transfer(&self, shard_id: u32, from: u64, to: u64) -> Option<&Transfer> {
+    pub(crate) fn transfer(&self, shard_id: u32, from: u64, to: u64) -> Option<&Transfer> {
         self.transfers
             .iter()
             .find(|t| (t.shard_id, t.from, t.to) == (shard_id, from, to))
@@ -21,7 +21,7 @@ impl Collection {
     }
 
     /// How many replicas of a shard a write must reach when some of them fail.
-    pub fn write_consistency(&self, shard_id: u32) -> usize {
+    pub(crate) fn write_consistency(&self, shard_id: u32) -> usize {
         let factor = self.params.get("write_consistency_factor");
         let factor = factor.and_then(Value::as_u64).unwrap_or(1) as usize;
         factor.min(
@@ -32,7 +32,7 @@ impl Collection {
     }
 
     /// State of one replica.
-    pub fn replica(&self, shard_id: u32, peer: u64) -> Option<ReplicaState> {
+    pub(crate) fn replica(&self, shard_id: u32, peer: u64) -> Option<ReplicaState> {
         self.shards.get(&shard_id)?.get(&peer).copied()
     }
 

@@ -10,7 +10,7 @@ use super::model::Collection;
 
 impl Collection {
     /// `config` of the description.
-    pub fn config(&self) -> Value {
+    pub(crate) fn config(&self) -> Value {
         let mut config = match &self.settings {
             Value::Object(settings) => settings.clone(),
             _ => Map::new(),
@@ -20,7 +20,7 @@ impl Collection {
     }
 
     /// The same as telemetry prints it.
-    pub fn config_with_uuid(&self) -> Value {
+    pub(crate) fn config_with_uuid(&self) -> Value {
         let mut config = self.config();
         if let Some(fields) = config.as_object_mut() {
             // In the form of Qdrant's, which are random as well.
@@ -32,17 +32,17 @@ impl Collection {
 
     /// Merges fields into the collection's own metadata; null takes one away (upstream
     /// collection/collection_ops.rs, `update_metadata`).
-    pub fn merge_metadata(&mut self, changes: &Value) {
+    pub(crate) fn merge_metadata(&mut self, changes: &Value) {
         self.merge("metadata", changes);
     }
 
     /// Change some fields of strict mode.
-    pub fn set_limits(&mut self, changes: &Value) {
+    pub(crate) fn set_limits(&mut self, changes: &Value) {
         self.merge("strict_mode_config", changes);
     }
 
     /// What strict mode says of this, while it is enabled.
-    pub fn limit(&self, name: &str) -> Option<&Value> {
+    pub(crate) fn limit(&self, name: &str) -> Option<&Value> {
         let limits = self.settings.get("strict_mode_config")?;
         let enabled = limits.get("enabled") == Some(&Value::Bool(true));
         limits.get(name).filter(|_| enabled)
@@ -67,7 +67,7 @@ impl Collection {
 }
 
 /// Everything of `config` but `params`.
-pub fn settings(request: &Value) -> Result<Value, ApiError> {
+pub(crate) fn settings(request: &Value) -> Result<Value, ApiError> {
     let hnsw = section(request, &["hnsw_config"])?;
     let optimizers = section(request, &["optimizers_config", "optimizer_config"])?;
     let wal = section(request, &["wal_config"])?;
@@ -113,7 +113,7 @@ pub fn settings(request: &Value) -> Result<Value, ApiError> {
 }
 
 /// What of `params` is printed as it was asked for.
-pub fn as_given(request: &Value, params: &mut Map<String, Value>) -> Result<(), ApiError> {
+pub(crate) fn as_given(request: &Value, params: &mut Map<String, Value>) -> Result<(), ApiError> {
     let vectors = section(request, &["vectors"])?.cloned();
     params.insert("vectors".into(), Value::Object(vectors.unwrap_or_default()));
     for name in ["sparse_vectors", "payload"] {

@@ -14,7 +14,7 @@ use super::raft::message::Entry;
 
 /// `state` of `raft_state.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct RaftState {
+pub(crate) struct RaftState {
     /// Term, vote, commit.
     pub hard_state: HardState,
     /// Configuration as applied.
@@ -24,7 +24,7 @@ pub struct RaftState {
 /// Raft's hard state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs)] // Raft's own names.
-pub struct HardState {
+pub(crate) struct HardState {
     pub term: u64,
     pub vote: u64,
     pub commit: u64,
@@ -33,7 +33,7 @@ pub struct HardState {
 /// Raft's configuration; the joint fields are always empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[allow(missing_docs)] // Raft's own names.
-pub struct ConfState {
+pub(crate) struct ConfState {
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
     #[serde(default)]
@@ -46,7 +46,7 @@ pub struct ConfState {
 
 /// `raft_state.json` (upstream consensus/persistent.rs:30-57).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Persistent {
+pub(crate) struct Persistent {
     /// Raft's state.
     pub state: RaftState,
     /// Always zero here: the log is kept from its first entry on.
@@ -71,14 +71,14 @@ pub struct Persistent {
 
 /// The storage directory.
 #[derive(Debug)]
-pub struct Disk {
+pub(crate) struct Disk {
     root: PathBuf,
     log: Option<File>,
 }
 
 impl Persistent {
     /// Index of the last entry that was applied.
-    pub fn applied(&self) -> u64 {
+    pub(crate) fn applied(&self) -> u64 {
         let first = self.apply_progress_queue.get(0).and_then(Value::as_u64);
         first.map_or(0, |first| first.saturating_sub(1))
     }
@@ -87,7 +87,7 @@ impl Persistent {
 impl Disk {
     /// Open a storage directory, creating it and a fresh peer id when it is empty
     /// (`peer_id`, or a random one).
-    pub fn open(root: &Path, peer_id: Option<u64>) -> io::Result<(Self, Persistent)> {
+    pub(crate) fn open(root: &Path, peer_id: Option<u64>) -> io::Result<(Self, Persistent)> {
         fs::create_dir_all(root.join("collections_meta_wal"))?;
         let disk = Self {
             root: root.to_owned(),
@@ -116,12 +116,12 @@ impl Disk {
     }
 
     /// Replace `raft_state.json` as a whole.
-    pub fn save(&self, state: &Persistent) -> io::Result<()> {
+    pub(crate) fn save(&self, state: &Persistent) -> io::Result<()> {
         replace(&self.state_path(), &serde_json::to_vec(state)?)
     }
 
     /// Read the log. A last line that was cut off by a kill was never acknowledged: it is dropped.
-    pub fn load_log(&self) -> io::Result<Vec<Entry>> {
+    pub(crate) fn load_log(&self) -> io::Result<Vec<Entry>> {
         let Ok(text) = fs::read_to_string(self.log_path()) else {
             return Ok(Vec::new());
         };
@@ -139,7 +139,7 @@ impl Disk {
     }
 
     /// Write the log from index `first` on; what the file held from there on is replaced.
-    pub fn save_log(&mut self, log: &[Entry], first: u64, held: u64) -> io::Result<()> {
+    pub(crate) fn save_log(&mut self, log: &[Entry], first: u64, held: u64) -> io::Result<()> {
         if first <= held {
             self.log = None;
             return self.rewrite(log);
@@ -163,7 +163,7 @@ impl Disk {
 
     /// What a peer that was re-initialised to join another cluster held before: Qdrant keeps that
     /// beside the points of each collection.
-    pub fn load_held(&self) -> io::Result<BTreeMap<String, Collection>> {
+    pub(crate) fn load_held(&self) -> io::Result<BTreeMap<String, Collection>> {
         match fs::read(self.held_path()) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
             Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
@@ -172,7 +172,7 @@ impl Disk {
     }
 
     /// Replace what `load_held` gives.
-    pub fn save_held(&self, held: &BTreeMap<String, Collection>) -> io::Result<()> {
+    pub(crate) fn save_held(&self, held: &BTreeMap<String, Collection>) -> io::Result<()> {
         replace(&self.held_path(), &serde_json::to_vec(held)?)
     }
 
@@ -181,12 +181,12 @@ impl Disk {
     }
 
     /// Directory of one collection.
-    pub fn collection_path(root: &Path, collection: &str) -> PathBuf {
+    pub(crate) fn collection_path(root: &Path, collection: &str) -> PathBuf {
         root.join("collections").join(collection)
     }
 
     /// Directory of the points of one shard.
-    pub fn shard_path(root: &Path, collection: &str, shard_id: u32) -> PathBuf {
+    pub(crate) fn shard_path(root: &Path, collection: &str, shard_id: u32) -> PathBuf {
         Self::collection_path(root, collection).join(shard_id.to_string())
     }
 }

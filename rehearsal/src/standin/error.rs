@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// An error with the HTTP status it is answered with.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ApiError {
+pub(crate) struct ApiError {
     /// HTTP status.
     pub status: u16,
     /// The text after `status.error`.
@@ -22,42 +22,42 @@ impl ApiError {
     }
 
     /// 400, the request contradicts the state.
-    pub fn bad_request(why: impl fmt::Display) -> Self {
+    pub(crate) fn bad_request(why: impl fmt::Display) -> Self {
         Self::new(400, "Bad request", why)
     }
 
     /// 400, a value is wrong.
-    pub fn bad_input(why: impl fmt::Display) -> Self {
+    pub(crate) fn bad_input(why: impl fmt::Display) -> Self {
         Self::new(400, "Wrong input", why)
     }
 
     /// 404.
-    pub fn not_found(why: impl fmt::Display) -> Self {
+    pub(crate) fn not_found(why: impl fmt::Display) -> Self {
         Self::new(404, "Not found", why)
     }
 
     /// 408.
-    pub fn timeout(why: impl fmt::Display) -> Self {
+    pub(crate) fn timeout(why: impl fmt::Display) -> Self {
         Self::new(408, "Timeout", why)
     }
 
     /// 409.
-    pub fn conflict(why: impl fmt::Display) -> Self {
+    pub(crate) fn conflict(why: impl fmt::Display) -> Self {
         Self::new(409, "Wrong input", why)
     }
 
     /// 412, who asks has to read more of the log first.
-    pub fn behind(why: impl fmt::Display) -> Self {
+    pub(crate) fn behind(why: impl fmt::Display) -> Self {
         Self::new(412, "Behind", why)
     }
 
     /// Whether it is [`ApiError::behind`].
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.status == 412
     }
 
     /// 500.
-    pub fn service(why: impl fmt::Display) -> Self {
+    pub(crate) fn service(why: impl fmt::Display) -> Self {
         Self::new(500, "Service internal error", why)
     }
 }

@@ -10,17 +10,17 @@ type Shard = (String, u32);
 
 /// The entry, by shard, by which a replica last became Active.
 #[derive(Debug, Default)]
-pub struct Fences(HashMap<Shard, u64>);
+pub(crate) struct Fences(HashMap<Shard, u64>);
 
 impl Fences {
     /// What a sender must have applied at least.
-    pub fn least(&self, collection: &str, shard_id: u32) -> u64 {
+    pub(crate) fn least(&self, collection: &str, shard_id: u32) -> u64 {
         let least = self.0.get(&(collection.to_owned(), shard_id));
         least.copied().unwrap_or(0)
     }
 
     /// Note what an entry has changed.
-    pub fn note(&mut self, index: u64, before: Option<Holders>, after: Option<Holders>) {
+    pub(crate) fn note(&mut self, index: u64, before: Option<Holders>, after: Option<Holders>) {
         if let (Some(before), Some(after)) = (before, after)
             && !after.peers.is_subset(&before.peers)
         {
@@ -30,14 +30,14 @@ impl Fences {
 }
 
 /// The peers whose replicas of a shard are complete: Active, or new and empty as all others.
-pub struct Holders {
+pub(crate) struct Holders {
     shard: Shard,
     peers: BTreeSet<u64>,
 }
 
 impl Holders {
     /// Those of the shard that an operation is about, if it can add any.
-    pub fn of(op: &Op, model: &Model) -> Option<Self> {
+    pub(crate) fn of(op: &Op, model: &Model) -> Option<Self> {
         let (collection, shard_id) = match op {
             Op::SetReplica {
                 collection,

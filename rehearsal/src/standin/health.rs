@@ -18,7 +18,7 @@ const POLL_WAIT: Duration = Duration::from_millis(500);
 
 /// The latch.
 #[derive(Debug, Default)]
-pub struct Health {
+pub(crate) struct Health {
     ready: AtomicBool,
     became_ready: Notify,
     polled: Notify,
@@ -26,7 +26,7 @@ pub struct Health {
 
 impl Health {
     /// Start at "not ready"; `joined` when this process has just joined a cluster.
-    pub fn spawn(node: &Arc<Node>, joined: bool) -> Arc<Self> {
+    pub(crate) fn spawn(node: &Arc<Node>, joined: bool) -> Arc<Self> {
         let health = Arc::new(Self::default());
         let (node, task) = (Arc::clone(node), Arc::clone(&health));
         tokio::spawn(async move {
@@ -38,7 +38,7 @@ impl Health {
     }
 
     /// Poll once; waits up to half a second for the answer to become yes.
-    pub async fn poll(&self) -> bool {
+    pub(crate) async fn poll(&self) -> bool {
         if self.ready.load(Ordering::Relaxed) {
             return true;
         }

@@ -45,7 +45,7 @@ fn fields(data_type: &str) -> Option<(&'static [&'static str], Value)> {
 }
 
 /// `field_schema` as it is kept: a type, or an object with one.
-pub fn schema(given: &Value) -> Result<Value, ApiError> {
+pub(crate) fn schema(given: &Value) -> Result<Value, ApiError> {
     let read = match given {
         Value::String(data_type) => fields(data_type).map(|_| given.clone()),
         Value::Object(params) => with_params(params),
@@ -77,7 +77,11 @@ fn with_params(given: &Map<String, Value>) -> Option<Value> {
 }
 
 /// An index as the description of its collection shows it.
-pub fn shown<'a>(field: &str, schema: &Value, points: impl Iterator<Item = &'a Value>) -> Value {
+pub(crate) fn shown<'a>(
+    field: &str,
+    schema: &Value,
+    points: impl Iterator<Item = &'a Value>,
+) -> Value {
     let data_type = schema.get("type").unwrap_or(schema);
     let path = path(field).unwrap_or_default();
     let has = |point: &&Value| {
@@ -111,7 +115,7 @@ fn fits(data_type: &str, value: &Value) -> bool {
 
 /// The keys of a path such as `a.b` or `"a b".c`; none when it is no path. Places in arrays are not
 /// modelled.
-pub fn path(field: &str) -> Option<Vec<String>> {
+pub(crate) fn path(field: &str) -> Option<Vec<String>> {
     let mut keys = Vec::new();
     let mut rest = field;
     loop {

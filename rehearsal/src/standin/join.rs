@@ -24,20 +24,20 @@ const RECOVER_TRIES: u64 = 3;
 
 /// A newcomer's request.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct JoinRequest {
+pub(crate) struct JoinRequest {
     id: u64,
     uri: String,
 }
 
 /// The address book it gets.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct JoinReply {
+pub(crate) struct JoinReply {
     all_peers: BTreeMap<u64, String>,
     first_peer_id: u64,
 }
 
 /// Bring the disk to where consensus can start. Asks the bootstrap peer once, without retry.
-pub async fn prepare(
+pub(crate) async fn prepare(
     settings: &Settings,
     client: &reqwest::Client,
     disk: &mut Disk,
@@ -124,7 +124,7 @@ async fn move_address(
 }
 
 /// Take a newcomer in: one that holds the same address without replicas goes first.
-pub async fn admit(node: &Arc<Node>, request: JoinRequest) -> Result<JoinReply, ApiError> {
+pub(crate) async fn admit(node: &Arc<Node>, request: JoinRequest) -> Result<JoinReply, ApiError> {
     let JoinRequest { id, uri } = request;
     let holder = node.read(|inner| {
         let old = inner

@@ -11,7 +11,7 @@ use super::model::{Collection, Effect, ReplicaState};
 /// A key as the user gave it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum ShardKey {
+pub(crate) enum ShardKey {
     /// A word.
     Keyword(String),
     /// A number.
@@ -31,7 +31,7 @@ impl fmt::Display for ShardKey {
 /// upon, is not modelled.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(untagged)]
-pub enum Selector {
+pub(crate) enum Selector {
     /// One key.
     One(ShardKey),
     /// Each of these.
@@ -40,7 +40,7 @@ pub enum Selector {
 
 impl Selector {
     /// The keys that are named.
-    pub fn keys(&self) -> &[ShardKey] {
+    pub(crate) fn keys(&self) -> &[ShardKey] {
         match self {
             Self::One(key) => std::slice::from_ref(key),
             Self::Many(keys) => keys,
@@ -50,7 +50,7 @@ impl Selector {
 
 impl Collection {
     /// Whether its shards belong to keys.
-    pub fn is_custom(&self) -> bool {
+    pub(crate) fn is_custom(&self) -> bool {
         let method = self.params.get("sharding_method");
         method.and_then(|method| method.as_str()) == Some("custom")
     }
@@ -61,7 +61,7 @@ impl Collection {
     }
 
     /// The shards among which a write with this key is spread.
-    pub fn ring(&self, key: Option<&ShardKey>) -> Result<Vec<u32>, ApiError> {
+    pub(crate) fn ring(&self, key: Option<&ShardKey>) -> Result<Vec<u32>, ApiError> {
         let Some(key) = key else {
             return match self.is_custom() {
                 false => Ok(self.shards.keys().copied().collect()),
@@ -78,7 +78,7 @@ impl Collection {
 
     /// The shards that a read asks. Without a key those of a custom collection that nobody can
     /// answer for are left out in silence.
-    pub fn read_from(&self, keys: Option<&Selector>) -> Result<Vec<u32>, ApiError> {
+    pub(crate) fn read_from(&self, keys: Option<&Selector>) -> Result<Vec<u32>, ApiError> {
         let Some(keys) = keys else {
             let is_active = |replica: (&u64, &ReplicaState)| *replica.1 == ReplicaState::Active;
             let shards = self.shards.iter();
@@ -98,7 +98,7 @@ impl Collection {
     }
 
     /// Whether every replica of the shards of this key is Active.
-    pub fn key_is_active(&self, key: &ShardKey) -> bool {
+    pub(crate) fn key_is_active(&self, key: &ShardKey) -> bool {
         let shards = self.of_key(key);
         let replicas = shards.iter().filter_map(|id| self.shards.get(id)).flatten();
         let mut states = replicas.map(|(_, state)| *state);

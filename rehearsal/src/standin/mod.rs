@@ -36,7 +36,7 @@ use settings::Command;
 use crate::tools::STANDIN_NAME;
 
 /// The version that is claimed by a stand-in of this name: `standin-qdrant-1.18.3` pretends to be an older one.
-pub fn version_of(program: &Path) -> String {
+pub(crate) fn version_of(program: &Path) -> String {
     let name = program.file_name().and_then(|name| name.to_str());
     let named = name.and_then(|name| name.strip_prefix(STANDIN_NAME)?.strip_prefix('-'));
     format!("{}-standin", named.unwrap_or("1.19.0"))
@@ -47,10 +47,16 @@ fn version() -> String {
     version_of(Path::new(&called))
 }
 
-/// Run the stand-in with these flags (without the program's name) and this environment until it
-/// is told to stop. Exit codes are Qdrant's: 0 stopped, 1 settings, 2 flags, 101 could not join.
-pub fn main(args: impl IntoIterator<Item = String>, env: &BTreeMap<String, String>) -> ExitCode {
-    let settings = match settings::parse(args, env) {
+/// Runs this process as the stand-in, with its flags and environment, until it is told to stop.
+/// Exit codes are Qdrant's: 0 stopped, 1 settings, 2 flags, 101 could not join.
+pub fn main() -> ExitCode {
+    let args = std::env::args_os()
+        .skip(1)
+        .map(|arg| arg.to_string_lossy().into_owned());
+    let env: BTreeMap<String, String> = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect();
+    let settings = match settings::parse(args, &env) {
         Ok(Command::Run(settings)) => *settings,
         Ok(Command::Version) => {
             say(&format!("qdrant {}", version()));

@@ -14,7 +14,7 @@ use crate::standin::raft::message::ConfChange;
 
 /// State of a replica, as Qdrant spells it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReplicaState {
+pub(crate) enum ReplicaState {
     /// Complete and readable.
     Active,
     /// Missed a write; not read, not written.
@@ -29,14 +29,14 @@ pub enum ReplicaState {
 
 impl ReplicaState {
     /// Whether writes are sent to it.
-    pub fn updatable(self) -> bool {
+    pub(crate) fn updatable(self) -> bool {
         matches!(self, Self::Active | Self::Partial | Self::Initializing)
     }
 }
 
 /// A copy of a shard on its way from one peer to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Transfer {
+pub(crate) struct Transfer {
     /// Shard number.
     pub shard_id: u32,
     /// Source peer.
@@ -54,7 +54,7 @@ pub struct Transfer {
 /// A replicated operation that is no configuration change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs)] // The fields repeat the names of the REST API.
-pub enum Op {
+pub(crate) enum Op {
     /// Set (or with null: remove) a metadata key.
     SetMetadata { key: String, value: Value },
     /// Create a collection with a finished distribution.
@@ -143,7 +143,7 @@ pub enum Op {
 /// What a peer has to do itself after an operation was applied.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs)] // The fields repeat the names of the operations.
-pub enum Effect {
+pub(crate) enum Effect {
     /// The collection exists: every peer has a directory for it, also one that holds no replica, and
     /// one that is removed keeps it (upstream toc/collection_meta_ops.rs, replica_set `remove_local`
     /// clears the points alone).
@@ -167,7 +167,7 @@ pub enum Effect {
 
 /// One collection.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Collection {
+pub(crate) struct Collection {
     /// `config.params` as shown by the API.
     pub params: Value,
     /// The rest of `config`.
@@ -189,7 +189,7 @@ pub struct Collection {
 
 /// The replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Model {
+pub(crate) struct Model {
     /// Address book; URIs end with a slash.
     pub peers: BTreeMap<u64, String>,
     /// Cluster metadata.
@@ -203,7 +203,7 @@ pub struct Model {
 
 impl Model {
     /// A collection, or the error of the API.
-    pub fn collection(&self, name: &str) -> Result<&Collection, ApiError> {
+    pub(crate) fn collection(&self, name: &str) -> Result<&Collection, ApiError> {
         self.collections
             .get(name)
             .ok_or_else(|| no_collection(name))
@@ -216,7 +216,7 @@ impl Model {
     }
 
     /// What each peer has made known of itself: here as soon as it is listed.
-    pub fn known_versions(&self) -> BTreeMap<u64, Value> {
+    pub(crate) fn known_versions(&self) -> BTreeMap<u64, Value> {
         let known = self.peers.keys();
         known
             .map(|id| (*id, serde_json::json!({"version": super::version()})))
@@ -224,14 +224,14 @@ impl Model {
     }
 
     /// Whether a peer is listed with any replica.
-    pub fn peer_has_shards(&self, peer: u64) -> bool {
+    pub(crate) fn peer_has_shards(&self, peer: u64) -> bool {
         self.collections
             .values()
             .any(|c| c.shards.values().any(|r| r.contains_key(&peer)))
     }
 
     /// Applies a change of Raft's members to the address book.
-    pub fn apply_conf(&mut self, change: &ConfChange, me: u64) -> Vec<Effect> {
+    pub(crate) fn apply_conf(&mut self, change: &ConfChange, me: u64) -> Vec<Effect> {
         match change {
             ConfChange::AddLearner { id, uri } | ConfChange::AddVoter { id, uri: Some(uri) } => {
                 self.peers.insert(*id, uri.clone());
@@ -244,7 +244,7 @@ impl Model {
 
     /// Forget a peer: its replicas, its transfers, its address. If it is `me`, everybody else's
     /// address goes too.
-    pub fn remove_peer(&mut self, peer: u64, me: u64) -> Vec<Effect> {
+    pub(crate) fn remove_peer(&mut self, peer: u64, me: u64) -> Vec<Effect> {
         let mut effects = Vec::new();
         for (name, collection) in &mut self.collections {
             let related = collection
@@ -274,7 +274,7 @@ impl Model {
     }
 
     /// Apply a committed operation on peer `me`.
-    pub fn apply(&mut self, op: &Op, me: u64) -> Result<Vec<Effect>, ApiError> {
+    pub(crate) fn apply(&mut self, op: &Op, me: u64) -> Result<Vec<Effect>, ApiError> {
         match op {
             Op::SetMetadata { key, value } => {
                 if value.is_null() {
@@ -473,7 +473,7 @@ fn no_collection(name: &str) -> ApiError {
 }
 
 /// The error for a transfer that is not there.
-pub fn no_transfer(name: &str, shard_id: u32, from: u64, to: u64) -> ApiError {
+pub(crate) fn no_transfer(name: &str, shard_id: u32, from: u64, to: u64) -> ApiError {
     let what = format!("Shard transfer {from} -> {to} for collection {name}:{shard_id}");
     ApiError::not_found(format!("{what} does not exist"))
 }

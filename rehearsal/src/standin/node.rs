@@ -21,11 +21,11 @@ use super::settings::Settings;
 use super::{data, log, unpatched};
 
 /// How long a proposal may take (upstream common/defaults.rs:24).
-pub const META_OP_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const META_OP_WAIT: Duration = Duration::from_secs(10);
 
 /// Why a peer's consensus no longer runs.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Stopped {
+pub(crate) enum Stopped {
     /// It was removed from the cluster.
     Removed,
     /// An entry could not be applied.
@@ -45,7 +45,7 @@ struct Waiting {
 
 /// Everything that changes.
 #[derive(Debug)]
-pub struct Inner {
+pub(crate) struct Inner {
     /// Consensus.
     pub raft: Raft,
     /// Replicated state as applied.
@@ -82,7 +82,7 @@ pub struct Inner {
 
 /// One peer.
 #[derive(Debug)]
-pub struct Node {
+pub(crate) struct Node {
     /// Our id.
     pub id: u64,
     /// How we were started.
@@ -99,7 +99,7 @@ pub struct Node {
 
 impl Node {
     /// A peer from what its disk holds; replays what was committed.
-    pub fn new(
+    pub(crate) fn new(
         settings: Settings,
         disk: Disk,
         state: Persistent,
@@ -167,12 +167,12 @@ impl Node {
     }
 
     /// Look at the state.
-    pub fn read<R>(&self, look: impl FnOnce(&Inner) -> R) -> R {
+    pub(crate) fn read<R>(&self, look: impl FnOnce(&Inner) -> R) -> R {
         look(&self.lock())
     }
 
     /// Change the state, then persist, send and apply whatever followed from it.
-    pub fn change<R>(self: &Arc<Self>, act: impl FnOnce(&mut Inner) -> R) -> R {
+    pub(crate) fn change<R>(self: &Arc<Self>, act: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = self.lock();
         let result = act(&mut inner);
         let effects = match inner.settle(self) {
@@ -195,7 +195,7 @@ impl Node {
     }
 
     /// Propose without waiting.
-    pub fn propose(self: &Arc<Self>, payload: Payload) -> Result<(), ApiError> {
+    pub(crate) fn propose(self: &Arc<Self>, payload: Payload) -> Result<(), ApiError> {
         self.change(|inner| {
             inner.running()?;
             inner.raft.propose(payload);
@@ -205,7 +205,7 @@ impl Node {
 
     /// Propose and wait until it is applied on this peer. The same proposal already under way is
     /// joined, not repeated (upstream consensus_manager.rs:854-872).
-    pub async fn propose_and_wait(
+    pub(crate) async fn propose_and_wait(
         self: &Arc<Self>,
         payload: Payload,
         timeout: Option<Duration>,
@@ -331,7 +331,7 @@ impl Inner {
     }
 
     /// Takes the collections from the leader's Raft snapshot.
-    pub fn load_raft_snapshot(&mut self, me: u64) {
+    pub(crate) fn load_raft_snapshot(&mut self, me: u64) {
         let applied = self.raft.log().iter().take(self.raft.applied as usize);
         self.model.collections = unpatched::leaders_state(applied, me).collections;
     }

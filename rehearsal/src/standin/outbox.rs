@@ -17,14 +17,14 @@ const QUEUE: usize = 100;
 
 /// Failed deliveries to one address since the last success.
 #[derive(Clone, Debug, Serialize)]
-pub struct Failure {
+pub(crate) struct Failure {
     count: u64,
     latest_error: String,
     latest_error_timestamp: jiff::Timestamp,
 }
 
 /// Start the deliverer for a peer. It ends when the sender is dropped and its queue is empty.
-pub fn spawn(node: &Arc<Node>, to: u64) -> mpsc::Sender<(String, Message)> {
+pub(crate) fn spawn(node: &Arc<Node>, to: u64) -> mpsc::Sender<(String, Message)> {
     let (sender, mut queue) = mpsc::channel::<(String, Message)>(QUEUE);
     let node = Arc::clone(node);
     tokio::spawn(async move {

@@ -20,7 +20,7 @@ use super::{data, rest};
 type Answer<T> = Result<Json<T>, Refusal>;
 
 /// An error as a peer reads it.
-pub struct Refusal(ApiError);
+pub(crate) struct Refusal(ApiError);
 
 impl From<ApiError> for Refusal {
     fn from(error: ApiError) -> Self {
@@ -40,7 +40,7 @@ impl IntoResponse for Refusal {
 }
 
 /// The routes of the p2p port.
-pub fn router(node: Arc<Node>) -> Router {
+pub(crate) fn router(node: Arc<Node>) -> Router {
     Router::new()
         .route("/raft", post(raft))
         .route("/join", post(admit))

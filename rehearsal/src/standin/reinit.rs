@@ -17,7 +17,11 @@ use super::serve::Fatal;
 use super::settings::Settings;
 
 /// Bring the disk to where a start finds it re-initialised.
-pub fn reinit(settings: &Settings, disk: &mut Disk, state: &mut Persistent) -> Result<(), Fatal> {
+pub(crate) fn reinit(
+    settings: &Settings,
+    disk: &mut Disk,
+    state: &mut Persistent,
+) -> Result<(), Fatal> {
     let log = disk.load_log().map_err(Fatal::panic)?;
     let held = disk.load_held().map_err(Fatal::panic)?;
     let model = replay(&log, held, state);
@@ -103,7 +107,7 @@ fn join_anew(
 
 /// A peer without history proposes the collections that it holds, and calls its replicas Active
 /// whatever they were before, even when they had missed writes.
-pub async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collection>) {
+pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collection>) {
     let me = node.id;
     for (name, collection) in held {
         let own = |(id, replicas): (&u32, &BTreeMap<u64, ReplicaState>)| {

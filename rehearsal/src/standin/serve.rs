@@ -25,7 +25,7 @@ const SHUTDOWN: Duration = Duration::from_secs(30);
 
 /// Why the process ends with an error.
 #[derive(Debug)]
-pub struct Fatal {
+pub(crate) struct Fatal {
     /// Exit code.
     pub code: u8,
     /// What to print.
@@ -41,7 +41,7 @@ impl Fatal {
     }
 
     /// As a panic of Qdrant's main thread.
-    pub fn panic(why: impl std::fmt::Display) -> Self {
+    pub(crate) fn panic(why: impl std::fmt::Display) -> Self {
         let message = format!(
             "Panic occurred: Can't initialize consensus: Failed to initialize Consensus for new \
              Raft state\n\nCaused by:\n    {why}"
@@ -51,7 +51,7 @@ impl Fatal {
 }
 
 /// Serve until SIGTERM or SIGINT.
-pub async fn run(settings: Settings) -> Result<(), Fatal> {
+pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
     for directory in settings.temporary.iter().filter(|it| it.exists()) {
         let why = |why| {
             format!(

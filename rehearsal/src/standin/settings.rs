@@ -10,7 +10,7 @@ use axum::http::Uri;
 
 /// What to run.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// Our own p2p address.
     pub uri: Option<Uri>,
     /// The peer to join through; `None` founds or restarts.
@@ -63,7 +63,7 @@ pub struct Settings {
 /// `QDRANT__STORAGE__COLLECTION__…`: what collections get that are created without a number
 /// (upstream lib/segment/src/data_types/collection_defaults.rs).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CollectionDefaults {
+pub(crate) struct CollectionDefaults {
     /// Shards; as many as there are peers when unset.
     pub shards: Option<u64>,
     /// Copies of each shard.
@@ -74,7 +74,7 @@ pub struct CollectionDefaults {
 
 impl Settings {
     /// Whether a client's or peer's key is good.
-    pub fn key_accepted(&self, given: Option<&str>) -> bool {
+    pub(crate) fn key_accepted(&self, given: Option<&str>) -> bool {
         let keys = [&self.api_key, &self.alt_api_key];
         keys.into_iter()
             .flatten()
@@ -82,14 +82,14 @@ impl Settings {
     }
 
     /// Whether any key is configured.
-    pub fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         self.api_key.is_some() || self.alt_api_key.is_some()
     }
 }
 
 /// What the command line asks for.
 #[derive(Clone, Debug)]
-pub enum Command {
+pub(crate) enum Command {
     /// Print the version.
     Version,
     /// Serve.
@@ -99,7 +99,7 @@ pub enum Command {
 /// Why the command line or the environment was refused, with the exit code.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error("error: {message}")]
-pub struct Refused {
+pub(crate) struct Refused {
     /// 2 for flags (as clap), 1 for settings.
     pub code: u8,
     /// One line.
@@ -111,7 +111,7 @@ fn refuse(code: u8, message: String) -> Refused {
 }
 
 /// Read flags (without the program's name) and environment.
-pub fn parse(
+pub(crate) fn parse(
     args: impl IntoIterator<Item = String>,
     env: &BTreeMap<String, String>,
 ) -> Result<Command, Refused> {

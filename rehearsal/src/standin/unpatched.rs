@@ -5,7 +5,7 @@ use super::raft::message::{Entry, Payload};
 
 /// Whether applying this entry deadlocks on peer `me`: the source of a snapshot transfer holds the lock that
 /// a new shard key needs (upstream shards/transfer/snapshot.rs; patch `unlocked-transfers`).
-pub fn deadlocks(model: &Model, payload: &Payload, me: u64) -> bool {
+pub(crate) fn deadlocks(model: &Model, payload: &Payload, me: u64) -> bool {
     let Payload::Op(Op::CreateShardKey { collection, .. }) = payload else {
         return false;
     };
@@ -17,7 +17,7 @@ pub fn deadlocks(model: &Model, payload: &Payload, me: u64) -> bool {
 /// What a newcomer does in addition while it replays the log. It does not know the peers' versions yet, so
 /// a dropped replica aborts its peer's transfers of *all* shards (upstream `handle_replica_changes`; patch
 /// `same-layout`).
-pub fn abort_unrelated_transfers(model: &mut Model, op: &Op, me: u64) -> Vec<Effect> {
+pub(crate) fn abort_unrelated_transfers(model: &mut Model, op: &Op, me: u64) -> Vec<Effect> {
     let Op::DropReplica {
         collection: name,
         peer,
@@ -36,7 +36,7 @@ pub fn abort_unrelated_transfers(model: &mut Model, op: &Op, me: u64) -> Vec<Eff
 }
 
 /// The state that the leader has after these entries, and would send as a Raft snapshot.
-pub fn leaders_state<'e>(applied: impl Iterator<Item = &'e Entry>, me: u64) -> Model {
+pub(crate) fn leaders_state<'e>(applied: impl Iterator<Item = &'e Entry>, me: u64) -> Model {
     let mut model = Model::default();
     for entry in applied {
         match &entry.payload {

@@ -4,9 +4,9 @@
 //! Everything in the container's environment is taken as it stands, and what is not there has the product's own default:
 //! none of the short times of other rehearsals. Replaced are only the places that do not exist here (see [`PLACES`]).
 
-pub mod resolve;
-pub mod stack;
-pub mod yaml;
+pub(crate) mod resolve;
+pub(crate) mod stack;
+pub(crate) mod yaml;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +24,7 @@ use crate::ecs::rollback::Rollback;
 use crate::scenario::Setup;
 
 /// Variables whose values are places or secrets of a stack, and are the rehearsal's own instead.
-pub const PLACES: [&str; 3] = [
+pub(crate) const PLACES: [&str; 3] = [
     "ENTRYPOINT_DNS_NAME",
     "ENTRYPOINT_STORE",
     "QDRANT__SERVICE__API_KEY",
@@ -32,11 +32,11 @@ pub const PLACES: [&str; 3] = [
 /// Ports of a task; on one machine they cannot be others, for each task has an address of its own.
 const PORTS: [u64; 4] = [6333, 6334, 6335, 6336];
 /// How much longer waits may take than with the short times of other rehearsals.
-pub const PATIENCE: u32 = 8;
+pub(crate) const PATIENCE: u32 = 8;
 
 /// What a template says of its service.
 #[derive(Debug, Clone)]
-pub struct Template {
+pub(crate) struct Template {
     /// How many tasks are wanted.
     pub tasks: u16,
     /// The container's environment.
@@ -59,7 +59,7 @@ impl Template {
     ///
     /// # Errors
     /// When it cannot be read, or runs its service in a way that cannot be rehearsed.
-    pub fn read(file: &Path, given: &[(String, String)]) -> Result<Self> {
+    pub(crate) fn read(file: &Path, given: &[(String, String)]) -> Result<Self> {
         let read = || Self::parse(&std::fs::read_to_string(file)?, given);
         read().with_context(|| format!("--template {}", file.display()))
     }
@@ -135,12 +135,12 @@ impl Template {
     }
 
     /// Whether a case is about a service that is deployed with these percentages.
-    pub fn deploys_as(&self, setup: &Setup) -> bool {
+    pub(crate) fn deploys_as(&self, setup: &Setup) -> bool {
         self.percent == setup.policy.percent
     }
 
     /// Runs the service of a case as the template does. Its faults stay, its own settings do not.
-    pub fn apply(&self, setup: &mut Setup) {
+    pub(crate) fn apply(&self, setup: &mut Setup) {
         setup.policy = Policy {
             percent: self.percent,
             rebalancing: self.rebalancing,

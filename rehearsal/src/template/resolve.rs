@@ -13,7 +13,7 @@ const STACK: &str = "rehearsal";
 
 /// A template that can be asked for values.
 #[derive(Debug, Clone)]
-pub struct Resolver {
+pub(crate) struct Resolver {
     template: Value,
     parameters: BTreeMap<String, Value>,
 }
@@ -23,7 +23,7 @@ impl Resolver {
     ///
     /// # Errors
     /// When one is given that the template does not have or allow.
-    pub fn new(template: Value, given: &[(String, String)]) -> Result<Self> {
+    pub(crate) fn new(template: Value, given: &[(String, String)]) -> Result<Self> {
         let declared = template
             .get("Parameters")
             .and_then(Value::as_object)
@@ -126,7 +126,7 @@ impl Resolver {
     ///
     /// # Errors
     /// When it is not there, or has a function that is not known here.
-    pub fn properties(&self, resource: &str) -> Result<Value> {
+    pub(crate) fn properties(&self, resource: &str) -> Result<Value> {
         let path = format!("/Resources/{resource}/Properties");
         let found = self.template.pointer(&path);
         let found = found.with_context(|| format!("the template has no resource {resource}"))?;
@@ -261,7 +261,7 @@ impl Resolver {
 }
 
 /// The ARN of the secret with this name.
-pub fn secret_arn(name: &str) -> String {
+pub(crate) fn secret_arn(name: &str) -> String {
     format!("arn:aws:secretsmanager:region:account:secret:{name}")
 }
 
@@ -285,7 +285,7 @@ fn word(value: &Value) -> Result<&str> {
 }
 
 /// A value as CloudFormation writes it where text is wanted.
-pub fn text(value: &Value) -> Option<String> {
+pub(crate) fn text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),

@@ -26,11 +26,11 @@ const NEEDED_AFTERWARDS: [&str; 4] = ["FileSystem", "Bucket", "ApiKey", "Logs"];
 
 /// A template with the values of its parameters.
 #[derive(Debug, Clone)]
-pub struct Stack(pub(super) Resolver);
+pub(crate) struct Stack(pub(super) Resolver);
 
 /// Where tasks get the value of a secret variable.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Secret {
+pub(crate) struct Secret {
     /// The name by which the task definition refers to it.
     pub name: String,
     /// The ARN of the secret that a user maintains.
@@ -41,7 +41,7 @@ pub struct Secret {
 
 /// What the deletion of a stack takes from tasks that are stopping.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Deletion {
+pub(crate) struct Deletion {
     /// Ports at which tasks accept no new connection from each other.
     pub closed_ports: BTreeSet<u64>,
     /// Other resources that are deleted while they are needed.
@@ -53,7 +53,7 @@ impl Stack {
     ///
     /// # Errors
     /// When that template is invalid.
-    pub fn default_cluster() -> Result<Self> {
+    pub(crate) fn default_cluster() -> Result<Self> {
         Ok(Self(Resolver::new(yaml::read(CLUSTER)?, &[])?))
     }
 
@@ -61,7 +61,7 @@ impl Stack {
     ///
     /// # Errors
     /// When the template does not have or allow one.
-    pub fn updated(&self, parameters: &[(&str, &str)]) -> Result<Self> {
+    pub(crate) fn updated(&self, parameters: &[(&str, &str)]) -> Result<Self> {
         let mut resolver = self.0.clone();
         for (name, value) in parameters {
             resolver.set(name, value)?;
@@ -73,7 +73,7 @@ impl Stack {
     ///
     /// # Errors
     /// When the task definition cannot be resolved.
-    pub fn secret(&self, variable: &str) -> Result<Option<Secret>> {
+    pub(crate) fn secret(&self, variable: &str) -> Result<Option<Secret>> {
         let task = self.0.properties("TaskDefinition")?;
         let mut secrets = list(&task, "/ContainerDefinitions/0/Secrets");
         let Some(secret) = secrets.find(|one| one.get("Name").is_some_and(|name| name == variable))
@@ -98,7 +98,7 @@ impl Stack {
     ///
     /// # Errors
     /// When a resource cannot be resolved.
-    pub fn deletion(&self) -> Result<Deletion> {
+    pub(crate) fn deletion(&self) -> Result<Deletion> {
         let service = self.0.properties("Service")?;
         let network = at(&service, "/NetworkConfiguration/AwsvpcConfiguration")?;
         // EC2 refuses to delete a security group while a task's network interface is in it.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 ///
 /// # Errors
 /// When it is no YAML, or has what JSON cannot say.
-pub fn read(text: &str) -> Result<Value> {
+pub(crate) fn read(text: &str) -> Result<Value> {
     let documents = Yaml::load_from_str(text).context("it is no YAML")?;
     match documents.as_slice() {
         [document] => plain(document),

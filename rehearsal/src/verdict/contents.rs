@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, bail};
 
 /// The points of one copy: id and version.
-pub type Content = BTreeMap<u64, u64>;
+pub(crate) type Content = BTreeMap<u64, u64>;
 
 /// So many differences are named.
 const NAMED: usize = 5;
@@ -18,7 +18,7 @@ const NAMED: usize = 5;
 ///
 /// # Errors
 /// How many points differ, and of the first of them which peer has which version.
-pub fn same(shard: &str, copies: &BTreeMap<u64, Content>) -> Result<()> {
+pub(crate) fn same(shard: &str, copies: &BTreeMap<u64, Content>) -> Result<()> {
     let ids: BTreeSet<u64> = copies.values().flat_map(BTreeMap::keys).copied().collect();
     let versions = |id: &u64| {
         copies

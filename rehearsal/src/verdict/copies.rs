@@ -18,7 +18,7 @@ const APPLYING: f64 = 5.0;
 /// Every task's own view is followed by itself: it moves along the log and never back, while the
 /// views of two tasks at one moment may be apart.
 #[derive(Debug, Default)]
-pub struct Watch {
+pub(crate) struct Watch {
     /// The peer of each task that ever answered.
     peers: BTreeMap<usize, u64>,
     /// Peers whose task is harmed now, also those that it was before it began anew.
@@ -47,7 +47,7 @@ pub struct Watch {
 impl Watch {
     /// Judges a look; `harmed` are the tasks that the scenario has killed or paused, until that
     /// is repaired.
-    pub fn look(&mut self, look: &Look, harmed: &BTreeSet<usize>) -> Vec<Failure> {
+    pub(crate) fn look(&mut self, look: &Look, harmed: &BTreeSet<usize>) -> Vec<Failure> {
         let answered = look.holders.iter();
         let answered = answered.filter_map(|holder| Some((holder.task, holder.peer()?)));
         self.hurt.retain(|task, _| harmed.contains(task));
@@ -79,7 +79,12 @@ impl Watch {
 
     /// While a service is rolled out or scaled at most one copy of any shard is missing, whoever
     /// stopped its task, beside those on tasks that the scenario harmed. The newest view counts.
-    pub fn fewer(&self, look: &Look, least: usize, harmed: &BTreeSet<usize>) -> Option<Failure> {
+    pub(crate) fn fewer(
+        &self,
+        look: &Look,
+        least: usize,
+        harmed: &BTreeSet<usize>,
+    ) -> Option<Failure> {
         let newest = look.newest()?;
         // A task that does not answer in time is still there.
         let peer = |holder: &Holder| holder.peer().or(self.peers.get(&holder.task).copied());

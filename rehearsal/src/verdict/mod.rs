@@ -1,12 +1,12 @@
 //! The invariants, checked on every sample and at rest.
 //! Owns: what counts as broken. Must not: ask, wait or print anything but violations.
 
-pub mod contents;
-pub mod copies;
-pub mod repaired;
+pub(crate) mod contents;
+pub(crate) mod copies;
+pub(crate) mod repaired;
 #[cfg(test)]
 mod repaired_tests;
-pub mod visible;
+pub(crate) mod visible;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -23,7 +23,7 @@ use crate::timeline::{Kind, Timeline};
 /// A broken invariant, or a rehearsal that could not go on.
 #[derive(Debug, Clone, PartialEq, Serialize, thiserror::Error)]
 #[error("{invariant}: {detail}")]
-pub struct Failure {
+pub(crate) struct Failure {
     /// Short stable name.
     pub invariant: String,
     /// What was seen.
@@ -32,7 +32,7 @@ pub struct Failure {
 
 impl Failure {
     /// Makes one.
-    pub fn new(invariant: &str, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(invariant: &str, detail: impl Into<String>) -> Self {
         Self {
             invariant: invariant.into(),
             detail: detail.into(),
@@ -45,12 +45,12 @@ const MISSED: &str = "the moment was hit";
 
 impl Failure {
     /// The scenario came too late; the case is tried again.
-    pub fn missed(moment: &str) -> Self {
+    pub(crate) fn missed(moment: &str) -> Self {
         Self::new(MISSED, format!("{moment} had passed"))
     }
 
     /// Whether the case deserves another try.
-    pub fn is_missed(&self) -> bool {
+    pub(crate) fn is_missed(&self) -> bool {
         self.invariant == MISSED
     }
 }
@@ -63,7 +63,7 @@ impl From<anyhow::Error> for Failure {
 
 /// What a scenario permits beyond the ordinary.
 #[derive(Debug, Clone, Default)]
-pub struct Allowed {
+pub(crate) struct Allowed {
     /// Parts of reasons for which a task may be `blocked`.
     pub blocked: Vec<&'static str>,
     /// Events that may be logged at WARN or ERROR; a trailing `*` stands for any ending.
@@ -90,7 +90,7 @@ const ADRIFT: &str = "has not belonged to a working cluster for";
 
 /// Keeps what was broken.
 #[derive(Debug)]
-pub struct Judge {
+pub(crate) struct Judge {
     allowed: Allowed,
     broken: Mutex<Vec<Failure>>,
     /// Since when two generations serve.
@@ -100,7 +100,7 @@ pub struct Judge {
 
 impl Judge {
     /// Judges by what the scenario permits.
-    pub fn new(allowed: Allowed) -> Self {
+    pub(crate) fn new(allowed: Allowed) -> Self {
         Self {
             allowed,
             broken: Mutex::default(),
@@ -110,22 +110,22 @@ impl Judge {
     }
 
     /// Everything broken so far, first things first, each once.
-    pub fn broken(&self) -> Vec<Failure> {
+    pub(crate) fn broken(&self) -> Vec<Failure> {
         lock(&self.broken).clone()
     }
 
     /// Removes and returns the failures so far, so that each invariant can fail again.
-    pub fn take(&self) -> Vec<Failure> {
+    pub(crate) fn take(&self) -> Vec<Failure> {
         std::mem::take(&mut lock(&self.broken))
     }
 
     /// Allowed WARN and ERROR lines and how often they came.
-    pub fn excused(&self) -> BTreeMap<String, usize> {
+    pub(crate) fn excused(&self) -> BTreeMap<String, usize> {
         lock(&self.excused).clone()
     }
 
     /// Records a failure once.
-    pub fn fail(&self, failure: Failure, tasks: &[usize], timeline: &Timeline) {
+    pub(crate) fn fail(&self, failure: Failure, tasks: &[usize], timeline: &Timeline) {
         let mut broken = lock(&self.broken);
         if broken
             .iter()
@@ -137,7 +137,7 @@ impl Judge {
     }
 
     /// What must hold in every sample.
-    pub fn sample(&self, sample: &Sample, timeline: &Timeline) {
+    pub(crate) fn sample(&self, sample: &Sample, timeline: &Timeline) {
         let mut since = lock(&self.overlapping);
         match one_generation(sample) {
             Some((failure, tasks)) => {
@@ -181,7 +181,7 @@ impl Judge {
     }
 
     /// What must hold for log lines.
-    pub fn lines(&self, lines: &[Line], timeline: &Timeline) {
+    pub(crate) fn lines(&self, lines: &[Line], timeline: &Timeline) {
         for line in lines
             .iter()
             .filter(|line| line.level == "WARN" || line.level == "ERROR")
@@ -242,7 +242,7 @@ fn one_generation(sample: &Sample) -> Option<(Failure, Vec<usize>)> {
 ///
 /// # Errors
 /// The first thing that is missing, with the state of every task.
-pub fn at_rest(sample: &Sample, members: usize) -> Result<()> {
+pub(crate) fn at_rest(sample: &Sample, members: usize) -> Result<()> {
     let views: Vec<_> = sample.running().filter(|view| !view.paused).collect();
     let wrong = |what: String| Err(anyhow!("{what} [{}]", sample.describe()));
     if views.len() != members {

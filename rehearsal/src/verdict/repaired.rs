@@ -9,7 +9,7 @@ use crate::observe::copies::{Collection, Holder, Look};
 
 /// What a scenario asked for when it created a collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     /// Number of shards.
     pub shards: usize,
     /// Copies of each shard.
@@ -20,7 +20,7 @@ pub struct Wanted {
 ///
 /// # Errors
 /// The first difference.
-pub fn voters(look: &Look) -> Result<()> {
+pub(crate) fn voters(look: &Look) -> Result<()> {
     let live = live_peers(look)?;
     for holder in look.live() {
         let Some(raft) = &holder.raft else {
@@ -44,7 +44,7 @@ pub fn voters(look: &Look) -> Result<()> {
 ///
 /// # Errors
 /// The first thing that is missing.
-pub fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
+pub(crate) fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     whole_with(look, wanted, 0)
 }
 
@@ -52,7 +52,11 @@ pub fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
 ///
 /// # Errors
 /// The first thing that is missing.
-pub fn whole_with(look: &Look, wanted: &BTreeMap<String, Wanted>, extra: usize) -> Result<()> {
+pub(crate) fn whole_with(
+    look: &Look,
+    wanted: &BTreeMap<String, Wanted>,
+    extra: usize,
+) -> Result<()> {
     let live = live_peers(look)?;
     for (name, wanted) in wanted {
         let copies = wanted.copies.min(live.len());
@@ -94,7 +98,7 @@ pub fn whole_with(look: &Look, wanted: &BTreeMap<String, Wanted>, extra: usize) 
 ///
 /// # Errors
 /// The first thing that is missing.
-pub fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
+pub(crate) fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     let live = live_peers(look)?;
     let newest = look.newest().context("no task answers about collections")?;
     for (name, wanted) in wanted {
@@ -125,7 +129,7 @@ pub fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
 ///
 /// # Errors
 /// The first crowd.
-pub fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
+pub(crate) fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     let mut zones: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for holder in look.live() {
         let peer = answering(holder)?;

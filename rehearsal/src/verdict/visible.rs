@@ -92,7 +92,7 @@ const SIGNS: &[(&str, &[&str])] = &[
 ];
 
 /// The figure that tells of the fault of this case.
-pub fn sign_of(scenario: &str, case: &str) -> Option<&'static str> {
+pub(crate) fn sign_of(scenario: &str, case: &str) -> Option<&'static str> {
     let both = format!("{scenario}/{case}");
     let found = SIGNS
         .iter()
@@ -104,7 +104,7 @@ pub fn sign_of(scenario: &str, case: &str) -> Option<&'static str> {
 ///
 /// # Errors
 /// None does in time.
-pub async fn shows(world: &World, figure: &str) -> Result<(), Failure> {
+pub(crate) async fn shows(world: &World, figure: &str) -> Result<(), Failure> {
     let client = ask::client().map_err(anyhow::Error::from)?;
     let fault = loop {
         match world

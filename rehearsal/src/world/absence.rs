@@ -10,7 +10,7 @@ use crate::world::World;
 
 /// How tasks are away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Away {
+pub(crate) enum Away {
     /// They stand still, and take connections: a frozen host.
     Frozen,
     /// They go on and reach nobody but the store.
@@ -20,7 +20,7 @@ pub enum Away {
 }
 
 /// Tasks that are away.
-pub struct Absence {
+pub(crate) struct Absence {
     tasks: Vec<Arc<Task>>,
     network: Option<Cut>,
 }
@@ -30,7 +30,7 @@ impl World {
     ///
     /// # Errors
     /// When the packet filter refuses.
-    pub fn send_away(&self, tasks: &[Arc<Task>], how: Away) -> Result<Absence, Failure> {
+    pub(crate) fn send_away(&self, tasks: &[Arc<Task>], how: Away) -> Result<Absence, Failure> {
         let network = match how {
             Away::Frozen => None,
             _ => Some(Cut::off(tasks, &self.network)?),
@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Lets them come back.
-    pub fn bring_back(&self, Absence { tasks, network }: Absence) {
+    pub(crate) fn bring_back(&self, Absence { tasks, network }: Absence) {
         drop(network);
         self.efs.cut_off(&groups(&tasks), false);
         for task in &tasks {

@@ -24,7 +24,7 @@ use crate::timing;
 
 /// What is there of one backup.
 #[derive(Debug)]
-pub struct Backup {
+pub(crate) struct Backup {
     /// Its name.
     pub id: BackupId,
     /// Its plan.
@@ -40,7 +40,7 @@ pub struct Backup {
 ///
 /// # Errors
 /// When the store cannot be read, or a record in it is refused.
-pub fn all(world: &World) -> Result<Vec<Backup>> {
+pub(crate) fn all(world: &World) -> Result<Vec<Backup>> {
     let root = world.efs.records().join(layout::SETS);
     let entries = match fs::read_dir(&root) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -70,7 +70,7 @@ pub fn all(world: &World) -> Result<Vec<Backup>> {
 ///
 /// # Errors
 /// When it is refused.
-pub async fn ask(task: &Task, collection: Option<&str>) -> Result<String> {
+pub(crate) async fn ask(task: &Task, collection: Option<&str>) -> Result<String> {
     let client = reqwest::Client::builder()
         .timeout(timing::REST)
         .no_proxy()
@@ -104,7 +104,7 @@ fn record<R: Record>(folder: &Path, backup: BackupId, path: &str) -> Result<Opti
 ///
 /// # Errors
 /// When the store cannot be read.
-pub fn left_over(world: &World) -> Result<Vec<PathBuf>> {
+pub(crate) fn left_over(world: &World) -> Result<Vec<PathBuf>> {
     let mut left = hidden(world)?;
     let bare = all(world)?.into_iter().filter(|backup| backup.is_bare());
     left.extend(bare.map(|backup| backup.folder));
@@ -115,7 +115,7 @@ pub fn left_over(world: &World) -> Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// When the store cannot be read.
-pub fn hidden(world: &World) -> Result<Vec<PathBuf>> {
+pub(crate) fn hidden(world: &World) -> Result<Vec<PathBuf>> {
     let mut ahead = vec![world.efs.records().join(layout::SETS)];
     let mut hidden = Vec::new();
     while let Some(folder) = ahead.pop() {
@@ -142,7 +142,7 @@ impl Backup {
     ///
     /// # Errors
     /// When there is none, or a collection is not complete.
-    pub fn files(&self) -> Result<Vec<(String, Option<String>)>> {
+    pub(crate) fn files(&self) -> Result<Vec<(String, Option<String>)>> {
         let manifest = self.manifest.as_ref().context("it has no manifest")?;
         if let Some(there) = manifest.collections.iter().find(|there| !there.complete) {
             bail!("{} is not complete: {:?}", there.name, there.missing);
@@ -156,7 +156,7 @@ impl Backup {
     ///
     /// # Errors
     /// When it has not both.
-    pub fn lasted(&self) -> Result<Duration> {
+    pub(crate) fn lasted(&self) -> Result<Duration> {
         let at = |name: &str| fs::metadata(self.folder.join(name)).and_then(|it| it.modified());
         let from = at(layout::PLAN).context("look at the plan")?;
         let to = at(layout::MANIFEST).context("look at the manifest")?;
@@ -169,7 +169,7 @@ impl Backup {
     ///
     /// # Errors
     /// When their logs do not say.
-    pub fn cost(&self, world: &World) -> Result<(f64, f64)> {
+    pub(crate) fn cost(&self, world: &World) -> Result<(f64, f64)> {
         #[derive(serde::Deserialize)]
         struct Cost {
             read: f64,
@@ -190,18 +190,18 @@ impl Backup {
     }
 
     /// It was planned for the request with this token.
-    pub fn answers(&self, token: &str) -> bool {
+    pub(crate) fn answers(&self, token: &str) -> bool {
         let asked = self.plan.as_ref().and_then(|plan| plan.asked.as_ref());
         asked.is_some_and(|asked| asked.token.0 == token)
     }
 
     /// It has none of its records.
-    pub fn is_bare(&self) -> bool {
+    fn is_bare(&self) -> bool {
         self.plan.is_none() && self.manifest.is_none() && !self.tombstone
     }
 
     /// Where it lies, seen from behind the faults.
-    pub fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 
@@ -209,7 +209,7 @@ impl Backup {
     ///
     /// # Errors
     /// When a record cannot be read, or is refused.
-    pub fn verifications(&self) -> Result<Vec<VerificationRecord>> {
+    pub(crate) fn verifications(&self) -> Result<Vec<VerificationRecord>> {
         let entries = match fs::read_dir(self.folder.join(layout::VERIFICATIONS)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.context("list the verifications")?,
@@ -231,7 +231,7 @@ impl Backup {
     ///
     /// # Errors
     /// When it cannot be read.
-    pub fn read(&self, file: &FileEntry) -> Result<Vec<u8>> {
+    pub(crate) fn read(&self, file: &FileEntry) -> Result<Vec<u8>> {
         let Some(tree) = file.tree else {
             return fs::read(self.folder.join(&file.path)).context("read a file");
         };
@@ -254,7 +254,7 @@ impl Backup {
     ///
     /// # Errors
     /// When it has none, or it cannot be written.
-    pub fn spoil(&self) -> Result<()> {
+    pub(crate) fn spoil(&self) -> Result<()> {
         let manifest = self.manifest.as_ref().context("it has no manifest")?;
         let mut files = manifest.collections.iter().flat_map(|there| &there.files);
         let path = self
@@ -270,7 +270,7 @@ impl Backup {
     ///
     /// # Errors
     /// When it has added none, or they cannot be written.
-    pub fn spoil_packs(&self) -> Result<()> {
+    pub(crate) fn spoil_packs(&self) -> Result<()> {
         let written = |path: &Path| fs::metadata(path).and_then(|it| it.modified());
         let from = written(&self.folder.join(layout::PLAN))?;
         let made = from..=written(&self.folder.join(layout::MANIFEST))?;
@@ -294,7 +294,7 @@ impl Backup {
     ///
     /// # Errors
     /// When it has none, or it cannot be written.
-    pub fn hide_manifest(&self) -> Result<()> {
+    pub(crate) fn hide_manifest(&self) -> Result<()> {
         let path = self.folder.join(layout::MANIFEST);
         fs::write(path, r#"{"format": 1000}"#).context("write a manifest")
     }
@@ -304,7 +304,7 @@ impl Backup {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn verify(&self) -> Result<u64> {
+    pub(crate) fn verify(&self) -> Result<u64> {
         let manifest = self.manifest.as_ref().context("it has no manifest")?;
         let mut points = 0_u64;
         for there in &manifest.collections {

@@ -29,7 +29,7 @@ const PLACES: usize = 64;
 const START: Duration = Duration::from_secs(10);
 
 /// It runs until this is dropped.
-pub struct Balancer {
+pub(crate) struct Balancer {
     /// Where clients reach it.
     pub address: SocketAddr,
     process: Spawned,
@@ -38,7 +38,7 @@ pub struct Balancer {
 
 impl Balancer {
     /// Why there can be none here.
-    pub fn missing() -> Option<&'static str> {
+    pub(crate) fn missing() -> Option<&'static str> {
         let missing = !Path::new(PROGRAM).exists();
         missing.then_some("there is no haproxy: install Debian's package of that name")
     }
@@ -47,7 +47,7 @@ impl Balancer {
     ///
     /// # Errors
     /// When it does not start.
-    pub async fn start(world: &World) -> Result<Self> {
+    pub(crate) async fn start(world: &World) -> Result<Self> {
         let (address, folder) = (world.network.balancer(), world.folder());
         let (config, socket) = (folder.join("haproxy.cfg"), folder.join("haproxy.sock"));
         let nobody = world.network.stranger();

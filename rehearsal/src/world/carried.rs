@@ -39,7 +39,7 @@ struct Seen {
 }
 
 /// Looks at the transfers of one collection until it is asked what it saw.
-pub struct Carried {
+pub(crate) struct Carried {
     seen: Arc<Mutex<Seen>>,
     _looks: AbortOnDropHandle<()>,
 }
@@ -49,7 +49,7 @@ impl Carried {
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
-    pub fn watch(world: &World, collection: &str) -> Result<Self> {
+    pub(crate) fn watch(world: &World, collection: &str) -> Result<Self> {
         let client = ask::client().context("build a client")?;
         let (ecs, seen) = (world.ecs.clone(), Arc::new(Mutex::<Seen>::default()));
         let (shared, path) = (seen.clone(), format!("/collections/{collection}/cluster"));
@@ -69,7 +69,7 @@ impl Carried {
     ///
     /// # Errors
     /// Files went there for longer than a moment, or nothing did.
-    pub fn to_older(self) -> Result<usize, Failure> {
+    pub(crate) fn sent_to_older(self) -> Result<usize, Failure> {
         let seen = lock(&self.seen);
         let invariant = "shards go to an older Qdrant point by point";
         if seen.longest > MOMENT {

@@ -13,7 +13,7 @@ use super::backups::Backup;
 
 /// What is done to the first file of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Damage {
+pub(crate) enum Damage {
     /// One bit in its middle is another one.
     Flip,
     /// Its second half is not there.
@@ -29,7 +29,7 @@ impl Backup {
     ///
     /// # Errors
     /// When it has no such file, or the manifest cannot be written.
-    pub fn leave_out_a_shard(&self, collection: &str) -> Result<()> {
+    pub(crate) fn leave_out_a_shard(&self, collection: &str) -> Result<()> {
         let mut manifest = self.manifest.clone().context("it has no manifest")?;
         let there = manifest
             .collections
@@ -53,7 +53,7 @@ impl Backup {
     ///
     /// # Errors
     /// When it has no such file, or it cannot be written.
-    pub fn damage(&self, how: Damage) -> Result<()> {
+    pub(crate) fn damage(&self, how: Damage) -> Result<()> {
         let manifest = self.manifest.as_ref().context("it has no manifest")?;
         let there = manifest.collections.first().context("it has nothing")?;
         let [first, rest @ ..] = &there.files[..] else {

@@ -25,7 +25,7 @@ const BATCH: u64 = 20;
 const LIMIT: Duration = Duration::from_secs(15);
 
 /// Runs until it is ended.
-pub struct Deletions {
+pub(crate) struct Deletions {
     shared: Arc<Shared>,
     stop: CancellationToken,
     work: AbortOnDropHandle<()>,
@@ -45,7 +45,7 @@ impl Deletions {
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
-    pub fn start(world: &World, collection: &str) -> Result<Self> {
+    pub(crate) fn start(world: &World, collection: &str) -> Result<Self> {
         let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
         let shared = Arc::new(Shared {
             client: client.build().context("build a client")?,
@@ -73,7 +73,7 @@ impl Deletions {
     ///
     /// # Errors
     /// When that takes too long.
-    pub async fn end(self) -> Result<u64, Failure> {
+    pub(crate) async fn end(self) -> Result<u64, Failure> {
         self.stop.cancel();
         let late = |_| Failure::new("points can be deleted", "the last batch is not");
         let ended = tokio::time::timeout(timing::REST, self.work).await;

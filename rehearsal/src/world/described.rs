@@ -15,7 +15,7 @@ impl World {
     ///
     /// # Errors
     /// When Qdrant refuses it.
-    pub async fn index(&self, collection: &str, field: &str) -> Result<()> {
+    pub(crate) async fn index(&self, collection: &str, field: &str) -> Result<()> {
         let index = json!({"field_name": field, "field_schema": "keyword"});
         let path = format!("/collections/{collection}/index?wait=true");
         self.leader_says(Method::PUT, &path, Some(index)).await?;
@@ -27,7 +27,7 @@ impl World {
     ///
     /// # Errors
     /// When Qdrant refuses it.
-    pub async fn limit(&self, collection: &str) -> Result<()> {
+    pub(crate) async fn limit(&self, collection: &str) -> Result<()> {
         let limits = json!({"enabled": true, "search_allow_exact": false, "max_timeout": 10});
         let path = format!("/collections/{collection}");
         let change = json!({"strict_mode_config": limits});
@@ -40,7 +40,7 @@ impl World {
     ///
     /// # Errors
     /// When Qdrant refuses it.
-    pub async fn alias(&self, collection: &str, alias: &str) -> Result<()> {
+    pub(crate) async fn alias(&self, collection: &str, alias: &str) -> Result<()> {
         let create = json!({"create_alias": {"alias_name": alias, "collection_name": collection}});
         let actions = json!({"actions": [create]});
         self.leader_says(Method::POST, "/collections/aliases", Some(actions))
@@ -53,7 +53,7 @@ impl World {
     ///
     /// # Errors
     /// When Qdrant does not say it.
-    pub async fn described(&self) -> Result<Value> {
+    pub(crate) async fn described(&self) -> Result<Value> {
         let all = self.leader_says(Method::GET, "/collections", None).await?;
         let mut collections = BTreeMap::new();
         for named in list(&all, "collections") {

@@ -18,7 +18,7 @@ impl World {
     ///
     /// # Errors
     /// The last refusal, when it cannot be had in time.
-    pub async fn create_custom(
+    pub(crate) async fn create_custom(
         &self,
         through: &Arc<Task>,
         name: &str,
@@ -41,7 +41,7 @@ impl World {
     ///
     /// # Errors
     /// The last refusal, when it cannot be had in time.
-    pub async fn create_key(
+    pub(crate) async fn create_key(
         &self,
         through: &Arc<Task>,
         target: &Target,

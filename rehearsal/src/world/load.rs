@@ -13,7 +13,7 @@ use crate::ecs::task::Task;
 const COLLECTION: &str = "rehearsal";
 
 /// Running writers; they end when this is dropped.
-pub struct Load {
+pub(crate) struct Load {
     written: Arc<AtomicU64>,
     _writers: Vec<AbortOnDropHandle<()>>,
 }
@@ -21,7 +21,7 @@ pub struct Load {
 impl Load {
     /// Creates a collection and starts one writer for each task. `None` when this Qdrant refuses
     /// the collection or the first point (the stand-in may model no points).
-    pub async fn start(tasks: &[Arc<Task>]) -> Option<Self> {
+    pub(crate) async fn start(tasks: &[Arc<Task>]) -> Option<Self> {
         let first = tasks.first()?;
         let limit = Duration::from_secs(20);
         let client = reqwest::Client::builder()
@@ -60,7 +60,7 @@ impl Load {
     }
 
     /// Acknowledged writes so far.
-    pub fn written(&self) -> u64 {
+    pub(crate) fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
 }

@@ -1,21 +1,21 @@
 //! Everything a scenario can touch: the scheduler, names, the store, the clock of a wait.
 //! Owns: putting a world together, waiting on conditions. Must not: contain a scenario.
 
-pub mod absence;
-pub mod backups;
-pub mod balancer;
-pub mod carried;
-pub mod damage;
-pub mod deletions;
+pub(crate) mod absence;
+pub(crate) mod backups;
+pub(crate) mod balancer;
+pub(crate) mod carried;
+pub(crate) mod damage;
+pub(crate) mod deletions;
 mod described;
 mod keys;
-pub mod load;
-pub mod points;
-pub mod qdrants;
-pub mod repair;
-pub mod restores;
-pub mod rollout;
-pub mod tried;
+pub(crate) mod load;
+pub(crate) mod points;
+pub(crate) mod qdrants;
+pub(crate) mod repair;
+pub(crate) mod restores;
+pub(crate) mod rollout;
+pub(crate) mod tried;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -44,13 +44,13 @@ use crate::tools::Qdrant;
 use crate::verdict::{Failure, Judge, at_rest};
 
 /// Qdrant's API key in every rehearsal.
-pub const API_KEY: &str = "rehearsal-key";
+pub(crate) const API_KEY: &str = "rehearsal-key";
 /// The service's name in DNS.
-pub const DNS_NAME: &str = "qdrant.rehearsal.local";
+const DNS_NAME: &str = "qdrant.rehearsal.local";
 
 /// What all worlds of one command share.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The entrypoint under test.
     pub entrypoint: PathBuf,
     /// The Qdrant under it.
@@ -80,7 +80,7 @@ pub struct Plan {
 }
 
 /// One world.
-pub struct World {
+pub(crate) struct World {
     /// How it was made.
     pub setup: Setup,
     /// The scheduler.
@@ -146,7 +146,7 @@ impl World {
     ///
     /// # Errors
     /// When an address is taken, a folder cannot be made or FUSE is wanted and missing.
-    pub async fn build(plan: &Plan, setup: Setup) -> Result<Self> {
+    pub(crate) async fn build(plan: &Plan, setup: Setup) -> Result<Self> {
         let mut folder = tempfile::Builder::new()
             .prefix("rehearsal-")
             .tempdir()
@@ -270,12 +270,12 @@ impl World {
     }
 
     /// Number of tasks of this case.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.setup.size
     }
 
     /// Folder with disks and logs.
-    pub fn folder(&self) -> &std::path::Path {
+    pub(crate) fn folder(&self) -> &std::path::Path {
         self.folder.path()
     }
 
@@ -283,18 +283,18 @@ impl World {
     ///
     /// # Errors
     /// In a case that did not ask for one.
-    pub fn breakable(&self) -> Result<&Breakable, Failure> {
+    pub(crate) fn breakable(&self) -> Result<&Breakable, Failure> {
         let breakable = self.breakable.as_ref();
         breakable.ok_or_else(|| anyhow::anyhow!("this case cannot break Qdrant").into())
     }
 
     /// Says what comes next.
-    pub fn step(&self, text: impl Into<String>) {
+    pub(crate) fn step(&self, text: impl Into<String>) {
         self.timeline.push(Kind::Step, &[], text);
     }
 
     /// Notes a fault.
-    pub fn fault(&self, tasks: &[&Arc<Task>], text: impl Into<String>) {
+    pub(crate) fn fault(&self, tasks: &[&Arc<Task>], text: impl Into<String>) {
         let numbers: Vec<usize> = tasks.iter().map(|task| task.number).collect();
         self.timeline.push(Kind::Fault, &numbers, text);
     }
@@ -303,7 +303,7 @@ impl World {
     ///
     /// # Errors
     /// When its Qdrant still lives after a moment.
-    pub async fn kill(&self, task: &Arc<Task>, why: &str) -> Result<(), Failure> {
+    pub(crate) async fn kill(&self, task: &Arc<Task>, why: &str) -> Result<(), Failure> {
         self.repairing.harm(task);
         self.fault(&[task], format!("kill -9: {why}"));
         let below = task.below();
@@ -320,7 +320,7 @@ impl World {
     }
 
     /// How long a wait may take here that usually takes no longer than this.
-    pub fn patience(&self, usual: Duration) -> Duration {
+    pub(crate) fn patience(&self, usual: Duration) -> Duration {
         usual * self.template.as_ref().map_or(1, |_| PATIENCE)
     }
 
@@ -328,7 +328,7 @@ impl World {
     ///
     /// # Errors
     /// When `deploy/cluster.yaml` is invalid.
-    pub fn stack(&self) -> Result<Stack> {
+    pub(crate) fn stack(&self) -> Result<Stack> {
         match &self.template {
             Some(template) => Ok(template.stack.clone()),
             None => Stack::default_cluster(),
@@ -339,11 +339,21 @@ impl World {
     ///
     /// # Errors
     /// The name of the wait and the condition's last complaint when `bound` is over.
-    pub async fn until(
+    pub(crate) async fn until(
         &self,
         what: &str,
         bound: Duration,
         mut condition: impl FnMut(&Sample) -> Result<()>,
+    ) -> Result<Arc<Sample>, Failure> {
+        self.wait_for_sample(what, bound, &mut condition).await
+    }
+
+    /// Not generic, so that the loop is compiled once and not for every condition.
+    async fn wait_for_sample(
+        &self,
+        what: &str,
+        bound: Duration,
+        condition: &mut dyn FnMut(&Sample) -> Result<()>,
     ) -> Result<Arc<Sample>, Failure> {
         let (started, bound) = (Instant::now(), self.patience(bound));
         let mut samples = self.observer.samples();
@@ -367,7 +377,7 @@ impl World {
     ///
     /// # Errors
     /// What is still missing when the time is over.
-    pub async fn rest(&self, members: usize) -> Result<Arc<Sample>, Failure> {
+    pub(crate) async fn rest(&self, members: usize) -> Result<Arc<Sample>, Failure> {
         let mut since: Option<f64> = None;
         let still = timing::STILL.as_secs_f64();
         let what = format!("{members} members at rest");
@@ -391,11 +401,21 @@ impl World {
     ///
     /// # Errors
     /// When it holds once.
-    pub async fn never(
+    pub(crate) async fn never(
         &self,
         invariant: &str,
         during: Duration,
         mut condition: impl FnMut(&Sample) -> Option<String>,
+    ) -> Result<(), Failure> {
+        self.watch_samples(invariant, during, &mut condition).await
+    }
+
+    /// Not generic, so that the loop is compiled once and not for every condition.
+    async fn watch_samples(
+        &self,
+        invariant: &str,
+        during: Duration,
+        condition: &mut dyn FnMut(&Sample) -> Option<String>,
     ) -> Result<(), Failure> {
         let started = Instant::now();
         let mut samples = self.observer.samples();
@@ -415,7 +435,7 @@ impl World {
     ///
     /// # Errors
     /// When `bound` is over.
-    pub async fn aim<T>(
+    pub(crate) async fn aim<T>(
         &self,
         what: &str,
         bound: Duration,
@@ -426,20 +446,31 @@ impl World {
             if let Some(found) = find() {
                 return Ok(found);
             }
-            if started.elapsed() > bound {
-                let state = self.observer.latest().describe();
-                let detail = format!("{what} not within {:.0} s [{state}]", bound.as_secs_f64());
-                return Err(Failure::new("bounded time to rest", detail));
-            }
-            tokio::time::sleep(timing::AIM).await;
+            self.before_retry(what, started, bound).await?;
         }
+    }
+
+    /// Pauses between two attempts of [`Self::aim`], or fails once `bound` is over.
+    async fn before_retry(
+        &self,
+        what: &str,
+        started: Instant,
+        bound: Duration,
+    ) -> Result<(), Failure> {
+        if started.elapsed() > bound {
+            let state = self.observer.latest().describe();
+            let detail = format!("{what} not within {:.0} s [{state}]", bound.as_secs_f64());
+            return Err(Failure::new("bounded time to rest", detail));
+        }
+        tokio::time::sleep(timing::AIM).await;
+        Ok(())
     }
 
     /// The first broken invariant, if any, unless the scenario collects them itself.
     ///
     /// # Errors
     /// That one.
-    pub fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.setup.collects_violations {
             return Ok(());
         }
@@ -447,7 +478,7 @@ impl World {
     }
 
     /// The task that claimed a generation.
-    pub fn claimant(&self, generation: u64) -> Option<Arc<Task>> {
+    pub(crate) fn claimant(&self, generation: u64) -> Option<Arc<Task>> {
         self.efs
             .claim(generation)
             .and_then(|claim| self.ecs.task(&claim.task))
@@ -457,7 +488,7 @@ impl World {
     ///
     /// # Errors
     /// When no formed generation's claim names one of our tasks.
-    pub fn founder(&self) -> Result<Arc<Task>, Failure> {
+    pub(crate) fn founder(&self) -> Result<Arc<Task>, Failure> {
         let newest = self.efs.all_formed().last().copied();
         newest
             .and_then(|generation| self.claimant(generation))
@@ -473,7 +504,7 @@ impl World {
     ///
     /// # Errors
     /// When nothing runs.
-    pub fn leader(&self) -> Result<Arc<Task>, Failure> {
+    pub(crate) fn leader(&self) -> Result<Arc<Task>, Failure> {
         let leader = story::leader(&self.observer.latest());
         let by_number = leader.and_then(|number| self.ecs.task(&format!("t{number}")));
         by_number
@@ -482,13 +513,13 @@ impl World {
     }
 
     /// Whether a task's Qdrant leads itself with `commit ≥ 2`: all that a founder waits for.
-    pub async fn leads_itself(&self, task: &Task) -> bool {
+    pub(crate) async fn leads_itself(&self, task: &Task) -> bool {
         let raft = ask::raft(&self.client, &task.address.to_string(), &task.api_key).await;
         raft.is_some_and(|raft| raft.leader == Some(raft.peer_id) && raft.commit >= 2)
     }
 
     /// Kills every process and waits until they are gone.
-    pub async fn end(&self) {
+    pub(crate) async fn end(&self) {
         self.repairing.over();
         // A process whose thread hangs in the store is not gone before that answers.
         self.efs.set(crate::efs::Fault::None);
@@ -496,7 +527,7 @@ impl World {
     }
 
     /// Checks what must hold at the end, after the scenario has run.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         let formed = self.efs.all_formed();
         if formed.len() > self.setup.generations {
             let detail = format!("{formed:?} were formed, {} allowed", self.setup.generations);

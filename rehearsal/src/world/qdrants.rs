@@ -23,7 +23,7 @@ const POISON: &str = "poisoned";
 
 /// A program in Qdrant's place that becomes Qdrant, or ends with its exit code for a panic.
 #[derive(Debug)]
-pub struct Breakable {
+pub(crate) struct Breakable {
     /// What entrypoints are told to start.
     pub program: PathBuf,
     flag: PathBuf,
@@ -34,7 +34,7 @@ impl Breakable {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn new(folder: &Path, qdrant: &Path) -> Result<Self> {
+    pub(crate) fn new(folder: &Path, qdrant: &Path) -> Result<Self> {
         let (program, flag) = (folder.join("qdrant-or-not"), folder.join("qdrant-broken"));
         let text = format!(
             "#!/bin/sh\n[ \"$1\" = --version ] && exec '{}' --version\n[ -e '{}' ] && exit 101\n[ -e \"$QDRANT__STORAGE__STORAGE_PATH/{POISON}\" ] && exit 101\nexec '{}' \"$@\"\n",
@@ -52,7 +52,7 @@ impl Breakable {
     ///
     /// # Errors
     /// When the disk cannot be written.
-    pub fn poison(&self, task: &Task) -> Result<()> {
+    pub(crate) fn poison(&self, task: &Task) -> Result<()> {
         let poison = task.disk.join("storage").join(POISON);
         std::fs::write(poison, "").context("poison a disk")
     }
@@ -61,7 +61,7 @@ impl Breakable {
     ///
     /// # Errors
     /// When the flag cannot be set or taken away.
-    pub fn set(&self, broken: bool) -> Result<()> {
+    pub(crate) fn set(&self, broken: bool) -> Result<()> {
         match broken {
             true => std::fs::write(&self.flag, "").context("break Qdrant"),
             false => std::fs::remove_file(&self.flag).context("mend Qdrant"),
@@ -70,10 +70,10 @@ impl Breakable {
 }
 
 /// Which Qdrant each task runs: its number, peer id and generation.
-pub type Who = Vec<(usize, Option<u64>, Option<Generation>)>;
+pub(crate) type Who = Vec<(usize, Option<u64>, Option<Generation>)>;
 
 /// Which Qdrant each running task runs.
-pub fn who(sample: &Sample) -> Who {
+pub(crate) fn who(sample: &Sample) -> Who {
     let of = |view: &crate::observe::sample::View| {
         let peer = view.raft.as_ref().map(|raft| raft.peer_id);
         (view.task, peer, view.formed.clone())
@@ -83,7 +83,7 @@ pub fn who(sample: &Sample) -> Who {
 
 impl World {
     /// Sends a signal to the Qdrants of these tasks and to nothing else.
-    pub fn signal_qdrants(&self, tasks: &[Arc<Task>], signal: Signal, why: &str) {
+    pub(crate) fn signal_qdrants(&self, tasks: &[Arc<Task>], signal: Signal, why: &str) {
         for task in tasks {
             self.repairing.harm(task);
         }
@@ -98,7 +98,7 @@ impl World {
     ///
     /// # Errors
     /// The first task that is not healthy.
-    pub async fn nobody_is_replaced(&self, during: Duration) -> Result<(), Failure> {
+    pub(crate) async fn nobody_is_replaced(&self, during: Duration) -> Result<(), Failure> {
         let before: Vec<usize> = self.ecs.running().iter().map(|task| task.number).collect();
         let end = Instant::now() + during;
         while Instant::now() < end {
@@ -124,7 +124,7 @@ impl World {
     ///
     /// # Errors
     /// The difference.
-    pub fn same_as(&self, before: &Who) -> Result<(), Failure> {
+    pub(crate) fn same_as(&self, before: &Who) -> Result<(), Failure> {
         let after = who(&self.observer.latest());
         if after == *before {
             return Ok(());

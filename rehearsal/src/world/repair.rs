@@ -27,7 +27,7 @@ use crate::verdict::{Failure, Judge, at_rest};
 
 /// How long one fault took to repair, in seconds from the fault.
 #[derive(Debug, Clone, Serialize)]
-pub struct Repaired {
+pub(crate) struct Repaired {
     /// What was done.
     pub fault: String,
     /// No dead peer is listed any more.
@@ -42,7 +42,7 @@ pub struct Repaired {
 
 /// The figures of a case about repair.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct RepairFigures {
+pub(crate) struct RepairFigures {
     /// Every fault.
     #[serde(rename = "healed")]
     pub repaired: Vec<Repaired>,
@@ -59,7 +59,7 @@ pub struct RepairFigures {
 }
 
 /// The part of a world that repair scenarios have besides.
-pub struct Repairing {
+pub(crate) struct Repairing {
     watcher: Option<Watcher>,
     wanted: Mutex<BTreeMap<String, Wanted>>,
     random: Mutex<StdRng>,
@@ -71,7 +71,7 @@ impl Repairing {
     ///
     /// # Errors
     /// When the watcher cannot start.
-    pub fn start(
+    pub(crate) fn start(
         watched: Option<(Arc<Ecs>, Arc<Timeline>, Arc<Judge>)>,
         seed: u64,
     ) -> Result<Self> {
@@ -85,63 +85,63 @@ impl Repairing {
     }
 
     /// Notes that a task is about to be harmed.
-    pub fn harm(&self, task: &Task) {
+    pub(crate) fn harm(&self, task: &Task) {
         if let Some(watcher) = &self.watcher {
             watcher.harm(task.number);
         }
     }
 
     /// From now on copies may be missing: everything is taken down.
-    pub fn over(&self) {
+    pub(crate) fn over(&self) {
         if let Some(watcher) = &self.watcher {
             watcher.require(None);
         }
     }
 
     /// The collections that were created, and how.
-    pub fn wanted(&self) -> BTreeMap<String, Wanted> {
+    pub(crate) fn wanted(&self) -> BTreeMap<String, Wanted> {
         lock(&self.wanted).clone()
     }
 
     /// From now on a collection should be so at rest.
-    pub fn want(&self, name: &str, wanted: Wanted) {
+    pub(crate) fn want(&self, name: &str, wanted: Wanted) {
         lock(&self.wanted).insert(name.into(), wanted);
     }
 
     /// Waits for a repair no longer include this collection: its shards come and go.
-    pub fn forget(&self, name: &str) {
+    pub(crate) fn forget(&self, name: &str) {
         lock(&self.wanted).remove(name);
     }
 
     /// Exempts a collection from the watcher's invariants.
-    pub fn unpromised(&self, name: &str) {
+    pub(crate) fn unpromised(&self, name: &str) {
         if let Some(watcher) = &self.watcher {
             watcher.unpromised(name);
         }
     }
 
     /// Keeps the figures of a rollout.
-    pub fn rollout(&self, rollout: Rollout) {
+    pub(crate) fn rollout(&self, rollout: Rollout) {
         lock(&self.figures).rollouts.push(rollout);
     }
 
     /// Changes the figures of one kind of fault.
-    pub fn try_one(&self, kind: &str, change: impl FnOnce(&mut Tried)) {
+    pub(crate) fn try_one(&self, kind: &str, change: impl FnOnce(&mut Tried)) {
         change(lock(&self.figures).tried.entry(kind.into()).or_default());
     }
 
     /// What came of each kind of fault so far.
-    pub fn tried(&self) -> BTreeMap<String, Tried> {
+    pub(crate) fn tried(&self) -> BTreeMap<String, Tried> {
         lock(&self.figures).tried.clone()
     }
 
     /// Keeps what the writers and the reader of a collection saw.
-    pub fn tally(&self, collection: &str, tally: Tally) {
+    pub(crate) fn tally(&self, collection: &str, tally: Tally) {
         lock(&self.figures).points.insert(collection.into(), tally);
     }
 
     /// The figures so far; nothing where copies are not watched.
-    pub fn figures(&self) -> Option<RepairFigures> {
+    pub(crate) fn figures(&self) -> Option<RepairFigures> {
         let watcher = self.watcher.as_ref()?;
         let mut figures = lock(&self.figures).clone();
         figures.deactivated = watcher.deactivated();
@@ -151,7 +151,7 @@ impl Repairing {
 
 /// The shards and replicas of a collection that is created.
 #[derive(Debug, Clone, Copy)]
-pub struct NewCollection {
+pub(crate) struct NewCollection {
     /// What the request says; without it, the defaults apply.
     pub asked: Option<Wanted>,
     /// What the collection must have at rest.
@@ -170,7 +170,7 @@ impl World {
     ///
     /// # Errors
     /// In a case that did not ask for one.
-    pub fn watcher(&self) -> Result<&Watcher, Failure> {
+    pub(crate) fn watcher(&self) -> Result<&Watcher, Failure> {
         let watcher = self.repairing.watcher.as_ref();
         watcher.ok_or_else(|| anyhow::anyhow!("this case watches no copies").into())
     }
@@ -179,7 +179,7 @@ impl World {
     ///
     /// # Errors
     /// When there is none.
-    pub fn any(&self, tasks: &[Arc<Task>]) -> Result<Arc<Task>, Failure> {
+    pub(crate) fn any(&self, tasks: &[Arc<Task>]) -> Result<Arc<Task>, Failure> {
         let at = self.draw(tasks.len());
         tasks
             .get(at)
@@ -191,7 +191,7 @@ impl World {
     ///
     /// # Errors
     /// The last refusal, when it cannot be had in time.
-    pub async fn create(
+    pub(crate) async fn create(
         &self,
         through: &Arc<Task>,
         name: &str,
@@ -222,7 +222,7 @@ impl World {
     ///
     /// # Errors
     /// When the Qdrant of one outlives it.
-    pub async fn kill_all(&self, tasks: &[Arc<Task>], why: &str) -> Result<(), Failure> {
+    pub(crate) async fn kill_all(&self, tasks: &[Arc<Task>], why: &str) -> Result<(), Failure> {
         for task in tasks {
             self.repairing.harm(task);
         }
@@ -231,19 +231,19 @@ impl World {
     }
 
     /// Has a task stopped as an operator or a retired host does it.
-    pub fn stop(&self, task: &Arc<Task>, why: &str) {
+    pub(crate) fn stop(&self, task: &Arc<Task>, why: &str) {
         self.repairing.harm(task);
         self.fault(&[task], format!("StopTask: {why}"));
         self.ecs.stop(task);
     }
 
     /// A number below `bound`, by the seed.
-    pub fn draw(&self, bound: usize) -> usize {
+    pub(crate) fn draw(&self, bound: usize) -> usize {
         lock(&self.repairing.random).random_range(0..bound.max(1))
     }
 
     /// Stops the clock of a task for so long.
-    pub async fn freeze(&self, task: &Arc<Task>, time: Duration) {
+    pub(crate) async fn freeze(&self, task: &Arc<Task>, time: Duration) {
         self.repairing.harm(task);
         self.fault(&[task], format!("it stands still for {time:?}"));
         task.pause(Pause::Whole);
@@ -256,11 +256,21 @@ impl World {
     ///
     /// # Errors
     /// The name of the wait and the condition's last complaint when `bound` is over.
-    pub async fn until_copies(
+    pub(crate) async fn until_copies(
         &self,
         what: &str,
         bound: Duration,
         mut condition: impl FnMut(&Look) -> Result<()>,
+    ) -> Result<Arc<Look>, Failure> {
+        self.wait_for_look(what, bound, &mut condition).await
+    }
+
+    /// Not generic, so that the loop is compiled once and not for every condition.
+    async fn wait_for_look(
+        &self,
+        what: &str,
+        bound: Duration,
+        condition: &mut dyn FnMut(&Look) -> Result<()>,
     ) -> Result<Arc<Look>, Failure> {
         let bound = self.patience(bound);
         let limit = Instant::now() + bound;
@@ -288,7 +298,7 @@ impl World {
     ///
     /// # Errors
     /// What is still missing when `bound` is over.
-    pub async fn copied_elsewhere(
+    pub(crate) async fn copied_elsewhere(
         &self,
         fault: &str,
         since: f64,
@@ -310,7 +320,12 @@ impl World {
     ///
     /// # Errors
     /// What is still missing when the time is over.
-    pub async fn repaired(&self, fault: &str, since: f64, members: usize) -> Result<(), Failure> {
+    pub(crate) async fn repaired(
+        &self,
+        fault: &str,
+        since: f64,
+        members: usize,
+    ) -> Result<(), Failure> {
         self.repaired_within(fault, since, members, timing::REPAIRED)
             .await
     }
@@ -319,7 +334,7 @@ impl World {
     ///
     /// # Errors
     /// What is still missing when the time is over.
-    pub async fn repaired_within(
+    pub(crate) async fn repaired_within(
         &self,
         fault: &str,
         since: f64,

@@ -15,7 +15,7 @@ use crate::timing;
 ///
 /// # Errors
 /// When it is refused, with its words.
-pub async fn ask(task: &Task, ask: &Ask) -> Result<RestoreJob> {
+pub(crate) async fn ask(task: &Task, ask: &Ask) -> Result<RestoreJob> {
     match request(task, Method::POST, Some(ask)).await? {
         Taken::Job(job) => Ok(job),
         Taken::Wish(wish) => bail!("it was taken for a decision: {wish:?}"),
@@ -26,7 +26,7 @@ pub async fn ask(task: &Task, ask: &Ask) -> Result<RestoreJob> {
 ///
 /// # Errors
 /// When it is refused, with its words.
-pub async fn decide(task: &Task, ask: &Ask) -> Result<()> {
+pub(crate) async fn decide(task: &Task, ask: &Ask) -> Result<()> {
     match request(task, Method::POST, Some(ask)).await? {
         Taken::Wish(_) => Ok(()),
         Taken::Job(job) => bail!("it was taken for a job: {job:?}"),
@@ -37,7 +37,7 @@ pub async fn decide(task: &Task, ask: &Ask) -> Result<()> {
 ///
 /// # Errors
 /// When it is refused, with its words.
-pub async fn call_off(task: &Task, owner: &str) -> Result<RestoreJob> {
+pub(crate) async fn call_off(task: &Task, owner: &str) -> Result<RestoreJob> {
     let owner = owner.to_owned();
     request(task, Method::DELETE, Some(&CallOff { owner })).await
 }
@@ -46,7 +46,7 @@ pub async fn call_off(task: &Task, owner: &str) -> Result<RestoreJob> {
 ///
 /// # Errors
 /// When it cannot be asked.
-pub async fn job(task: &Task) -> Result<Option<RestoreJob>> {
+pub(crate) async fn job(task: &Task) -> Result<Option<RestoreJob>> {
     let progress: Progress = request::<(), _>(task, Method::GET, None).await?;
     Ok(progress.job)
 }

@@ -13,7 +13,7 @@ use crate::verdict::Failure;
 
 /// What a rollout took, in seconds.
 #[derive(Debug, Clone, Serialize)]
-pub struct Rollout {
+pub(crate) struct Rollout {
     /// What was rolled out, and how.
     pub what: String,
     /// From the call to the steady state, all copies in their places.
@@ -30,7 +30,7 @@ pub struct Rollout {
 
 /// Where a rollout began.
 #[derive(Debug, Clone)]
-pub struct Begun {
+pub(crate) struct Begun {
     what: String,
     since: f64,
     transferring: f64,
@@ -41,7 +41,7 @@ impl World {
     ///
     /// # Errors
     /// In a case that watches no copies.
-    pub fn rolls(&self, what: &str) -> Result<Begun, Failure> {
+    pub(crate) fn rolls(&self, what: &str) -> Result<Begun, Failure> {
         let watcher = self.watcher()?;
         let copies = self
             .repairing
@@ -60,7 +60,7 @@ impl World {
     ///
     /// # Errors
     /// What is still missing when the time is over.
-    pub async fn rolled(&self, begun: Begun, members: usize) -> Result<(), Failure> {
+    pub(crate) async fn rolled(&self, begun: Begun, members: usize) -> Result<(), Failure> {
         let Begun {
             what,
             since,
@@ -113,7 +113,7 @@ impl World {
     ///
     /// # Errors
     /// Who is left when the time is over.
-    pub async fn all_end(&self, bound: Duration) -> Result<f64, Failure> {
+    pub(crate) async fn all_end(&self, bound: Duration) -> Result<f64, Failure> {
         let since = self.timeline.now();
         self.until("the end of every task", bound, |_| {
             let left = self

@@ -9,7 +9,7 @@ use super::points::ledger::{Difference, Wrong};
 
 /// All faults of one kind together.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Tried {
+pub(crate) struct Tried {
     /// How many there were.
     pub faults: usize,
     /// Acknowledged writes while they lasted and were repaired.
@@ -30,7 +30,13 @@ pub struct Tried {
 
 impl Tried {
     /// Adds one fault.
-    pub fn add(&mut self, acknowledged: u64, repaired: f64, gap: Duration, wrong: &Difference) {
+    pub(crate) fn add(
+        &mut self,
+        acknowledged: u64,
+        repaired: f64,
+        gap: Duration,
+        wrong: &Difference,
+    ) {
         self.faults += 1;
         self.acknowledged += acknowledged;
         self.lost += wrong.count(Wrong::Lost);
@@ -39,11 +45,6 @@ impl Tried {
         self.foreign += wrong.count(Wrong::Foreign);
         self.healed_s = self.healed_s.max(repaired);
         self.gap_s = self.gap_s.max(gap.as_secs_f64());
-    }
-
-    /// How many points were wrong.
-    pub fn wrong(&self) -> usize {
-        self.lost + self.stale + self.resurrected + self.foreign
     }
 }
 

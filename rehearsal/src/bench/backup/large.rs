@@ -24,7 +24,7 @@ const WEIGHT: Weight = Weight {
 ///
 /// # Errors
 /// When a step fails.
-pub async fn main(plan: &Plan, tasks: usize, points: u64) -> Result<ExitCode> {
+pub(crate) async fn main(plan: &Plan, tasks: usize, points: u64) -> Result<ExitCode> {
     let amount = Amount {
         points,
         dimensions: WEIGHT.dimensions,

@@ -4,7 +4,7 @@
 //!
 //! Every pair is measured in turn, so that a machine that is busy with something else hits both sides.
 
-pub mod large;
+pub(crate) mod large;
 mod latency;
 mod publish;
 mod restore;
@@ -39,7 +39,7 @@ const LOSS: Duration = Duration::from_secs(10);
 
 /// How much is kept.
 #[derive(Debug, Clone, Copy)]
-pub struct Amount {
+pub(crate) struct Amount {
     /// Points.
     pub points: u64,
     /// Numbers of each one's vector.
@@ -71,7 +71,7 @@ struct Figured {
 ///
 /// # Errors
 /// When one of the runs fails.
-pub async fn main(
+pub(crate) async fn main(
     plan: &Plan,
     tasks: usize,
     runs: usize,

@@ -6,18 +6,18 @@ use std::io::{self, Write};
 use std::path::Path;
 
 /// The newest tick of each writer. Ours are moments, so that they never go back.
-pub type Ticks = BTreeMap<u64, u64>;
+pub(crate) type Ticks = BTreeMap<u64, u64>;
 
 /// Those of one replica.
 #[derive(Debug)]
-pub struct Clocks {
+pub(crate) struct Clocks {
     newest: Ticks,
     file: File,
 }
 
 impl Clocks {
     /// As the replica's directory has them; a last line cut off by a kill is dropped.
-    pub fn open(directory: &Path) -> io::Result<Self> {
+    pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join("clocks.jsonl");
         let text = match path.exists() {
             true => fs::read_to_string(&path)?,
@@ -38,13 +38,13 @@ impl Clocks {
     }
 
     /// A write with these ticks, or a copy that has seen as much, has arrived.
-    pub fn advance(&mut self, ticks: &Ticks) -> io::Result<()> {
+    pub(crate) fn advance(&mut self, ticks: &Ticks) -> io::Result<()> {
         advance(&mut self.newest, ticks);
         write(&mut self.file, ticks)
     }
 
     /// What has been seen.
-    pub fn newest(&self) -> &Ticks {
+    pub(crate) fn newest(&self) -> &Ticks {
         &self.newest
     }
 }

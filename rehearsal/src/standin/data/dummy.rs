@@ -14,7 +14,7 @@ fn flag(node: &Node, collection: &str, shard_id: u32) -> PathBuf {
 }
 
 /// Fails if this peer's replica is not loaded.
-pub fn check_loaded(node: &Node, collection: &str, shard_id: u32) -> Result<(), ApiError> {
+pub(crate) fn check_loaded(node: &Node, collection: &str, shard_id: u32) -> Result<(), ApiError> {
     match &node.settings.recovery_mode {
         Some(reason) => Err(ApiError::service(reason.clone())),
         None if flag(node, collection, shard_id).exists() => Err(ApiError::service(
@@ -25,7 +25,7 @@ pub fn check_loaded(node: &Node, collection: &str, shard_id: u32) -> Result<(), 
 }
 
 /// A transfer replaces the replica with an empty one.
-pub fn replace(node: &Node, collection: &str, shard_id: u32) -> io::Result<()> {
+pub(crate) fn replace(node: &Node, collection: &str, shard_id: u32) -> io::Result<()> {
     match std::fs::remove_file(flag(node, collection, shard_id)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

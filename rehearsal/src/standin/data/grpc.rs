@@ -13,7 +13,7 @@ use crate::standin::error::ApiError;
 use crate::standin::node::Node;
 
 /// Serves one call, and returns the response message.
-pub async fn call(
+pub(crate) async fn call(
     node: &Arc<Node>,
     service: &str,
     method: &str,

@@ -1,15 +1,15 @@
 //! Shards of this peer: what committed operations make it do, and what it does by itself.
 
-pub mod clocks;
-pub mod dummy;
-pub mod grpc;
-pub mod protobuf;
-pub mod read;
-pub mod remote;
-pub mod snapshot;
-pub mod store;
+pub(crate) mod clocks;
+pub(crate) mod dummy;
+pub(crate) mod grpc;
+pub(crate) mod protobuf;
+pub(crate) mod read;
+pub(crate) mod remote;
+pub(crate) mod snapshot;
+pub(crate) mod store;
 mod transfer;
-pub mod write;
+pub(crate) mod write;
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use super::raft::message::Payload;
 use remote::{CommitReply, ReadReply, ReadRequest, UpsertRequest};
 use store::Shards;
 
-pub use transfer::sync_peers;
+pub(crate) use transfer::sync_peers;
 
 /// How long a holder may take to say that it is there, before it is asked for a copy.
 const THERE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const THERE: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
 /// Open every replica that the replicated state gives us, and make the directory of every collection.
-pub fn open_own(shards: &Shards, model: &Model, me: u64) -> io::Result<()> {
+pub(crate) fn open_own(shards: &Shards, model: &Model, me: u64) -> io::Result<()> {
     for (name, collection) in &model.collections {
         shards.make_folder(name)?;
         for (shard_id, replicas) in &collection.shards {
@@ -47,7 +47,7 @@ pub fn open_own(shards: &Shards, model: &Model, me: u64) -> io::Result<()> {
 }
 
 /// Do what a committed operation asks of this peer.
-pub fn run(node: &Arc<Node>, effect: Effect) {
+pub(crate) fn run(node: &Arc<Node>, effect: Effect) {
     let done = match effect {
         Effect::MakeFolder { collection } => node.shards.make_folder(&collection),
         Effect::RemoveFolder { collection } => node.shards.remove_folder(&collection),
@@ -87,7 +87,7 @@ pub fn run(node: &Arc<Node>, effect: Effect) {
 }
 
 /// After a start: our transfers of the last run are over (upstream main.rs:631-644).
-pub fn abort_own_transfers(node: &Arc<Node>) {
+pub(crate) fn abort_own_transfers(node: &Arc<Node>) {
     let me = node.id;
     let aborts = node.read(|inner| {
         let own = |t: &&Transfer| t.from == me || t.to == me;
@@ -113,7 +113,7 @@ pub fn abort_own_transfers(node: &Arc<Node>) {
 
 /// What a peer does about its own replicas whenever it is idle: report new ones as Active, ask
 /// for a copy for Dead ones; and repeat what it reported about replicas that missed a write.
-pub fn sync_own_replicas(node: &Arc<Node>) {
+pub(crate) fn sync_own_replicas(node: &Arc<Node>) {
     let me = node.id;
     let (ops, dead) = node.read(|inner| {
         let (mut ops, mut dead) = (Vec::new(), Vec::new());
@@ -234,7 +234,7 @@ fn recovery(name: &str, shard_id: u32, from: u64, to: u64) -> Op {
 }
 
 /// Write to our own replica, and pass the write on when the shard is being copied from here.
-pub async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), ApiError> {
+pub(crate) async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), ApiError> {
     let UpsertRequest {
         collection,
         shard_id,
@@ -284,7 +284,7 @@ pub async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), 
 }
 
 /// Read from our own replica.
-pub fn read_local(node: &Node, what: &ReadRequest) -> Result<ReadReply, ApiError> {
+pub(crate) fn read_local(node: &Node, what: &ReadRequest) -> Result<ReadReply, ApiError> {
     dummy::check_loaded(node, &what.collection, what.shard_id)?;
     node.shards.read(what)
 }

@@ -1,7 +1,7 @@
 //! The Protocol Buffers wire format. It shares no code with `qdrant-api`, whose messages it checks.
 
 /// A length-delimited field.
-pub fn bytes(field: u64, value: &[u8]) -> Vec<u8> {
+pub(crate) fn bytes(field: u64, value: &[u8]) -> Vec<u8> {
     [
         &varint((field << 3) | 2),
         &varint(value.len() as u64),
@@ -11,18 +11,18 @@ pub fn bytes(field: u64, value: &[u8]) -> Vec<u8> {
 }
 
 /// A varint field.
-pub fn number(field: u64, value: u64) -> Vec<u8> {
+pub(crate) fn number(field: u64, value: u64) -> Vec<u8> {
     [varint(field << 3), varint(value)].concat()
 }
 
 /// The body of a gRPC response with this message.
-pub fn frame(message: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(message: &[u8]) -> Vec<u8> {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
     [&[0][..], &length.to_be_bytes(), message].concat()
 }
 
 /// An element of a packed list of integers.
-pub fn varint(mut number: u64) -> Vec<u8> {
+pub(crate) fn varint(mut number: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
@@ -34,7 +34,7 @@ pub fn varint(mut number: u64) -> Vec<u8> {
 
 /// The fields of a message.
 #[derive(Debug)]
-pub struct Fields<'a>(Vec<(u64, Field<'a>)>);
+pub(crate) struct Fields<'a>(Vec<(u64, Field<'a>)>);
 
 #[derive(Debug)]
 enum Field<'a> {
@@ -45,7 +45,7 @@ enum Field<'a> {
 
 impl<'a> Fields<'a> {
     /// Decodes a message.
-    pub fn of(mut message: &'a [u8]) -> Option<Self> {
+    pub(crate) fn of(mut message: &'a [u8]) -> Option<Self> {
         let mut fields = Vec::new();
         while !message.is_empty() {
             let key = read_varint(&mut message)?;
@@ -64,12 +64,12 @@ impl<'a> Fields<'a> {
     }
 
     /// The number of the first field.
-    pub fn first(&self) -> Option<u64> {
+    pub(crate) fn first(&self) -> Option<u64> {
         self.0.first().map(|(field, _)| *field)
     }
 
     /// A numeric field.
-    pub fn number(&self, wanted: u64) -> Option<u64> {
+    pub(crate) fn number(&self, wanted: u64) -> Option<u64> {
         self.0.iter().find_map(|(field, value)| match value {
             Field::Number(number) if *field == wanted => Some(*number),
             _ => None,
@@ -77,7 +77,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Every occurrence of a length-delimited field.
-    pub fn all(&self, wanted: u64) -> impl Iterator<Item = &'a [u8]> {
+    pub(crate) fn all(&self, wanted: u64) -> impl Iterator<Item = &'a [u8]> {
         self.0.iter().filter_map(move |(field, value)| match value {
             Field::Bytes(bytes) if *field == wanted => Some(*bytes),
             _ => None,
@@ -85,12 +85,12 @@ impl<'a> Fields<'a> {
     }
 
     /// A nested message.
-    pub fn nested(&self, field: u64) -> Option<Self> {
+    pub(crate) fn nested(&self, field: u64) -> Option<Self> {
         Self::of(self.all(field).next()?)
     }
 
     /// A string field.
-    pub fn text(&self, field: u64) -> Option<String> {
+    pub(crate) fn text(&self, field: u64) -> Option<String> {
         String::from_utf8(self.all(field).next()?.to_vec()).ok()
     }
 }

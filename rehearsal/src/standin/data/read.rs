@@ -17,7 +17,7 @@ use crate::standin::node::Node;
 const CALL: Duration = Duration::from_secs(3);
 
 /// Number of points in a collection, or in the shards of these keys.
-pub async fn count(
+pub(crate) async fn count(
     node: &Arc<Node>,
     name: &str,
     keys: Option<&Selector>,
@@ -30,7 +30,7 @@ pub async fn count(
 }
 
 /// Points in order of their ids, from `offset` on.
-pub async fn scroll(
+pub(crate) async fn scroll(
     node: &Arc<Node>,
     name: &str,
     keys: Option<&Selector>,
@@ -52,7 +52,7 @@ pub async fn scroll(
 }
 
 /// The points with these ids that exist.
-pub async fn retrieve(
+pub(crate) async fn retrieve(
     node: &Arc<Node>,
     name: &str,
     ids: Vec<PointId>,
@@ -83,7 +83,7 @@ pub async fn retrieve(
 }
 
 /// The points with these ids that exist, each with its version in the copy that answered.
-pub async fn versioned(
+pub(crate) async fn versioned(
     node: &Arc<Node>,
     name: &str,
     ids: Vec<PointId>,
@@ -99,7 +99,7 @@ pub async fn versioned(
 }
 
 /// Says with a point which key its shard has.
-pub fn mark(point: &mut Value, key: Option<&ShardKey>) {
+pub(crate) fn mark(point: &mut Value, key: Option<&ShardKey>) {
     if let (Some(key), Some(fields)) = (key, point.as_object_mut()) {
         fields.insert("shard_key".into(), serde_json::json!(key));
     }

@@ -8,7 +8,7 @@ use super::clocks::Ticks;
 /// Id of a point.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum PointId {
+pub(crate) enum PointId {
     /// A number.
     Number(u64),
     /// A UUID; not checked here.
@@ -17,7 +17,7 @@ pub enum PointId {
 
 /// Points for one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct UpsertRequest {
+pub(crate) struct UpsertRequest {
     /// Collection.
     pub collection: String,
     /// Shard.
@@ -35,7 +35,7 @@ pub struct UpsertRequest {
 
 /// What to read of one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ReadRequest {
+pub(crate) struct ReadRequest {
     /// Collection.
     pub collection: String,
     /// Shard.
@@ -46,7 +46,7 @@ pub struct ReadRequest {
 
 /// Which points.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Select {
+pub(crate) enum Select {
     /// Only how many there are.
     Count,
     /// From this id on, so many.
@@ -57,7 +57,7 @@ pub enum Select {
 
 /// Answer to a read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct ReadReply {
+pub(crate) struct ReadReply {
     /// Points in the replica.
     pub count: usize,
     /// The selected ones, by id.
@@ -69,7 +69,7 @@ pub struct ReadReply {
 
 /// Commit index of a peer.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct CommitReply {
+pub(crate) struct CommitReply {
     /// The index.
     pub commit: u64,
 }

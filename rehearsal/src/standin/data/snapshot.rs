@@ -25,7 +25,7 @@ const VERSIONS: &[u8] =
 ///
 /// # Errors
 /// An error of the tar writer; none is expected when it writes to memory.
-pub fn archive(points: &[Value], replica: &Value, partial: bool) -> io::Result<Vec<u8>> {
+pub(crate) fn archive(points: &[Value], replica: &Value, partial: bool) -> io::Result<Vec<u8>> {
     let mut text = String::new();
     for point in points {
         text.push_str(&point.to_string());
@@ -62,7 +62,7 @@ pub fn archive(points: &[Value], replica: &Value, partial: bool) -> io::Result<V
 ///
 /// # Errors
 /// One that cannot be read as such; like Qdrant, what ends early is one as soon as a file is missing.
-pub fn unpack(bytes: &[u8]) -> Result<Vec<Value>, ApiError> {
+pub(crate) fn unpack(bytes: &[u8]) -> Result<Vec<Value>, ApiError> {
     let mut found = None;
     let mut is_replica = false;
     let mut archive = Archive::new(bytes);

@@ -33,20 +33,20 @@ struct Entry {
 
 /// The replicas that this peer holds.
 #[derive(Debug)]
-pub struct Shards {
+pub(crate) struct Shards {
     root: PathBuf,
     open: Mutex<HashMap<(String, u32), Shard>>,
 }
 
 /// The id of a point as the client sent it.
-pub fn id_of(point: &Value) -> Result<PointId, ApiError> {
+pub(crate) fn id_of(point: &Value) -> Result<PointId, ApiError> {
     let id = point.get("id").cloned().unwrap_or_default();
     serde_json::from_value(id)
         .map_err(|_| ApiError::bad_request("Format error in JSON body: a point needs an id"))
 }
 
 /// What is written in place of a point to delete it.
-pub fn deletion(id: &PointId) -> Value {
+pub(crate) fn deletion(id: &PointId) -> Value {
     json!({"id": id, "deleted": true})
 }
 
@@ -56,7 +56,7 @@ fn deletes(point: &Value) -> bool {
 
 impl Shards {
     /// Nothing is opened yet.
-    pub fn new(root: &Path) -> Self {
+    pub(crate) fn new(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
             open: Mutex::default(),
@@ -68,7 +68,7 @@ impl Shards {
     }
 
     /// Open a replica with what its file holds; a last line cut off by a kill is dropped.
-    pub fn open(&self, collection: &str, shard_id: u32) -> io::Result<()> {
+    pub(crate) fn open(&self, collection: &str, shard_id: u32) -> io::Result<()> {
         let path = Disk::shard_path(&self.root, collection, shard_id);
         fs::create_dir_all(&path)?;
         let clocks = Clocks::open(&path)?;
@@ -111,18 +111,18 @@ impl Shards {
     }
 
     /// Begin a replica anew.
-    pub fn clear(&self, collection: &str, shard_id: u32) -> io::Result<()> {
+    pub(crate) fn clear(&self, collection: &str, shard_id: u32) -> io::Result<()> {
         self.remove(collection, shard_id)?;
         self.open(collection, shard_id)
     }
 
     /// Make the directory of a collection.
-    pub fn make_folder(&self, collection: &str) -> io::Result<()> {
+    pub(crate) fn make_folder(&self, collection: &str) -> io::Result<()> {
         fs::create_dir_all(Disk::collection_path(&self.root, collection))
     }
 
     /// Delete the directory of a collection.
-    pub fn remove_folder(&self, collection: &str) -> io::Result<()> {
+    pub(crate) fn remove_folder(&self, collection: &str) -> io::Result<()> {
         match fs::remove_dir_all(Disk::collection_path(&self.root, collection)) {
             Err(why) if why.kind() != io::ErrorKind::NotFound => Err(why),
             _ => Ok(()),
@@ -130,7 +130,7 @@ impl Shards {
     }
 
     /// Delete a replica.
-    pub fn remove(&self, collection: &str, shard_id: u32) -> io::Result<()> {
+    pub(crate) fn remove(&self, collection: &str, shard_id: u32) -> io::Result<()> {
         self.lock().remove(&(collection.to_owned(), shard_id));
         match fs::remove_dir_all(Disk::shard_path(&self.root, collection, shard_id)) {
             Err(why) if why.kind() != io::ErrorKind::NotFound => Err(why),
@@ -139,7 +139,7 @@ impl Shards {
     }
 
     /// The newest write of each writer that a replica has seen.
-    pub fn clocks(&self, collection: &str, shard_id: u32) -> Result<Ticks, ApiError> {
+    pub(crate) fn clocks(&self, collection: &str, shard_id: u32) -> Result<Ticks, ApiError> {
         let open = self.lock();
         let shard = open.get(&(collection.to_owned(), shard_id));
         let shard = shard.ok_or_else(|| not_here(collection, shard_id))?;
@@ -147,7 +147,12 @@ impl Shards {
     }
 
     /// A replica has seen these.
-    pub fn advance(&self, collection: &str, shard_id: u32, clocks: &Ticks) -> Result<(), ApiError> {
+    pub(crate) fn advance(
+        &self,
+        collection: &str,
+        shard_id: u32,
+        clocks: &Ticks,
+    ) -> Result<(), ApiError> {
         let mut open = self.lock();
         let shard = open.get_mut(&(collection.to_owned(), shard_id));
         let shard = shard.ok_or_else(|| not_here(collection, shard_id))?;
@@ -155,7 +160,7 @@ impl Shards {
     }
 
     /// Write points; `keep` leaves those that exist.
-    pub fn upsert(
+    pub(crate) fn upsert(
         &self,
         collection: &str,
         shard_id: u32,
@@ -190,7 +195,7 @@ impl Shards {
     }
 
     /// Read from a replica that is here.
-    pub fn read(&self, what: &ReadRequest) -> Result<ReadReply, ApiError> {
+    pub(crate) fn read(&self, what: &ReadRequest) -> Result<ReadReply, ApiError> {
         let open = self.lock();
         let shard = open.get(&(what.collection.clone(), what.shard_id));
         let points = &shard
@@ -219,7 +224,7 @@ impl Shards {
     }
 
     /// Points in a replica, 0 when it is not here.
-    pub fn count(&self, collection: &str, shard_id: u32) -> usize {
+    pub(crate) fn count(&self, collection: &str, shard_id: u32) -> usize {
         self.lock()
             .get(&(collection.to_owned(), shard_id))
             .map_or(0, |s| s.points.values().filter(|e| !e.deleted).count())

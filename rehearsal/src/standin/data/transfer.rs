@@ -30,7 +30,7 @@ fn is_running(node: &Node, collection: &str, transfer: &Transfer) -> bool {
 
 /// Carry out a transfer of which we are the source: three attempts, then give up
 /// (upstream shards/transfer/driver.rs:23-24).
-pub async fn drive(node: Arc<Node>, collection: String, transfer: Transfer) {
+pub(crate) async fn drive(node: Arc<Node>, collection: String, transfer: Transfer) {
     for attempt in 1..=TRIES {
         if !is_running(&node, &collection, &transfer) {
             return;
@@ -102,7 +102,7 @@ async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), A
 }
 
 /// Wait until every listed peer has applied what we have, or the time is up.
-pub async fn sync_peers(node: &Arc<Node>, limit: Duration) {
+pub(crate) async fn sync_peers(node: &Arc<Node>, limit: Duration) {
     let until = Instant::now() + limit;
     let (at, peers) = node.read(|inner| (inner.raft.applied, inner.model.peers.clone()));
     let ask = |uri: String| async move {
@@ -127,7 +127,7 @@ pub async fn sync_peers(node: &Arc<Node>, limit: Duration) {
 
 /// Pass a write on to every peer that is copying this shard from us. An error: we are behind, and do not
 /// know who has to have it.
-pub async fn pass_on(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), ApiError> {
+pub(crate) async fn pass_on(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), ApiError> {
     let targets: Vec<Transfer> = node.read(|inner| {
         let of = |t: &&Transfer| t.shard_id == what.shard_id && t.from == node.id;
         let collection = inner.model.collections.get(&what.collection);

@@ -28,7 +28,7 @@ const ATTEMPT: Duration = Duration::from_secs(5);
 const CATCH_UP: Duration = Duration::from_secs(10);
 
 /// The one of these shards that a point belongs to.
-pub fn shard_of(id: &PointId, shards: &[u32]) -> u32 {
+pub(crate) fn shard_of(id: &PointId, shards: &[u32]) -> u32 {
     let text = match id {
         PointId::Number(n) => n.to_string(),
         PointId::Text(t) => t.clone(),
@@ -41,7 +41,7 @@ pub fn shard_of(id: &PointId, shards: &[u32]) -> u32 {
 }
 
 /// Write points to a collection, once for each key that is named.
-pub async fn upsert(
+pub(crate) async fn upsert(
     node: &Arc<Node>,
     name: &str,
     points: Vec<Value>,
@@ -74,7 +74,7 @@ pub async fn upsert(
 
 /// Send every replica of a collection something that changes no point, as a change of its indexes
 /// is sent. False when there is no shard that could take it.
-pub async fn everywhere(node: &Arc<Node>, name: &str, wait: bool) -> Result<bool, ApiError> {
+pub(crate) async fn everywhere(node: &Arc<Node>, name: &str, wait: bool) -> Result<bool, ApiError> {
     let shards: Vec<u32> = node.read(|inner| {
         let collection = inner.model.collection(name)?;
         Ok(collection.shards.keys().copied().collect())

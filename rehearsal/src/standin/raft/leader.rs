@@ -7,7 +7,7 @@ impl Raft {
     /// Propose, or hand on to the leader. Without a leader the proposal is lost, and a
     /// configuration change while another one is unapplied becomes an empty entry: in both cases
     /// the proposer hears nothing (raft-rs raft.rs:2103-2130).
-    pub fn propose(&mut self, payload: Payload) {
+    pub(crate) fn propose(&mut self, payload: Payload) {
         if self.role != Role::Leader {
             if self.leader != 0 {
                 self.send(self.leader, Body::Propose { payload });
@@ -29,7 +29,7 @@ impl Raft {
     }
 
     /// A learner that has everything, when nothing else is under way: the next to be promoted.
-    pub fn promotable_learner(&self) -> Option<u64> {
+    pub(crate) fn promotable_learner(&self) -> Option<u64> {
         let idle = self.role == Role::Leader
             && self.commit == self.last_index()
             && self.applied == self.commit
@@ -43,7 +43,7 @@ impl Raft {
     }
 
     /// Whether the log already holds this peer as a voter (the origin writes itself once).
-    pub fn has_origin(&self) -> bool {
+    pub(crate) fn has_origin(&self) -> bool {
         let own = |e: &Entry| matches!(&e.payload, Payload::Conf(ConfChange::AddVoter { id, .. }) if *id == self.id);
         self.log.iter().any(own)
     }

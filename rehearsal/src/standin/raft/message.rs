@@ -7,7 +7,7 @@ use crate::standin::model::Op;
 
 /// A change of the Raft configuration; only one may be unapplied at a time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum ConfChange {
+pub(crate) enum ConfChange {
     /// A peer joins without a vote. On a voter this is a demotion, as in raft-rs.
     AddLearner {
         /// Peer id.
@@ -31,7 +31,7 @@ pub enum ConfChange {
 
 /// Content of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Payload {
+pub(crate) enum Payload {
     /// First entry of a term, or what is left of a refused configuration change.
     Empty,
     /// Membership.
@@ -42,7 +42,7 @@ pub enum Payload {
 
 /// One entry of the replicated log. Indices start at 1 and have no gaps.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// Position.
     pub index: u64,
     /// Term of the leader that appended it.
@@ -54,7 +54,7 @@ pub struct Entry {
 /// A message between two peers. As in raft-rs the receiver does not check that it is meant for
 /// it: whoever listens on an address swallows what was sent to its former owner.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Message {
+pub(crate) struct Message {
     /// Sender.
     pub from: u64,
     /// Term of the sender.
@@ -65,7 +65,7 @@ pub struct Message {
 
 /// The kinds of message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Body {
+pub(crate) enum Body {
     /// Entries after `prev_index`, and how far the log is committed.
     Append {
         /// Index before the first entry.

@@ -6,7 +6,7 @@
 //! unapplied; any further one silently becomes an empty entry. The log is never compacted.
 
 mod leader;
-pub mod message;
+pub(crate) mod message;
 mod progress;
 #[cfg(test)]
 mod tests;
@@ -23,7 +23,7 @@ const MAX_ENTRIES: usize = 256;
 
 /// Role of a peer in its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub enum Role {
+pub(crate) enum Role {
     /// Follows, or waits.
     Follower,
     /// Asks for votes.
@@ -34,7 +34,7 @@ pub enum Role {
 
 /// Who votes and who only listens.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Conf {
+pub(crate) struct Conf {
     /// Peers with a vote.
     pub voters: BTreeSet<u64>,
     /// Peers without one.
@@ -43,7 +43,7 @@ pub struct Conf {
 
 /// One peer's consensus state.
 #[derive(Debug)]
-pub struct Raft {
+pub(crate) struct Raft {
     id: u64,
     /// Current term; 0 in a peer that never heard of a leader.
     pub term: u64,
@@ -75,7 +75,14 @@ pub struct Raft {
 impl Raft {
     /// A peer with what its disk held: hard state, log and the configuration it starts from
     /// (before any entry is applied).
-    pub fn new(id: u64, term: u64, vote: u64, commit: u64, conf: Conf, log: Vec<Entry>) -> Self {
+    pub(crate) fn new(
+        id: u64,
+        term: u64,
+        vote: u64,
+        commit: u64,
+        conf: Conf,
+        log: Vec<Entry>,
+    ) -> Self {
         let last = log.len() as u64;
         let mut raft = Self {
             id,
@@ -102,12 +109,12 @@ impl Raft {
     }
 
     /// The whole log.
-    pub fn log(&self) -> &[Entry] {
+    pub(crate) fn log(&self) -> &[Entry] {
         &self.log
     }
 
     /// Index of the last entry, 0 when the log is empty.
-    pub fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.log.len() as u64
     }
 
@@ -120,27 +127,27 @@ impl Raft {
     }
 
     /// The next committed entry that the state machine has not taken.
-    pub fn next_committed(&self) -> Option<Entry> {
+    pub(crate) fn next_committed(&self) -> Option<Entry> {
         (self.applied < self.commit).then(|| self.log.get(self.applied as usize).cloned())?
     }
 
     /// Messages to send once `take_unsaved` was written to disk: receiver and message.
-    pub fn take_messages(&mut self) -> Vec<(u64, Message)> {
+    pub(crate) fn take_messages(&mut self) -> Vec<(u64, Message)> {
         std::mem::take(&mut self.out)
     }
 
     /// First index whose entries differ from the disk, if any.
-    pub fn take_unsaved(&mut self) -> Option<u64> {
+    pub(crate) fn take_unsaved(&mut self) -> Option<u64> {
         self.unsaved.take()
     }
 
     /// Whether this peer may campaign.
-    pub fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         self.conf.voters.contains(&self.id)
     }
 
     /// One tick of 100 ms has passed.
-    pub fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         if self.role == Role::Leader {
             self.heartbeat_elapsed += 1;
             if self.heartbeat_elapsed >= HEARTBEAT_TICKS {
@@ -156,7 +163,7 @@ impl Raft {
     }
 
     /// Ask for votes now. A lone voter leads at once.
-    pub fn campaign(&mut self) {
+    pub(crate) fn campaign(&mut self) {
         self.term += 1;
         self.vote = self.id;
         self.role = Role::Candidate;
@@ -180,7 +187,7 @@ impl Raft {
 
     /// Take a message from another peer. Messages of an older term are ignored, as raft-rs does
     /// without check-quorum and pre-vote.
-    pub fn step(&mut self, message: Message) {
+    pub(crate) fn step(&mut self, message: Message) {
         let Message { from, term, body } = message;
         if let Body::Propose { payload } = body {
             self.propose(payload);
@@ -240,7 +247,7 @@ impl Raft {
     }
 
     /// Tell that the entry at `index` was applied; `change` is its configuration change, if any.
-    pub fn applied(&mut self, index: u64, change: Option<&ConfChange>) {
+    pub(crate) fn applied(&mut self, index: u64, change: Option<&ConfChange>) {
         self.applied = index;
         let Some(change) = change else { return };
         match change {

@@ -66,7 +66,7 @@ impl Timeout {
 }
 
 /// The routes of the REST port.
-pub fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
+pub(crate) fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
     let api = Api { node, health };
     Router::new()
         .route("/", get(root))
@@ -149,7 +149,7 @@ pub fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
 }
 
 /// The key that a request shows, in either of the two headers.
-pub fn given_key(headers: &HeaderMap) -> Option<&str> {
+pub(crate) fn given_key(headers: &HeaderMap) -> Option<&str> {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || header("authorization").and_then(|value| value.strip_prefix("Bearer "));
     header("api-key").or_else(bearer)

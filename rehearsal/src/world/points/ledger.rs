@@ -10,7 +10,7 @@ const TURNOVER: u64 = 2;
 
 /// One write: a point in one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Write {
+pub(crate) struct Write {
     /// Id of the point.
     pub id: u64,
     /// Its version, from 1.
@@ -19,7 +19,7 @@ pub struct Write {
 
 impl Write {
     /// Whether this write deletes the point: every third one of every second point.
-    pub fn deletes(self) -> bool {
+    pub(crate) fn deletes(self) -> bool {
         self.id.is_multiple_of(2) && self.version.is_multiple_of(3)
     }
 
@@ -31,7 +31,7 @@ impl Write {
 
 /// What is wrong with a point that was found, or not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Wrong {
+pub(crate) enum Wrong {
     /// It is not there.
     Lost,
     /// It is there as it was before it was overwritten.
@@ -44,7 +44,7 @@ pub enum Wrong {
 
 /// The list of one collection.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     /// The newest version of each point that was ever sent.
     sent: BTreeMap<u64, u64>,
     /// The newest version of each point that was acknowledged.
@@ -58,7 +58,7 @@ pub struct Ledger {
 
 impl Ledger {
     /// The next write: mostly a new point, with the next id.
-    pub fn begin(&mut self) -> Write {
+    pub(crate) fn begin(&mut self) -> Write {
         self.begun += 1;
         let every = if self.turnover { TURNOVER } else { OVERWRITE };
         let again = match self.begun.is_multiple_of(every) {
@@ -73,7 +73,7 @@ impl Ledger {
 
     /// A write was acknowledged. `at_once`: by the first task that was asked. Otherwise an attempt
     /// that got no answer may still arrive some time later, so that the point must stay as it is.
-    pub fn acknowledge(&mut self, write: Write, at_once: bool) {
+    pub(crate) fn acknowledge(&mut self, write: Write, at_once: bool) {
         self.acknowledged.insert(write.id, write.version);
         let next = Write {
             version: write.version + 1,
@@ -88,7 +88,7 @@ impl Ledger {
     }
 
     /// A point that is there and that nobody overwrites from now on.
-    pub fn reserve(&mut self) -> Option<Write> {
+    pub(crate) fn reserve(&mut self) -> Option<Write> {
         let there = |id: &u64| !self.write(*id).deletes();
         let at = self.settled.iter().rposition(there)?;
         self.settled.remove(at).map(|id| self.write(id))
@@ -101,30 +101,25 @@ impl Ledger {
     }
 
     /// How many points were acknowledged.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.acknowledged.len()
     }
 
-    /// Whether none was.
-    pub fn is_empty(&self) -> bool {
-        self.acknowledged.is_empty()
-    }
-
     /// What is acknowledged now: each point with its version.
-    pub fn acknowledged(&self) -> BTreeMap<u64, u64> {
+    pub(crate) fn acknowledged(&self) -> BTreeMap<u64, u64> {
         self.acknowledged.clone()
     }
 
     /// Everything was lost but what was acknowledged then: of what came after, each write may be there or
     /// not, and none is overwritten.
-    pub fn fall_back(&mut self, then: BTreeMap<u64, u64>) {
+    pub(crate) fn fall_back(&mut self, then: BTreeMap<u64, u64>) {
         self.acknowledged = then;
         self.settled.clear();
     }
 
     /// The list of a copy that was made when this was acknowledged: of what came after, each write may be
     /// there or not.
-    pub fn copied(&self, then: BTreeMap<u64, u64>) -> Self {
+    pub(crate) fn copied(&self, then: BTreeMap<u64, u64>) -> Self {
         Self {
             sent: self.sent.clone(),
             acknowledged: then,
@@ -133,14 +128,14 @@ impl Ledger {
     }
 
     /// Writes that are not acknowledged yet.
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         let open = |(id, sent): &(&u64, &u64)| self.acknowledged.get(id) != Some(sent);
         self.sent.iter().filter(open).count()
     }
 
     /// The acknowledged point that comes at or after this place in the list, around its end, with
     /// its version.
-    pub fn pick(&self, place: u64) -> Option<Write> {
+    pub(crate) fn pick(&self, place: u64) -> Option<Write> {
         let last = *self.acknowledged.last_key_value()?.0;
         let from = place % (last + 1);
         let (id, version) = self.acknowledged.range(from..).next()?;
@@ -149,14 +144,14 @@ impl Ledger {
     }
 
     /// Whether this may be what is found of a point after that write of it was acknowledged.
-    pub fn permits(&self, after: Write, found: Option<u64>) -> bool {
+    pub(crate) fn permits(&self, after: Write, found: Option<u64>) -> bool {
         let newest = self.sent.get(&after.id).copied().unwrap_or(0);
         let mut may = (after.version..=newest).map(|version| Write { version, ..after });
         may.any(|write| write.leaves() == found)
     }
 
     /// What is wrong with a point of which this was found.
-    pub fn judge(&self, id: u64, found: Option<u64>) -> Option<Wrong> {
+    pub(crate) fn judge(&self, id: u64, found: Option<u64>) -> Option<Wrong> {
         let promised = self.write(id);
         if self.permits(promised, found) {
             return None;
@@ -171,7 +166,7 @@ impl Ledger {
     }
 
     /// What is wrong with the points (id and version) that were found.
-    pub fn compare(&self, found: &BTreeMap<u64, u64>) -> Difference {
+    pub(crate) fn compare(&self, found: &BTreeMap<u64, u64>) -> Difference {
         let ids = self.acknowledged.keys().chain(found.keys());
         let wrong = ids.filter_map(|id| Some((*id, self.judge(*id, found.get(id).copied())?)));
         Difference {
@@ -181,7 +176,7 @@ impl Ledger {
     }
 
     /// These points are known to be wrong: from now on nothing is promised of them.
-    pub fn forget(&mut self, known: &Difference) {
+    pub(crate) fn forget(&mut self, known: &Difference) {
         for id in known.wrong.keys() {
             self.acknowledged.remove(id);
             self.settled.retain(|settled| settled != id);
@@ -191,7 +186,7 @@ impl Ledger {
 
 /// What was not found as it was promised.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// The points, and what is wrong with them.
     pub wrong: BTreeMap<u64, Wrong>,
     /// How many were acknowledged.
@@ -200,12 +195,12 @@ pub struct Difference {
 
 impl Difference {
     /// Whether all is as promised.
-    pub fn is_none(&self) -> bool {
+    pub(crate) fn is_none(&self) -> bool {
         self.wrong.is_empty()
     }
 
     /// How many points have this wrong with them.
-    pub fn count(&self, what: Wrong) -> usize {
+    pub(crate) fn count(&self, what: Wrong) -> usize {
         self.wrong.values().filter(|wrong| **wrong == what).count()
     }
 }

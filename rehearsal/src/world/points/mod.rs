@@ -3,8 +3,8 @@
 //! Owns: writers, a reader, and the audit at the end. Must not: judge anything but points.
 
 mod copies;
-pub mod ledger;
-pub mod rest;
+pub(crate) mod ledger;
+pub(crate) mod rest;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ use crate::verdict::Failure;
 
 /// How much is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Load {
+pub(crate) struct Load {
     /// Points before the writers start.
     pub first: usize,
     /// Requests in one second, of all writers together.
@@ -42,7 +42,7 @@ pub struct Load {
 }
 
 /// A load that this machine hardly notices, with so many points before it starts.
-pub const LIGHT: Load = Load {
+pub(crate) const LIGHT: Load = Load {
     first: 500,
     rate: 60,
     batch: 1,
@@ -51,13 +51,13 @@ pub const LIGHT: Load = Load {
 };
 
 /// The same with points that come and go.
-pub const TURNOVER: Load = Load {
+pub(crate) const TURNOVER: Load = Load {
     turnover: true,
     ..LIGHT
 };
 
 /// Five hundred points a second.
-pub const HEAVY: Load = Load {
+pub(crate) const HEAVY: Load = Load {
     first: 2_000,
     rate: 100,
     batch: 5,
@@ -74,7 +74,7 @@ const MENDED: Duration = Duration::from_secs(10);
 
 /// What writers and reader have seen.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Tally {
+pub(crate) struct Tally {
     /// Acknowledged writes.
     pub acknowledged: u64,
     /// Writes that failed and were repeated.
@@ -92,7 +92,7 @@ pub struct Tally {
 }
 
 /// Running writers and a reader of one collection; they end when this is dropped.
-pub struct Points {
+pub(crate) struct Points {
     shared: Arc<Shared>,
     load: Load,
     stop: CancellationToken,
@@ -105,7 +105,7 @@ impl Points {
     ///
     /// # Errors
     /// When the first points are refused for too long.
-    pub async fn start(
+    pub(crate) async fn start(
         world: &World,
         target: impl Into<Target>,
         mut load: Load,
@@ -137,7 +137,7 @@ impl Points {
     }
 
     /// What is acknowledged now: each point with its version.
-    pub fn acknowledged(&self) -> BTreeMap<u64, u64> {
+    pub(crate) fn acknowledged(&self) -> BTreeMap<u64, u64> {
         lock(&self.shared.ledger).acknowledged()
     }
 
@@ -146,7 +146,7 @@ impl Points {
     ///
     /// # Errors
     /// No client can be built.
-    pub fn copied(
+    pub(crate) fn copied(
         &self,
         world: &World,
         target: impl Into<Target>,
@@ -169,7 +169,7 @@ impl Points {
     ///
     /// # Errors
     /// A write that is never acknowledged.
-    pub async fn halt(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn halt(&mut self) -> Result<(), Failure> {
         self.stop.cancel();
         let limit = Instant::now() + SETTLE;
         for writer in self.writers.drain(..) {
@@ -188,12 +188,12 @@ impl Points {
     }
 
     /// Everything is lost but what was acknowledged then; for writers that were halted.
-    pub fn fall_back(&self, then: BTreeMap<u64, u64>) {
+    pub(crate) fn fall_back(&self, then: BTreeMap<u64, u64>) {
         lock(&self.shared.ledger).fall_back(then);
     }
 
     /// Starts the writers (again).
-    pub fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.stop = CancellationToken::new();
         let load = self.load;
         let writers = (0..load.writers).map(|_| {
@@ -208,7 +208,7 @@ impl Points {
     ///
     /// # Errors
     /// A write that is never acknowledged, copies that stay different, a point that is missing.
-    pub async fn audit(mut self, world: &World) -> Result<Tally, Failure> {
+    pub(crate) async fn audit(mut self, world: &World) -> Result<Tally, Failure> {
         self.halt().await?;
         drop(self.reader);
         copies::equal(world, &self.shared).await?;
@@ -256,7 +256,7 @@ impl Points {
     ///
     /// # Errors
     /// The task that still takes writes.
-    pub async fn until_deaf(
+    pub(crate) async fn until_deaf(
         &self,
         world: &World,
         tasks: &[Arc<Task>],
@@ -298,7 +298,7 @@ impl Points {
 
     /// Writes through this task, which is to end, as fast as it takes it, until it has ended; gives how
     /// many it acknowledged. Each is promised.
-    pub async fn to_the_end(&self, task: &Arc<Task>) -> u64 {
+    pub(crate) async fn to_the_end(&self, task: &Arc<Task>) -> u64 {
         let writer = async || {
             let mut taken = 0_u64;
             while task.ended().is_none() {
@@ -325,7 +325,7 @@ impl Points {
     ///
     /// # Errors
     /// A write that nobody else acknowledges either.
-    pub async fn directly(
+    pub(crate) async fn directly(
         &self,
         tasks: &[Arc<Task>],
         time: Duration,
@@ -357,7 +357,7 @@ impl Points {
     }
 
     /// The longest time without any acknowledged write since this was last asked.
-    pub fn gap(&self) -> Duration {
+    pub(crate) fn gap(&self) -> Duration {
         self.shared.gap()
     }
 
@@ -366,7 +366,7 @@ impl Points {
     ///
     /// # Errors
     /// A write that is never acknowledged, a copy that cannot be read.
-    pub async fn compare(&mut self, world: &World) -> Result<Difference, Failure> {
+    pub(crate) async fn compare(&mut self, world: &World) -> Result<Difference, Failure> {
         self.halt().await?;
         let wrong = copies::wrong(world, &self.shared).await?;
         lock(&self.shared.ledger).forget(&wrong);
@@ -374,16 +374,11 @@ impl Points {
         Ok(wrong)
     }
 
-    /// How many writes were acknowledged.
-    pub fn written(&self) -> u64 {
-        self.shared.tally().acknowledged
-    }
-
     /// Waits until so many writes more than now are acknowledged.
     ///
     /// # Errors
     /// When they are not in time.
-    pub async fn more(&self, world: &World, writes: u64) -> Result<(), Failure> {
+    pub(crate) async fn more(&self, world: &World, writes: u64) -> Result<(), Failure> {
         let enough = self.shared.tally().acknowledged + writes;
         let what = format!("{writes} more acknowledged writes");
         let done = || (self.shared.tally().acknowledged >= enough).then_some(());

@@ -22,7 +22,7 @@ const CREATE_SECS: u64 = 5;
 
 /// Why a request came to nothing.
 #[derive(Debug, thiserror::Error)]
-pub enum RestError {
+pub(crate) enum RestError {
     /// No answer, or half of one: what was asked may have happened.
     #[error("no answer")]
     Silent(#[from] reqwest::Error),
@@ -36,7 +36,7 @@ pub enum RestError {
 
 /// Where points are written and read: a collection, or one key of its shards.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Target {
+pub(crate) struct Target {
     /// The collection.
     pub collection: String,
     /// The shard key, with custom sharding.
@@ -73,7 +73,7 @@ impl Target {
 
 /// A client.
 #[derive(Debug, Clone)]
-pub struct Rest {
+pub(crate) struct Rest {
     client: reqwest::Client,
 }
 
@@ -82,7 +82,7 @@ impl Rest {
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
-    pub fn new() -> reqwest::Result<Self> {
+    pub(crate) fn new() -> reqwest::Result<Self> {
         let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
         let client = client.pool_idle_timeout(KEEP_IDLE).build()?;
         Ok(Self { client })
@@ -92,7 +92,7 @@ impl Rest {
     ///
     /// # Errors
     /// [`RestError`]; 409 when there is one already.
-    pub async fn create(
+    pub(crate) async fn create(
         &self,
         task: &Task,
         name: &str,
@@ -118,7 +118,7 @@ impl Rest {
     ///
     /// # Errors
     /// [`RestError`]; 409 when there is one already.
-    pub async fn create_custom(
+    pub(crate) async fn create_custom(
         &self,
         task: &Task,
         name: &str,
@@ -139,7 +139,7 @@ impl Rest {
     ///
     /// # Errors
     /// [`RestError`]; 408 when a copy of it is not Active in time, 400 when there is one already.
-    pub async fn create_key(
+    pub(crate) async fn create_key(
         &self,
         task: &Task,
         target: &Target,
@@ -160,7 +160,7 @@ impl Rest {
     ///
     /// # Errors
     /// [`RestError`]; it may have happened all the same.
-    pub async fn write(
+    pub(crate) async fn write(
         &self,
         task: &Task,
         target: &Target,
@@ -205,7 +205,7 @@ impl Rest {
     ///
     /// # Errors
     /// [`RestError`].
-    pub async fn version(
+    pub(crate) async fn version(
         &self,
         task: &Task,
         target: &Target,
@@ -229,7 +229,11 @@ impl Rest {
     ///
     /// # Errors
     /// [`RestError`].
-    pub async fn all(&self, task: &Task, target: &Target) -> Result<BTreeMap<u64, u64>, RestError> {
+    pub(crate) async fn all(
+        &self,
+        task: &Task,
+        target: &Target,
+    ) -> Result<BTreeMap<u64, u64>, RestError> {
         let path = format!("/collections/{}/points/scroll", target.collection);
         self.pages(task, &path, target).await
     }
@@ -238,7 +242,7 @@ impl Rest {
     ///
     /// # Errors
     /// [`RestError`].
-    pub async fn copy(
+    pub(crate) async fn copy(
         &self,
         task: &Task,
         name: &str,
@@ -272,23 +276,6 @@ impl Rest {
                 return Ok(found);
             }
         }
-    }
-
-    /// Drops one copy of a shard, as a person would.
-    ///
-    /// # Errors
-    /// [`RestError`].
-    pub async fn drop_replica(
-        &self,
-        task: &Task,
-        name: &str,
-        shard: u32,
-        peer: u64,
-    ) -> Result<(), RestError> {
-        let path = format!("/collections/{name}/cluster?timeout={CREATE_SECS}");
-        let body = json!({"drop_replica": {"shard_id": shard, "peer_id": peer}});
-        let request = self.client.post(url(task, &path)).json(&body);
-        self.send(task, request).await.map(drop)
     }
 
     async fn send(
