@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use entrypoint::store::{BlobStore as _, DirectoryStore, Key};
+use entrypoint::store::{DirectoryStore, Key, Store as _};
 
 const PAIRS: usize = 7;
 /// What Qdrant's stream comes in, more or less.

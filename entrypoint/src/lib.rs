@@ -5,6 +5,8 @@
 //!
 //! What is public serves the tests and the rehearsal; it is no stable interface.
 
+#![warn(unreachable_pub)]
+
 pub mod run;
 
 mod cli;

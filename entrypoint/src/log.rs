@@ -4,7 +4,7 @@
 //! go through a bounded queue and a thread of its own, and those that find it full are lost and
 //! counted.
 
-pub mod recent_events;
+pub(crate) mod recent_events;
 
 use std::error::Error;
 use std::io::{IsTerminal as _, Write as _};
@@ -26,7 +26,7 @@ static OUT: OnceLock<NonBlocking> = OnceLock::new();
 
 /// Sends every event of this process to standard output. Called once; the guard, when it is
 /// dropped, writes what is still queued, for a second at most.
-pub fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
+pub(crate) fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
     let (writer, guard) = NonBlockingBuilder::default()
         .lossy(true)
         .buffered_lines_limit(QUEUE)
@@ -62,13 +62,13 @@ pub fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
 }
 
 /// Log lines that were lost so far because standard output did not take them.
-pub fn lost_lines() -> usize {
+pub(crate) fn lost_lines() -> usize {
     OUT.get()
         .map_or(0, |out| out.error_counter().dropped_lines())
 }
 
 /// Writes a line as it is, between the others. One that finds the queue full is lost and counted.
-pub fn plain(line: &str) {
+pub(crate) fn plain(line: &str) {
     if let Some(mut out) = OUT.get().cloned() {
         // In one piece, or another line might come between; the queue takes it or counts it as lost.
         let _ = out.write_all(format!("{line}\n").as_bytes());
@@ -76,7 +76,7 @@ pub fn plain(line: &str) {
 }
 
 /// In pass-through standard output is Qdrant's alone; what little we say goes to standard error.
-pub fn start_for_passthrough() {
+pub(crate) fn start_for_passthrough() {
     tracing_subscriber::fmt()
         .with_max_level(LevelFilter::WARN)
         .with_target(false)
@@ -86,7 +86,7 @@ pub fn start_for_passthrough() {
 }
 
 /// An error and its causes in one line: `read x: permission denied`.
-pub fn chain(error: &dyn Error) -> String {
+pub(crate) fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -98,7 +98,7 @@ pub fn chain(error: &dyn Error) -> String {
 }
 
 /// A failure as an observation: unknown, with the error and its causes as the reason.
-pub fn observed<T>(result: Result<T, impl Into<anyhow::Error>>) -> Observed<T> {
+pub(crate) fn observed<T>(result: Result<T, impl Into<anyhow::Error>>) -> Observed<T> {
     match result {
         Ok(value) => Observed::Known(value),
         Err(error) => Observed::Unknown(format!("{:#}", error.into())),

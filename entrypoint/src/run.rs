@@ -153,8 +153,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     // Nothing is touched yet: an unreachable EFS would hang us here.
     let place = store::open(&config.store, &config.aws).context("prepare the store")?;
     let backup_store = BackupStore::of(&config, Arc::clone(&place));
-    let backup_store = backup_store.context("start the store of snapshots")?;
-    let store = StoreHandle::start(place, config.store_timeout).context("start the store")?;
+    let store = StoreHandle::new(place, config.store_timeout);
     let records = store.clone();
     let mut ledger = StoreRecords::new(store, identity.task.as_str().into());
     let tls = Tls::prepare(&config, identity.address, &mut ledger).await;

@@ -3,13 +3,14 @@
 #[cfg(test)]
 mod tests {
     use std::env;
-    use std::io::Read as _;
     use std::net::TcpListener;
     use std::path::Path;
     use std::process::{Child, Command, Stdio};
     use std::time::{Duration, Instant};
 
+    use axum::http::Request;
     use entrypoint::backup::archive::{Fault, Verifier, verify};
+    use qdrant_api::wire::{Connections, Wire};
     use serde_json::{Value, json};
 
     const PATIENCE: Duration = Duration::from_secs(60);
@@ -33,7 +34,7 @@ mod tests {
     }
 
     impl Qdrant {
-        fn start(program: &str, dir: &Path) -> Self {
+        async fn start(program: &str, dir: &Path) -> Self {
             let (http, grpc) = (free_port(), free_port());
             let child = Command::new(program)
                 .current_dir(dir)
@@ -51,29 +52,32 @@ mod tests {
             let qdrant = Self { child, url };
             let end = Instant::now() + PATIENCE;
             loop {
-                match ureq::get(format!("{}/readyz", qdrant.url)).call() {
+                match qdrant.send("GET", "/readyz", String::new()).await {
                     Ok(_) => return qdrant,
                     Err(error) if Instant::now() > end => panic!("not ready; last: {error}"),
-                    Err(_) => std::thread::sleep(Duration::from_millis(50)),
+                    Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
                 }
             }
         }
 
-        fn put(&self, path: &str, body: &Value) {
-            let answer = ureq::put(format!("{}{path}", self.url)).send(&body.to_string());
-            let answer = answer.unwrap().body_mut().read_to_string().unwrap();
-            assert!(answer.contains("\"ok\""), "{path}: {answer}");
+        async fn send(&self, method: &str, path: &str, body: String) -> anyhow::Result<Vec<u8>> {
+            let request = Request::builder()
+                .method(method)
+                .uri(format!("{}{path}", self.url));
+            let request = request
+                .header("content-type", "application/json")
+                .body(body.into())?;
+            let answer = Wire::new(Connections::single(), None)?
+                .send(request, PATIENCE)
+                .await?;
+            anyhow::ensure!(answer.code() == 200, "{path}: status {}", answer.code());
+            Ok(answer.whole(usize::MAX).await?.unwrap_or_default())
         }
 
-        fn bytes(&self, path: &str) -> Vec<u8> {
-            let answer = ureq::get(format!("{}{path}", self.url)).call().unwrap();
-            let mut bytes = Vec::new();
-            answer
-                .into_body()
-                .into_reader()
-                .read_to_end(&mut bytes)
-                .unwrap();
-            bytes
+        async fn put(&self, path: &str, body: &Value) {
+            let answer = self.send("PUT", path, body.to_string()).await.unwrap();
+            let answer = String::from_utf8(answer).unwrap();
+            assert!(answer.contains("\"ok\""), "{path}: {answer}");
         }
     }
 
@@ -88,32 +92,43 @@ mod tests {
         json!({ "points": (from..to).map(point).collect::<Vec<_>>() })
     }
 
-    #[test]
-    fn a_stream_of_the_real_one_is_accepted_and_no_part_of_it() {
+    #[tokio::test]
+    async fn a_stream_of_the_real_one_is_accepted_and_no_part_of_it() {
         let Some(program) = env::var("QDRANT_BIN").ok().filter(|bin| !bin.is_empty()) else {
             println!("skipped: QDRANT_BIN names no Qdrant");
             return;
         };
         let dir = tempfile::tempdir().unwrap();
-        let qdrant = Qdrant::start(&program, dir.path());
+        let qdrant = Qdrant::start(&program, dir.path()).await;
         // A small write-ahead log, so that every single byte can be tried.
         let config = json!({
             "vectors": {"size": 4, "distance": "Cosine"},
             "wal_config": {"wal_capacity_mb": 1},
             "optimizers_config": {"default_segment_number": 2},
         });
-        qdrant.put("/collections/things", &config);
-        qdrant.put(
-            "/collections/things/index?wait=true",
-            &json!({"field_name": "city", "field_schema": "keyword"}),
-        );
+        qdrant.put("/collections/things", &config).await;
+        qdrant
+            .put(
+                "/collections/things/index?wait=true",
+                &json!({"field_name": "city", "field_schema": "keyword"}),
+            )
+            .await;
         for from in (0..2000).step_by(500) {
-            qdrant.put(
-                "/collections/things/points?wait=true",
-                &points(from, from + 500),
-            );
+            qdrant
+                .put(
+                    "/collections/things/points?wait=true",
+                    &points(from, from + 500),
+                )
+                .await;
         }
-        let bytes = qdrant.bytes("/collections/things/shards/0/snapshot");
+        let bytes = qdrant
+            .send(
+                "GET",
+                "/collections/things/shards/0/snapshot",
+                String::new(),
+            )
+            .await
+            .unwrap();
         let summary = verify(bytes.as_slice()).unwrap();
         println!("accepted: {summary:?}");
         assert_eq!(summary.bytes, bytes.len() as u64);

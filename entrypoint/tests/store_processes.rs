@@ -8,12 +8,8 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Read as _, Write as _};
     use std::path::{Path, PathBuf};
     use std::process::{Child, Command, Stdio};
-    use std::sync::Arc;
-    use std::time::Duration;
 
-    use entrypoint::store::{
-        BlobStore as _, Created, DirectoryStore, Key, Op, Prefix, Store, StoreError, StoreHandle,
-    };
+    use entrypoint::store::{Created, DirectoryStore, Key, Prefix, Store};
 
     const PLACE: &str = "STORE_TEST_PLACE";
     const KEYS: usize = 40;
@@ -171,71 +167,6 @@ mod tests {
                 Created::Ours
             );
         }
-    }
-
-    /// A store on a dead mount.
-    struct Dead;
-
-    impl Store for Dead {
-        fn describe(&self) -> String {
-            "dead".to_owned()
-        }
-        fn read(&self, _: &Key) -> Result<Option<Vec<u8>>, StoreError> {
-            hang()
-        }
-        fn create(&self, _: &Key, _: &[u8]) -> Result<Created, StoreError> {
-            hang()
-        }
-        fn put(&self, _: &Key, _: &[u8]) -> Result<(), StoreError> {
-            hang()
-        }
-        fn list(&self, _: &Prefix) -> Result<Vec<Key>, StoreError> {
-            hang()
-        }
-        fn shows(&self, _: &Key) -> Result<bool, StoreError> {
-            hang()
-        }
-        fn folders(&self, _: &Prefix) -> Result<Vec<String>, StoreError> {
-            hang()
-        }
-        fn remove(&self, _: &Key) -> Result<bool, StoreError> {
-            hang()
-        }
-    }
-
-    fn hang() -> ! {
-        loop {
-            std::thread::park();
-        }
-    }
-
-    #[tokio::test]
-    async fn the_end_of_the_process_does_not_wait_for_hung_threads() {
-        const NAME: &str = "tests::the_end_of_the_process_does_not_wait_for_hung_threads";
-        if place().is_some() {
-            let handle = StoreHandle::start(Arc::new(Dead), Duration::from_millis(5)).unwrap();
-            let error = handle.read(&key("a")).await.unwrap_err();
-            assert!(
-                matches!(error, StoreError::NoAnswer { op: Op::Read, .. }),
-                "{error:?}"
-            );
-            let pending = handle.put(&key("a"), vec![]).await.unwrap();
-            assert_eq!(handle.stuck().len(), 2, "{pending:?}");
-            return;
-        }
-        let mut child = child(&[], NAME, Path::new("unused"));
-        let end = std::time::Instant::now() + Duration::from_secs(20);
-        let status = loop {
-            if let Some(status) = child.try_wait().unwrap() {
-                break status;
-            }
-            if std::time::Instant::now() > end {
-                child.kill().unwrap();
-                panic!("the process did not end while two threads hang");
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        };
-        assert!(status.success(), "{status}");
     }
 
     #[test]

@@ -7,25 +7,19 @@ pub mod standing;
 
 use core::fmt;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// How soon a person has to look.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// Now: data or service is in danger, or nothing more is done without a person.
+    #[display("critical")]
     Critical,
     /// In working hours: it mends itself, or there is time left.
+    #[display("warning")]
     Warning,
-}
-
-impl fmt::Display for Severity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Critical => "critical",
-            Self::Warning => "warning",
-        })
-    }
 }
 
 /// What is written down of one alarm.

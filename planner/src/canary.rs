@@ -4,7 +4,7 @@
 //! what a client would. Deleting is what can do harm, so three things have to say that a collection is one
 //! of ours: its name, the record that was written before it was created, and how little is in it.
 
-use core::fmt;
+use derive_more::Display;
 
 /// How the names of all canaries begin.
 const PREFIX: &str = "entrypoint-canary-";
@@ -56,21 +56,28 @@ pub struct CanaryInput {
 }
 
 /// Why no canary begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum CanaryPause {
     /// Another task does it.
+    #[display("the task whose Qdrant leads does it")]
     NotController,
     /// Consensus does not commit, or that is not known.
+    #[display("consensus is not known to commit")]
     NoCommits,
     /// A backup is being restored.
+    #[display("a backup is being restored")]
     Restoring,
     /// Somebody has asked for no changes.
+    #[display("somebody has asked for no changes (`entrypoint resume` ends that)")]
     Paused,
     /// This task ends.
+    #[display("this task is being stopped")]
     Ending,
     /// A node does not answer, and creating a collection would wait for it.
+    #[display("not every node answers")]
     NodesSilent,
     /// The limit on collections is reached, or the canary would take a user's last one.
+    #[display("storage.max_collections leaves no room for it")]
     CollectionLimit,
 }
 
@@ -110,15 +117,19 @@ pub struct Leftover<'a> {
 }
 
 /// Why a collection is not deleted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum KeepCollection {
     /// Its name is no canary's.
+    #[display("its name is not that of a canary")]
     Name,
     /// No record says that a canary made it.
+    #[display("no record says that a canary made it")]
     Record,
     /// It holds more than a canary writes, or nobody knows how much.
+    #[display("it is not known to hold only what a canary writes")]
     Points,
     /// An alias leads to it, or that is not known.
+    #[display("it is not known that no alias leads to it")]
     Alias,
 }
 
@@ -138,31 +149,6 @@ pub fn may_delete(there: &Leftover<'_>) -> Result<CanaryName, KeepCollection> {
         return Err(KeepCollection::Alias);
     }
     Ok(name)
-}
-
-impl fmt::Display for CanaryPause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NotController => "the task whose Qdrant leads does it",
-            Self::NoCommits => "consensus is not known to commit",
-            Self::Restoring => "a backup is being restored",
-            Self::Paused => "somebody has asked for no changes (`entrypoint resume` ends that)",
-            Self::Ending => "this task is being stopped",
-            Self::NodesSilent => "not every node answers",
-            Self::CollectionLimit => "storage.max_collections leaves no room for it",
-        })
-    }
-}
-
-impl fmt::Display for KeepCollection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Name => "its name is not that of a canary",
-            Self::Record => "no record says that a canary made it",
-            Self::Points => "it is not known to hold only what a canary writes",
-            Self::Alias => "it is not known that no alias leads to it",
-        })
-    }
 }
 
 #[cfg(test)]

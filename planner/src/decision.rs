@@ -1,15 +1,19 @@
 //! The decision of one round: what to do, and why. The output of [`crate::decide`].
 
 mod alarm;
+mod fault;
 mod reason;
 
 pub use alarm::Alarm;
+pub use fault::Fault;
 pub use reason::Reason;
 use reason::others;
 
 use core::fmt;
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
+
+use derive_more::Display;
 
 use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::records::{ClaimMode, ClusterIdentity, Grant, HoldMark, NodeState, RecoveryStatus};
@@ -47,39 +51,32 @@ pub struct Decision {
 }
 
 /// Where a task stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
     /// Looks for others and for the right to found.
+    #[display("discovering")]
     Discovering,
     /// Waits for somebody else, or for something to become known.
+    #[display("waiting")]
     Waiting,
     /// Has claimed a generation and brings it up.
+    #[display("founding")]
     Founding,
     /// Joins a formed generation.
+    #[display("joining")]
     Joining,
     /// Belongs to the cluster.
+    #[display("member")]
     Member,
     /// Survived a lost majority and begins a new generation with the others, its data kept.
+    #[display("regrouping")]
     RecoveringQuorum,
     /// Was told that the cluster is elsewhere; its Qdrant is stopped.
+    #[display("fenced")]
     Fenced,
     /// Cannot go on without a person.
+    #[display("blocked")]
     Blocked,
-}
-
-impl fmt::Display for Phase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Discovering => "discovering",
-            Self::Waiting => "waiting",
-            Self::Founding => "founding",
-            Self::Joining => "joining",
-            Self::Member => "member",
-            Self::RecoveringQuorum => "regrouping",
-            Self::Fenced => "fenced",
-            Self::Blocked => "blocked",
-        })
-    }
 }
 
 /// What the shell does. Each is idempotent; each destructive one names what must still hold when

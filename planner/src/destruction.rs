@@ -3,28 +3,22 @@
 //! [`crate::decide`] proposes; whoever carries it out reads disk and store once more and asks
 //! here. A refusal is not an error: the next round decides anew.
 
-use core::fmt;
 use core::net::IpAddr;
 use std::collections::BTreeSet;
 
+use derive_more::Display;
+
 use crate::decision::{DiscardReason, QuarantineReason};
 use crate::ids::{GenerationId, PeerId, TaskId};
+use crate::membership::evidence::{complete_without_us, quarantine_permitted_by};
 use crate::observation::{Disk, Observation, Store};
 use crate::observed::Observed;
 use crate::records::backup::{BackupManifest, BackupOrigin, BackupScope};
 use crate::records::{CleanShutdown, ClusterIdentity, DataLabel, FORMAT, RejoinMark, Stage};
 
-pub use crate::membership::evidence::{complete_without_us, quarantine_permitted_by};
-
 /// Why something that cannot be undone was not done.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub struct Refused(pub String);
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 fn refuse<T>(why: impl Into<String>) -> Result<T, Refused> {
     Err(Refused(why.into()))

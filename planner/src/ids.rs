@@ -2,20 +2,15 @@
 
 use core::fmt;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
         pub struct $name(pub String);
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&self.0)
-            }
-        }
 
         impl From<&str> for $name {
             fn from(text: &str) -> Self {
@@ -43,6 +38,7 @@ text_id! {
 #[serde(transparent)]
 pub struct PeerId(pub u64);
 
+// Not derived: the derive would honour a width, as in `{peer:<2}`, and this does not.
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
@@ -53,7 +49,8 @@ impl fmt::Display for PeerId {
 ///
 /// The number orders generations, the token tells two generations of the same number apart, which
 /// only an emptied or exchanged store can produce.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[display("{number} ({token})")]
 pub struct GenerationId {
     /// 1, 2, 3, …
     pub number: u64,
@@ -68,11 +65,5 @@ impl GenerationId {
     /// before its entrypoint has looked around.
     pub fn first_term(&self) -> u64 {
         self.number.saturating_mul(1 << 32)
-    }
-}
-
-impl fmt::Display for GenerationId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.number, self.token)
     }
 }

@@ -25,6 +25,7 @@ pub mod membership;
 pub mod names;
 pub mod observation;
 pub mod observed;
+pub mod obstacle;
 pub mod records;
 pub mod release;
 pub mod repair;

@@ -83,12 +83,12 @@ impl Disk {
     };
 
     /// Whether this peer cannot help to form a quorum, however long the others wait for it.
-    pub fn cannot_vote(&self, current: IpAddr) -> bool {
+    pub(crate) fn cannot_vote(&self, current: IpAddr) -> bool {
         self.has_moved(current) || self.raft_damage.is_some()
     }
 
     /// Whether the other voters know this peer under another address than `current`.
-    pub fn has_moved(&self, current: IpAddr) -> bool {
+    pub(crate) fn has_moved(&self, current: IpAddr) -> bool {
         self.voters.len() > 1 && self.address.is_some_and(|recorded| recorded != current)
     }
 }

@@ -8,6 +8,7 @@ use core::cmp::Ordering;
 use semver::Version;
 
 use crate::ids::TaskId;
+use crate::obstacle::Obstacle;
 
 /// Stands for a release that is not known: it cannot be compared with any.
 pub const UNKNOWN: &str = "unknown";
@@ -25,7 +26,7 @@ pub fn is_older(one: Option<&str>, other: Option<&str>) -> Option<bool> {
 /// A task that does not say it, or there is none; for people.
 pub fn oldest<'a>(
     tasks: impl IntoIterator<Item = (&'a TaskId, Option<&'a str>)>,
-) -> Result<String, String> {
+) -> Result<String, Obstacle> {
     let mut oldest: Option<&str> = None;
     for (task, runs) in tasks {
         let unknown = || format!("task {} does not say which Qdrant it runs", task.0);
@@ -38,6 +39,6 @@ pub fn oldest<'a>(
             oldest = Some(runs);
         }
     }
-    let none = || "no task says which Qdrant it runs".to_owned();
+    let none = || "no task says which Qdrant it runs".into();
     oldest.map(str::to_owned).ok_or_else(none)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Exits without a calm run between them that make a crash loop.
-pub const CRASH_LOOP: u32 = 5;
+const CRASH_LOOP: u32 = 5;
 
 /// Bounds of the back-off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,8 +30,8 @@ pub struct Restart {
     /// `max`.
     pub delay: Duration,
     /// Exits in a row without a calm run between them, this one included.
-    pub streak: u32,
-    /// The streak has come to [`CRASH_LOOP`].
+    streak: u32,
+    /// The streak has come to `CRASH_LOOP`.
     pub crash_loop: bool,
 }
 

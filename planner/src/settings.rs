@@ -6,7 +6,7 @@ use core::time::Duration;
 use crate::ids::TaskId;
 
 /// How many arrived DNS answers in a row a founder needs.
-pub const DNS_ANSWERS: usize = 3;
+pub(crate) const DNS_ANSWERS: usize = 3;
 
 /// Cloud Map answers at most this many addresses; a shorter answer is a whole one.
 /// <https://docs.aws.amazon.com/cloud-map/latest/api/API_DnsConfig.html>

@@ -183,6 +183,7 @@ fn broken_rules_are_found_out() {
     ] {
         let found = schedules::run(0..200_000, sabotage, schedule);
         let found = found.expect_err(&format!("{sabotage:?} was not found"));
+        let found = found.to_string();
         let first = found.lines().next().unwrap_or_default();
         println!("{sabotage:?}: {first}");
     }

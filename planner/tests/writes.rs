@@ -49,7 +49,7 @@ fn holds(name: &str, setting: Setting) {
 #[track_caller]
 fn breaks(promise: &str, name: &str, setting: Setting) {
     let found = search::search(setting).expect_err(&format!("{name}: nothing was found"));
-    assert!(found.contains(promise), "{name}: {found}");
+    assert!(found.to_string().contains(promise), "{name}: {found}");
     println!("{name}: {found}");
 }
 
@@ -205,7 +205,7 @@ fn every_rule_of_ordered_writes_is_needed() {
         let found = found.expect_err(&format!("{rule:?}: nothing was found"));
         let promises = [ordering::REPLICAS_AGREE, ordering::LATER_WRITE_STAYS];
         assert!(
-            promises.iter().any(|it| found.contains(it)),
+            promises.iter().any(|it| found.to_string().contains(it)),
             "{rule:?}: {found}"
         );
         println!("{rule:?}: {found}");

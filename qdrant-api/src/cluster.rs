@@ -231,29 +231,31 @@ struct RawPeer {
     uri: String,
 }
 
-impl TryFrom<Raw> for Cluster {
-    type Error = String;
+#[derive(Debug, thiserror::Error)]
+enum InvalidCluster {
+    #[error("unknown cluster status {0:?}")]
+    Status(String),
+    #[error("the cluster is enabled but {0} is missing")]
+    Missing(&'static str),
+}
 
-    fn try_from(raw: Raw) -> Result<Self, String> {
+impl TryFrom<Raw> for Cluster {
+    type Error = InvalidCluster;
+
+    fn try_from(raw: Raw) -> Result<Self, InvalidCluster> {
         match raw.status.as_str() {
             "disabled" => return Ok(Self::Disabled),
             "enabled" => {}
-            other => {
-                return Err(format!(
-                    "unknown cluster status {:?}",
-                    lenient::shorten(other)
-                ));
-            }
+            other => return Err(InvalidCluster::Status(lenient::shorten(other))),
         }
-        let missing = |field: &str| format!("the cluster is enabled but {field} is missing");
-        let peers = raw.peers.ok_or_else(|| missing("peers"))?;
+        let peers = raw.peers.ok_or(InvalidCluster::Missing("peers"))?;
         Ok(Self::Enabled(ClusterInfo {
-            peer_id: raw.peer_id.ok_or_else(|| missing("peer_id"))?,
+            peer_id: raw.peer_id.ok_or(InvalidCluster::Missing("peer_id"))?,
             peers: peers
                 .into_iter()
                 .map(|(id, peer)| (id, PeerUri(peer.uri)))
                 .collect(),
-            raft: raw.raft_info.ok_or_else(|| missing("raft_info"))?,
+            raft: raw.raft_info.ok_or(InvalidCluster::Missing("raft_info"))?,
             consensus_thread: raw
                 .consensus_thread_status
                 .unwrap_or_else(|| ConsensusThread::Unknown(String::new())),

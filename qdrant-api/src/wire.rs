@@ -92,12 +92,11 @@ pub enum Broken {
 struct NoTls;
 
 impl Tls {
-    /// Trusts nobody.
-    fn none() -> Result<Self, rustls::Error> {
+    fn trusting(roots: RootCertStore) -> Result<Self, rustls::Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
-            .with_root_certificates(RootCertStore::empty())
+            .with_root_certificates(roots)
             .with_no_client_auth();
         Ok(Self {
             config: Arc::new(config),
@@ -116,10 +115,27 @@ impl Wire {
         let tls = match tls {
             Some(tls) => tls,
             None => {
-                nobody = Tls::none()?;
+                nobody = Tls::trusting(RootCertStore::empty())?;
                 &nobody
             }
         };
+        let plain = match tls.or_plain {
+            true => Plain::Retry,
+            false => Plain::Explain,
+        };
+        Ok(Self::dialing(like, tls, plain))
+    }
+
+    /// Sets it up for servers with a publicly trusted certificate, such as those of AWS.
+    ///
+    /// # Errors
+    /// As [`Wire::new`].
+    pub fn public(like: Connections) -> Result<Self, rustls::Error> {
+        let roots = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
+        Ok(Self::dialing(like, &Tls::trusting(roots)?, Plain::Fail))
+    }
+
+    fn dialing(like: Connections, tls: &Tls, plain: Plain) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -136,17 +152,14 @@ impl Wire {
             true => secure.enable_http2().wrap_connector(tcp),
             false => secure.enable_http1().wrap_connector(tcp),
         };
-        let dialer = Dialer {
-            secure,
-            or_plain: tls.or_plain,
-        };
+        let dialer = Dialer { secure, plain };
         let client = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(like.idle)
             .pool_max_idle_per_host(like.spare)
             .http2_only(like.http2)
             .build(dialer);
-        Ok(Self(client))
+        Self(client)
     }
 
     /// Sends `request` and gives the beginning of its answer. All of it must be there `within` this time.
@@ -190,6 +203,15 @@ impl Answer {
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         let value = self.response.headers().get(name)?;
         Some(value.as_bytes())
+    }
+
+    /// Its status and all of its headers.
+    #[must_use]
+    pub fn head(&self) -> http::response::Parts {
+        let (mut head, ()) = Response::new(()).into_parts();
+        head.status = self.response.status();
+        head.headers.clone_from(self.response.headers());
+        head
     }
 
     /// The same, and its body may take as long as it takes.
@@ -272,7 +294,16 @@ fn causes<'a>(
 #[derive(Debug, Clone)]
 struct Dialer {
     secure: HttpsConnector<HttpConnector>,
-    or_plain: bool,
+    plain: Plain,
+}
+
+/// What happens when a server answers TLS in plain text.
+#[derive(Debug, Clone, Copy)]
+enum Plain {
+    Retry,
+    /// It is a task of ours: say how TLS is switched on.
+    Explain,
+    Fail,
 }
 
 impl Service<Uri> for Dialer {
@@ -286,11 +317,11 @@ impl Service<Uri> for Dialer {
 
     fn call(&mut self, to: Uri) -> Self::Future {
         let connecting = self.secure.call(to.clone());
-        let again = self.or_plain.then(|| self.secure.clone());
+        let (plain, mut again) = (self.plain, self.secure.clone());
         Box::pin(async move {
-            match (connecting.await, again) {
-                (Err(error), None) if speaks_no_tls(&*error) => Err(NoTls.into()),
-                (Err(error), Some(mut again)) if speaks_no_tls(&*error) => {
+            match (connecting.await, plain) {
+                (Err(error), Plain::Explain) if speaks_no_tls(&*error) => Err(NoTls.into()),
+                (Err(error), Plain::Retry) if speaks_no_tls(&*error) => {
                     again.call(without_tls(&to)?).await
                 }
                 (connected, _) => connected,

@@ -14,6 +14,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use qdrant_api::{
     ApiKey, Client, Cluster, ClusterInfo, CollectionStatus, ConsensusThread, CreateCollection,
     Distance, Error, ErrorKind, Point, PointId, ReadConsistency, Readiness, Role, UpdateStatus,
@@ -82,7 +83,7 @@ impl Qdrant {
     async fn eventually<T, F, A>(&mut self, what: &str, mut look: F) -> T
     where
         F: FnMut() -> A,
-        A: Future<Output = Result<T, String>>,
+        A: Future<Output = anyhow::Result<T>>,
     {
         let end = Instant::now() + PATIENCE;
         loop {
@@ -111,11 +112,10 @@ impl Drop for Qdrant {
     }
 }
 
-fn enabled(cluster: Result<Cluster, Error>) -> Result<ClusterInfo, String> {
-    match cluster {
-        Ok(Cluster::Enabled(info)) => Ok(info),
-        Ok(Cluster::Disabled) => Err("disabled".into()),
-        Err(error) => Err(error.to_string()),
+fn enabled(cluster: Result<Cluster, Error>) -> anyhow::Result<ClusterInfo> {
+    match cluster? {
+        Cluster::Enabled(info) => Ok(info),
+        Cluster::Disabled => Err(anyhow!("disabled")),
     }
 }
 
@@ -141,7 +141,7 @@ async fn every_call_against_a_cluster_of_one() {
             if info.leads_itself() {
                 Ok(info)
             } else {
-                Err(format!("{info:?}"))
+                Err(anyhow!("{info:?}"))
             }
         })
         .await;
@@ -159,7 +159,7 @@ async fn every_call_against_a_cluster_of_one() {
         .eventually("readiness", || async {
             match client.readyz().await {
                 Ok(Readiness::Ready) => Ok(()),
-                other => Err(format!("{other:?}")),
+                other => Err(anyhow!("{other:?}")),
             }
         })
         .await;
@@ -228,10 +228,7 @@ async fn collection(qdrant: &mut Qdrant, client: &Client, name: &str, peer_id: u
 
     let placed = qdrant
         .eventually("active shards", || async {
-            let placed = client
-                .collection_cluster(name)
-                .await
-                .map_err(|e| e.to_string())?;
+            let placed = client.collection_cluster(name).await?;
             let active = placed
                 .replicas()
                 .filter(|replica| replica.state.is_active())
@@ -239,7 +236,7 @@ async fn collection(qdrant: &mut Qdrant, client: &Client, name: &str, peer_id: u
             if active == 2 {
                 Ok(placed)
             } else {
-                Err(format!("{placed:?}"))
+                Err(anyhow!("{placed:?}"))
             }
         })
         .await;
@@ -299,14 +296,11 @@ async fn collection(qdrant: &mut Qdrant, client: &Client, name: &str, peer_id: u
     // The count in the description is an estimate that may lag behind the last write.
     let info = qdrant
         .eventually("five points", || async {
-            let info = client
-                .collection_info(name)
-                .await
-                .map_err(|error| error.to_string())?;
+            let info = client.collection_info(name).await?;
             if info.points_count == Some(5) {
                 Ok(info)
             } else {
-                Err(format!("{info:?}"))
+                Err(anyhow!("{info:?}"))
             }
         })
         .await;
@@ -330,9 +324,7 @@ async fn a_node_without_a_cluster_says_so() {
     let mut qdrant = Qdrant::start(&binary, false);
     let client = qdrant.client(Some(KEY));
     let cluster = qdrant
-        .eventually("answer", || async {
-            client.cluster().await.map_err(|e| e.to_string())
-        })
+        .eventually("answer", || async { Ok(client.cluster().await?) })
         .await;
     assert_eq!(cluster, Cluster::Disabled);
     assert_eq!(

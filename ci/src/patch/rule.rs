@@ -76,7 +76,7 @@ impl Rule {
     pub fn find(&self, source: &str, inside: &[String]) -> Found {
         let parsed = RUST.ast_grep(source);
         match scopes(&parsed, inside) {
-            Err(missing) => Found::NoScope(missing),
+            Err(missing) => Found::NoScope(missing.to_owned()),
             Ok(scopes) => Found::Places(
                 scopes
                     .iter()
@@ -115,7 +115,11 @@ impl Rule {
 ///
 /// # Errors
 /// The scope is not there.
-pub fn line_with(source: &str, inside: &[String], wanted: &str) -> Result<Option<usize>, String> {
+pub fn line_with<'a>(
+    source: &str,
+    inside: &'a [String],
+    wanted: &str,
+) -> Result<Option<usize>, &'a str> {
     let parsed = RUST.ast_grep(source);
     let found = scopes(&parsed, inside)?.iter().find_map(|scope| {
         // A scope ends at its last token, a file's text is whole.
@@ -168,7 +172,10 @@ fn closest(mut near: Vec<(f64, usize, String)>, least: f64) -> Vec<String> {
 }
 
 /// The nodes that `inside` leads to, or the part of it that is not there.
-fn scopes<'a>(parsed: &'a AstGrep<Doc>, inside: &[String]) -> Result<Vec<Node<'a, Doc>>, String> {
+fn scopes<'a, 'b>(
+    parsed: &'a AstGrep<Doc>,
+    inside: &'b [String],
+) -> Result<Vec<Node<'a, Doc>>, &'b str> {
     let mut at = vec![parsed.root()];
     for wanted in inside {
         let next: Vec<_> = at
@@ -177,7 +184,7 @@ fn scopes<'a>(parsed: &'a AstGrep<Doc>, inside: &[String]) -> Result<Vec<Node<'a
             .filter(|node| scope_name(node).as_deref() == Some(wanted))
             .collect();
         if next.is_empty() {
-            return Err(wanted.clone());
+            return Err(wanted);
         }
         at = next;
     }

@@ -200,15 +200,15 @@ mod tests {
             self
         }
 
-        fn verify(&self, test: bool) -> Result<(), String> {
+        fn verify(&self, test: bool) -> anyhow::Result<()> {
             let target = self.folder.path().join("target").display().to_string();
             let arguments = ["--offline", "--target-dir", &target].map(str::to_owned);
-            run(&self.patches, &self.tree, test, &arguments).map_err(|error| format!("{error:#}"))
+            run(&self.patches, &self.tree, test, &arguments)
         }
 
         /// The one line that it is refused with.
         fn refusal(&self, test: bool) -> String {
-            let line = self.verify(test).unwrap_err();
+            let line = format!("{:#}", self.verify(test).unwrap_err());
             assert_eq!(line.lines().count(), 1, "{line}");
             line
         }
@@ -329,6 +329,7 @@ mod tests {
             bench("src/main.rs", PASSES, &[(target, "ours::")])
                 .apply(Parts::All)
                 .verify(true)
+                .map_err(|error| format!("{error:#}"))
         };
         selected("bin:small").unwrap();
         assert!(selected("lib").unwrap_err().contains("no test matches"));

@@ -18,11 +18,17 @@ const CRATE: &str = "planner";
 /// The crates that may be in the planner, directly or below. None of them does I/O, reads a clock or starts a thread.
 /// To add one, look at that first.
 const ALLOWED: &[&str] = &[
+    // `derive_more` writes the `Display` impls. What it is built from (`convert_case`, `rustc_version`,
+    // `unicode-segmentation`, `unicode-xid`) runs only in the compiler.
+    "convert_case",
+    "derive_more",
+    "derive_more-impl",
     "itoa",
     "memchr",
     "planner",
     "proc-macro2",
     "quote",
+    "rustc_version",
     "semver",
     "serde",
     "serde_core",
@@ -32,6 +38,8 @@ const ALLOWED: &[&str] = &[
     "thiserror",
     "thiserror-impl",
     "unicode-ident",
+    "unicode-segmentation",
+    "unicode-xid",
     "zmij",
 ];
 

@@ -17,7 +17,7 @@ use crate::patch::plan::{self, Parts};
 use crate::patch::tree::Tree;
 use crate::{pin, probe, run};
 
-use report::Report;
+use report::{Failure, Report};
 use surface::Surface;
 
 /// Which release, and where its source is.
@@ -69,8 +69,8 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     };
     let differences = now
         .and_then(|now| Ok(now.against(&Surface::of(&Tree::open(pinned?.path())?)?)))
-        .map_err(|error| format!("{error:#}"));
-    let tests = (options.test && plan.applies()).then(|| test(root, &tree));
+        .map_err(Failure::from);
+    let tests = (options.test && plan.applies()).then(|| test(root, &tree).map_err(Failure::from));
     let report = Report {
         tag: options.tag.clone(),
         pinned: pinned_tag.clone(),
@@ -86,7 +86,7 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     fs::write(&options.json, json).with_context(|| format!("write {}", options.json.display()))?;
     match (report.all_as_wanted(), report.differences) {
         // What was not looked at is not as wanted; what is known to be wrong remains the greater news.
-        (true, Err(why)) => bail!("not compared with {pinned_tag}: {why}"),
+        (true, Err(Failure(why))) => bail!("not compared with {pinned_tag}: {why}"),
         (as_wanted, _) => Ok(as_wanted),
     }
 }
@@ -153,30 +153,27 @@ impl Source {
 }
 
 /// Applies and tests in a copy, for the given tree is not ours.
-fn test(root: &Path, tree: &Tree) -> Result<String, String> {
-    let attempt = || -> anyhow::Result<String> {
-        let folder = tempfile::tempdir().context("make a temporary folder")?;
-        let copy = folder.path().join("source");
-        run::output(
-            Command::new("cp")
-                .arg("--recursive")
-                .arg(tree.root())
-                .arg(&copy),
-        )?;
-        let ci = std::env::current_exe().context("find this program")?;
-        let patch = |what: &str| {
-            let mut command = Command::new(&ci);
-            command
-                .current_dir(root)
-                .args(["patch", what, "--tree"])
-                .arg(&copy);
-            command
-        };
-        // Whichever release it is, it came out of a clone just now, or was given as it is.
-        run::output(patch("apply").arg("--any-release"))?;
-        run::output(patch("verify").arg("--test"))
+fn test(root: &Path, tree: &Tree) -> anyhow::Result<String> {
+    let folder = tempfile::tempdir().context("make a temporary folder")?;
+    let copy = folder.path().join("source");
+    run::output(
+        Command::new("cp")
+            .arg("--recursive")
+            .arg(tree.root())
+            .arg(&copy),
+    )?;
+    let ci = std::env::current_exe().context("find this program")?;
+    let patch = |what: &str| {
+        let mut command = Command::new(&ci);
+        command
+            .current_dir(root)
+            .args(["patch", what, "--tree"])
+            .arg(&copy);
+        command
     };
-    attempt().map_err(|error| format!("{error:#}"))
+    // Whichever release it is, it came out of a clone just now, or was given as it is.
+    run::output(patch("apply").arg("--any-release"))?;
+    run::output(patch("verify").arg("--test"))
 }
 
 #[cfg(test)]
@@ -227,7 +224,7 @@ mod tests {
         ours: &TempDir,
         theirs: &TempDir,
         pinned: Option<&Path>,
-    ) -> (Result<bool, String>, serde_json::Value) {
+    ) -> (anyhow::Result<bool>, serde_json::Value) {
         let options = Options {
             tag: "v9.9.9".to_owned(),
             tree: theirs.path().to_path_buf(),
@@ -235,7 +232,7 @@ mod tests {
             pinned: pinned.map(Path::to_path_buf),
             test: false,
         };
-        let result = run(ours.path(), &options).map_err(|error| format!("{error:#}"));
+        let result = run(ours.path(), &options);
         let text = fs::read_to_string(&options.json).unwrap();
         let report: serde_json::Value = serde_json::from_str(&text).unwrap();
         (result, report["differences"].clone())
@@ -245,7 +242,7 @@ mod tests {
     fn a_tree_without_history_is_not_compared_with_itself() {
         let (ours, theirs) = ours_and_theirs();
         let (result, differences) = rebase(&ours, &theirs, None);
-        let error = result.unwrap_err();
+        let error = format!("{:#}", result.unwrap_err());
         assert!(
             error.contains("has no history") && error.contains("--pinned"),
             "{error}"
@@ -259,7 +256,7 @@ mod tests {
             &[("config/config.yaml", "log_level: INFO\nhost: a\n")],
         );
         let (result, differences) = rebase(&ours, &theirs, Some(pinned.path()));
-        assert_eq!(result, Ok(true));
+        assert!(result.unwrap());
         assert_eq!(differences["Ok"][0]["removed"][0], "host");
     }
 
@@ -267,7 +264,7 @@ mod tests {
     fn a_pinned_tree_that_cannot_be_read_is_not_compared_and_the_report_is_there() {
         let (ours, theirs) = ours_and_theirs();
         let (result, differences) = rebase(&ours, &theirs, Some(&ours.path().join("none")));
-        assert!(result.unwrap_err().starts_with("not compared"));
+        assert!(format!("{:#}", result.unwrap_err()).starts_with("not compared"));
         assert!(differences["Err"].is_string(), "{differences}");
     }
 
@@ -327,7 +324,7 @@ mod tests {
             "{why}"
         );
         assert_eq!(why.lines().count(), 1, "{why}");
-        assert!(result.unwrap_err().contains(why));
+        assert!(format!("{:#}", result.unwrap_err()).contains(why));
     }
 
     #[test]
@@ -337,6 +334,6 @@ mod tests {
             theirs.path(),
             &[("src/main.rs", "fn main() { begin(); } // start\n")],
         );
-        assert_eq!(rebase(&ours, &theirs, None).0, Ok(false));
+        assert!(!rebase(&ours, &theirs, None).0.unwrap());
     }
 }

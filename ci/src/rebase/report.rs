@@ -24,9 +24,19 @@ pub struct Report {
     /// What does not come from the registry; nothing when that could not be read.
     pub git_dependencies: Option<Vec<String>>,
     /// Against the pin, or why that could not be seen.
-    pub differences: Result<Vec<Difference>, String>,
+    pub differences: Result<Vec<Difference>, Failure>,
     /// What the patches' tests said; nothing when they were not run.
-    pub tests: Option<Result<String, String>>,
+    pub tests: Option<Result<String, Failure>>,
+}
+
+/// An error with its causes, as the report shows it.
+#[derive(Debug, Serialize)]
+pub struct Failure(pub String);
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        Self(format!("{error:#}"))
+    }
 }
 
 impl Report {
@@ -117,13 +127,13 @@ impl Report {
                     )?;
                 }
             }
-            Err(why) => writeln!(out, "* **could not look**: {why}")?,
+            Err(Failure(why)) => writeln!(out, "* **could not look**: {why}")?,
         }
         writeln!(out, "\n## Tests\n")?;
         match &self.tests {
             None => writeln!(out, "Not run."),
             Some(Ok(said)) => writeln!(out, "Passed.\n\n```\n{said}\n```"),
-            Some(Err(said)) => writeln!(out, "FAILED.\n\n```\n{said}\n```"),
+            Some(Err(Failure(said))) => writeln!(out, "FAILED.\n\n```\n{said}\n```"),
         }
     }
 }
@@ -240,7 +250,7 @@ mod tests {
         report.hooks.truncate(1);
         report.probes.truncate(1);
         assert!(report.markdown().contains(": all as wanted\n"));
-        report.differences = Err("no history".to_owned());
+        report.differences = Err(anyhow::anyhow!("no history").into());
         let markdown = report.markdown();
         assert!(markdown.contains(": could not be compared\n"), "{markdown}");
         assert!(
@@ -258,7 +268,7 @@ mod tests {
         assert!(!report.all_as_wanted());
         report.probes.truncate(1);
         assert!(report.all_as_wanted());
-        report.tests = Some(Err("1 failed".to_owned()));
+        report.tests = Some(Err(anyhow::anyhow!("1 failed").into()));
         assert!(!report.all_as_wanted());
     }
 }

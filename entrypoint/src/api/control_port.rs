@@ -20,7 +20,7 @@ use serde::Deserialize;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub use self::overview_routes::Watching;
+pub(crate) use self::overview_routes::Watching;
 use crate::api::grpc_health;
 use crate::backup::request::{self, BackupRequests, NotTaken};
 use crate::backup::restore_request::{self, Restoring};
@@ -50,7 +50,7 @@ struct Shared {
 
 /// What is asked of this task beside its status.
 #[derive(Clone)]
-pub struct BackupHandles {
+pub(crate) struct BackupHandles {
     /// Gives files of backups.
     pub file_server: FileServer,
     /// Takes requests for requested backups.
@@ -63,7 +63,7 @@ pub struct BackupHandles {
 
 /// Serves the control port until the process ends. `keys` are Qdrant's own API keys; without any,
 /// `/v1` is open, as Qdrant is.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: TcpListener,
     board: watch::Receiver<Board>,
     keys: Vec<Secret>,
@@ -96,7 +96,7 @@ pub async fn serve(
 }
 
 /// Binds the control port.
-pub async fn bind(at: SocketAddr) -> std::io::Result<TcpListener> {
+pub(crate) async fn bind(at: SocketAddr) -> std::io::Result<TcpListener> {
     TcpListener::bind(at).await
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http_body::Frame;
 
 /// Where the call arrives.
-pub const ROUTE: &str = "/grpc.health.v1.Health/Check";
+pub(crate) const ROUTE: &str = "/grpc.health.v1.Health/Check";
 
 /// Not compressed, two bytes long, and its field 1 is 1: `SERVING`.
 const SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
@@ -22,7 +22,7 @@ const SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
 ///
 /// A load balancer looks at the code of a call and not at its message. So one that is not ready fails the call with
 /// `UNAVAILABLE` (14), where gRPC would also allow to answer `NOT_SERVING`.
-pub fn answer(ready: bool) -> Response {
+pub(crate) fn answer(ready: bool) -> Response {
     let kind = [(CONTENT_TYPE, "application/grpc")];
     if !ready {
         return (kind, [("grpc-status", "14")]).into_response();

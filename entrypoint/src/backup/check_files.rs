@@ -1,21 +1,22 @@
-//! Reads every file of a backup again and checks its size, hash and archive. Changes nothing.
+//! Reads the files of a backup again and checks their size, hash and archive. Changes nothing.
 
 use std::time::Duration;
 
-use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry};
+use planner::records::backup::ids::BackupId;
+use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry, VerificationLevel};
 
+use super::archive::Verifier;
 use super::verify::throttle::ReadThrottle;
 use super::{BackupStore, FileError};
-use crate::backup::archive::{Refusal, Verifier};
 use crate::log::chain;
-use crate::store::{Stored, Sum};
+use crate::store::Sum;
 
 /// How long a file is waited for while others are being read.
-pub(super) const WAIT: Duration = Duration::from_secs(600);
+const WAIT: Duration = Duration::from_secs(600);
 
 /// What one check of a backup came to.
 #[derive(Debug, Default, serde::Serialize)]
-pub struct Checked {
+pub(crate) struct Checked {
     /// Files that are good.
     pub good: usize,
     /// Their bytes.
@@ -26,91 +27,130 @@ pub struct Checked {
     pub unread: Vec<String>,
 }
 
-/// How a file is not what it should be.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Bad {
-    /// It could not be read, or not to its end.
-    #[error(transparent)]
-    File(#[from] FileError),
-    /// Its bytes are those of the manifest.
-    #[error("it is no complete shard snapshot")]
-    Refused(#[from] Refusal),
+/// The level that the check of a file has reached, and what is wrong with the file there.
+pub(super) type Finding = (VerificationLevel, Option<String>);
+
+/// One file that a manifest lists.
+#[derive(Clone, Copy)]
+pub(super) struct ListedFile<'a> {
+    pub(super) backup: BackupId,
+    pub(super) collection: &'a CollectionEntry,
+    pub(super) file: &'a FileEntry,
 }
 
-impl Bad {
-    /// Whether the file itself is bad. Otherwise it could not be looked at.
-    pub(super) fn is_damage(&self) -> bool {
-        match self {
-            Self::Refused(_) => true,
-            Self::File(FileError::Store(error)) => error.is_damage(),
-            Self::File(_) => false,
-        }
-    }
-}
-
-/// Checks all files that the manifest names.
-pub async fn check(backup_store: &BackupStore, manifest: &BackupManifest) -> Checked {
+/// Checks all files that the manifest lists.
+pub(crate) async fn check(backup_store: &BackupStore, manifest: &BackupManifest) -> Checked {
     let mut checked = Checked::default();
-    for there in &manifest.collections {
-        for file in &there.files {
-            let at = format!("{} ({} shard {})", file.path, there.name, file.shard);
-            match one(
-                backup_store,
-                manifest,
-                there,
+    for collection in &manifest.collections {
+        for file in &collection.files {
+            let listed = ListedFile {
+                backup: manifest.backup,
+                collection,
                 file,
-                &mut ReadThrottle::open(),
-            )
-            .await
-            {
-                Ok(Some(stored)) if !file.matches(stored.size, stored.sha256) => {
-                    let Stored { size, sha256 } = stored;
-                    checked.wrong.push(format!(
-                        "{at} has {size} bytes ({sha256}), the manifest says {} ({})",
-                        file.bytes,
-                        file.sha256.unwrap_or(sha256)
-                    ));
-                }
-                Ok(Some(stored)) => {
+            };
+            match listed.check(backup_store, &mut ReadThrottle::open()).await {
+                Ok((_, None)) => {
                     checked.good += 1;
-                    checked.bytes = checked.bytes.saturating_add(stored.size);
+                    checked.bytes = checked.bytes.saturating_add(file.bytes);
                 }
-                Ok(None) => checked.wrong.push(format!("{at} is not there")),
-                Err(bad) if bad.is_damage() => checked.wrong.push(format!("{at}: {}", chain(&bad))),
-                Err(bad) => checked.unread.push(format!("{at}: {}", chain(&bad))),
+                Ok((_, Some(why))) => checked.wrong.push(listed.about(&why)),
+                Err(error) => checked.unread.push(listed.about(&chain(&error))),
             }
         }
     }
     checked
 }
 
-/// Reads one file, as fast as `gate` lets it. Gives its size and hash; `None` when it is not there.
-pub(super) async fn one(
-    backup_store: &BackupStore,
-    manifest: &BackupManifest,
-    there: &CollectionEntry,
-    file: &FileEntry,
-    gate: &mut ReadThrottle,
-) -> Result<Option<Stored>, Bad> {
-    let opened = backup_store.open(manifest.backup, there.index, file, WAIT);
-    let Some(mut reader) = opened.await? else {
-        return Ok(None);
-    };
-    let (mut verifier, mut sum) = (Verifier::new(), Sum::default());
-    let mut refused = None;
-    while let Some(bytes) = reader.piece().await? {
-        gate.pass(bytes.len()).await;
-        sum.add(&bytes);
-        // Read to its end all the same: a wrong hash says more than where the archive is broken.
-        if refused.is_none() {
-            refused = verifier.push(&bytes).err();
+impl ListedFile<'_> {
+    /// A line that names the file.
+    pub(super) fn about(&self, what: &str) -> String {
+        let Self {
+            collection, file, ..
+        } = self;
+        format!(
+            "{} ({} shard {}): {what}",
+            file.path, collection.name, file.shard
+        )
+    }
+
+    /// Reads all of it, as fast as `throttle` allows. An error says nothing about the file.
+    pub(super) async fn check(
+        &self,
+        backup_store: &BackupStore,
+        throttle: &mut ReadThrottle,
+    ) -> Result<Finding, FileError> {
+        match self.read(backup_store, throttle).await {
+            // It ends before the size that the store tells, or something of it is gone.
+            Err(FileError::Store(error)) if error.is_damage() => {
+                Ok((VerificationLevel::L0, Some(chain(&error))))
+            }
+            read => read,
         }
     }
-    let stored = sum.done();
-    let same = file.matches(stored.size, stored.sha256);
-    match refused {
-        Some(refusal) if same => Err(refusal.into()),
-        None if same => verifier.finish().map(|_| Some(stored)).map_err(Bad::from),
-        _ => Ok(Some(stored)),
+
+    async fn read(
+        &self,
+        backup_store: &BackupStore,
+        throttle: &mut ReadThrottle,
+    ) -> Result<Finding, FileError> {
+        let file = self.file;
+        let wrong = |why: String| Ok((VerificationLevel::L0, Some(why)));
+        let opened = backup_store.open(self.backup, self.collection.index, file, WAIT);
+        let Some(mut reader) = opened.await? else {
+            return wrong("it is not there".to_owned());
+        };
+        let (mut verifier, mut sum) = (Verifier::new(), Sum::default());
+        let mut archive = Ok(());
+        while let Some(bytes) = reader.piece().await? {
+            throttle.pass(bytes.len()).await;
+            sum.add(&bytes);
+            // Read to its end all the same: a wrong hash says more than where the archive is broken.
+            archive = archive.and_then(|()| verifier.push(&bytes));
+        }
+        let is = sum.done();
+        if is.size != file.bytes {
+            return wrong(format!(
+                "it has {} bytes, the manifest says {}",
+                is.size, file.bytes
+            ));
+        }
+        if !file.matches(is.size, is.sha256) {
+            let listed = file.sha256.unwrap_or(is.sha256);
+            return wrong(format!(
+                "it hashes to {}, the manifest says {listed}",
+                is.sha256
+            ));
+        }
+        let refusal = archive.and_then(|()| verifier.finish()).err();
+        let why =
+            refusal.map(|refusal| format!("it is no complete shard snapshot: {}", chain(&refusal)));
+        Ok((VerificationLevel::L1, why))
+    }
+
+    /// Whether it is in the repository, and those of its chunks are as they were written that this task has not read
+    /// `within` so long. That they are an archive was checked then.
+    pub(super) async fn new_chunks_are_good(
+        &self,
+        backup_store: &BackupStore,
+        within: Duration,
+        throttle: &mut ReadThrottle,
+    ) -> Result<bool, FileError> {
+        if self.file.tree.is_none() {
+            return Ok(false);
+        }
+        let opened = backup_store.open_unverified(
+            self.backup,
+            self.collection.index,
+            self.file,
+            WAIT,
+            Some(within),
+        );
+        let Some(mut reader) = opened.await? else {
+            return Ok(false);
+        };
+        while let Some(bytes) = reader.piece().await? {
+            throttle.pass(bytes.len()).await;
+        }
+        Ok(true)
     }
 }

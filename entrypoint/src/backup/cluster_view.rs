@@ -17,7 +17,7 @@ use crate::runtime::status::Board;
 ///
 /// # Errors
 /// What is not known yet; for people.
-pub fn place(board: &channel::Sender<Board>) -> Result<(StoreId, GenerationId)> {
+pub(crate) fn place(board: &channel::Sender<Board>) -> Result<(StoreId, GenerationId)> {
     let (store, generation) = {
         let status = &board.borrow().status;
         (status.store_id.clone(), status.generation.clone())
@@ -32,7 +32,7 @@ pub fn place(board: &channel::Sender<Board>) -> Result<(StoreId, GenerationId)> 
 ///
 /// # Errors
 /// We do not lead, it could not be read, or it is another generation; for people.
-pub async fn survey(
+pub(crate) async fn survey(
     client: &Client,
     board: &channel::Sender<Board>,
     posts: &Leadership,

@@ -12,21 +12,21 @@ const HOLDS: Duration = Duration::from_secs(20);
 
 /// The call as the rounds hear it.
 #[derive(Debug)]
-pub struct CurrentWork<T = BackupCall> {
+pub(crate) struct CurrentWork<T = BackupCall> {
     call: channel::Sender<Option<T>>,
     heard: Instant,
 }
 
 impl<T: PartialEq> CurrentWork<T> {
     /// None yet.
-    pub fn new() -> (Self, channel::Receiver<Option<T>>) {
+    pub(crate) fn new() -> (Self, channel::Receiver<Option<T>>) {
         let (call, calls) = channel::channel(None);
         let heard = Instant::now();
         (Self { call, heard }, calls)
     }
 
     /// What a round has heard; `None`: of no backup.
-    pub fn hear(&mut self, call: Option<T>) {
+    pub(crate) fn hear(&mut self, call: Option<T>) {
         if call.is_some() {
             self.heard = Instant::now();
         } else if self.heard.elapsed() < HOLDS {
@@ -40,7 +40,7 @@ impl<T: PartialEq> CurrentWork<T> {
     }
 
     /// This task takes part in nothing any more.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.call.send_if_modified(|now| now.take().is_some());
     }
 }

@@ -18,7 +18,7 @@ use crate::log::observed;
 const AT_ONCE: usize = 8;
 
 /// Asks for every collection that the view lists. `client` asks our own Qdrant.
-pub async fn describe(client: &Client, view: &ClusterView) -> CollectionDescriptions {
+pub(crate) async fn describe(client: &Client, view: &ClusterView) -> CollectionDescriptions {
     let Observed::Known(all) = &view.collections else {
         return CollectionDescriptions::new();
     };

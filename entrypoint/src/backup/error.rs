@@ -5,7 +5,8 @@ use std::time::Duration;
 use planner::records::backup::refusal;
 
 use crate::backup::archive;
-use crate::store::{Op, StoreError, Stored};
+use crate::store::blocking::NotBegun;
+use crate::store::{Op, StoreError, Stored, Stuck};
 
 /// An error of [`super::BackupStore`].
 #[derive(Debug, thiserror::Error)]
@@ -120,6 +121,30 @@ pub enum FileError {
         /// The file.
         path: String,
     },
+}
+
+impl FileError {
+    pub(super) fn not_begun(path: String, why: NotBegun) -> Self {
+        match why {
+            NotBegun::Hung(other) => Self::Stuck {
+                path,
+                hung: other.op,
+                by: other.path,
+                since: other.since,
+            },
+            NotBegun::Occupied(other) => Self::Occupied {
+                path,
+                by: other.map_or_else(|| "another file".to_owned(), |other| other.path),
+            },
+            NotBegun::Thread(source) => Self::Store(StoreError::Thread { source }),
+        }
+    }
+}
+
+impl From<Stuck> for FileError {
+    fn from(Stuck { op, path, since }: Stuck) -> Self {
+        Self::Hangs { op, path, since }
+    }
 }
 
 impl From<StoreError> for FileError {

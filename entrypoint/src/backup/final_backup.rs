@@ -6,19 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
-use planner::backup::create::manifest::{ClusterAtEnd, create_manifest, outstanding};
-use planner::backup::create::plan::{BackupOrder, CollectionDescriptions, plan_backup};
+use anyhow::{Context, Result, bail, ensure};
+use planner::backup::create::manifest::outstanding;
+use planner::backup::create::plan::CollectionDescriptions;
 use planner::backup::folder::RecordRead;
 use planner::backup::request;
 use planner::backup::schedule::Interval;
 use planner::ids::{PeerId, TaskId};
-use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupPlan, BackupSource, REPOSITORY_FORMAT,
-};
+use planner::records::backup::{BackupManifest, BackupPlan};
 use planner::records::{DataLabel, NodeDetails};
 use planner::repair::cluster_view::{ClusterView, ServiceView};
 use planner::shutdown::final_backup::of_several::ClosedNode;
@@ -27,15 +24,12 @@ use planner::shutdown::hand_over::is_only_on;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use super::catalog::{BackupCatalog, Known, look};
-use super::cluster_settings::ClusterSettings;
+use super::catalog::BackupCatalog;
 use super::describe_collection::describe;
-use super::order::OrderSources;
-use super::scheduler::{failed, tell};
+use super::run::{self, BackupRun, FailedReplicas, Observation, Trigger};
 use super::worker::{BackupCall, BackupWorker};
 use super::{BackupStore, now};
 use crate::events;
-use crate::log::chain;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::status::Board;
 use crate::store::Created;
@@ -46,26 +40,26 @@ const AGAIN: Duration = Duration::from_millis(50);
 const LOOK: Duration = Duration::from_millis(200);
 
 /// Those who take what they hold, ourselves among them.
-pub type Party = BTreeMap<PeerId, ClosedNode>;
+pub(crate) type Party = BTreeMap<PeerId, ClosedNode>;
 
 /// What a final backup is made of.
-pub struct FinalBackup<'a> {
+pub(crate) struct FinalBackup {
     /// Asks our own Qdrant.
-    pub client: &'a Client,
+    pub client: Client,
     /// Where the backups are.
-    pub backup_store: &'a BackupStore,
+    pub backup_store: BackupStore,
     /// Our task.
-    pub task: &'a TaskId,
+    pub task: TaskId,
     /// Its peer, by its own word.
     pub peer: PeerId,
     /// Who takes part.
-    pub party: &'a Party,
+    pub party: Party,
     /// Where the others hear which backup it is.
-    pub board: &'a channel::Sender<Board>,
+    pub board: channel::Sender<Board>,
     /// Unless it is made together, nobody reaches our Qdrant, and we take our replicas here and now.
     pub way: FinalBackupWay,
     /// What our disk says.
-    pub label: &'a DataLabel,
+    pub label: DataLabel,
     /// Its shards go into the backup repository.
     pub repository: bool,
     /// Where Qdrant has its data.
@@ -76,90 +70,53 @@ pub struct FinalBackup<'a> {
     pub left: Duration,
 }
 
-impl FinalBackup<'_> {
+impl FinalBackup {
     /// Makes it. Whoever drops this gives it up: it has no manifest then, and is no backup. Copies
     /// that could not be taken are left in `failed`, where another one is taken the next time.
     ///
     /// # Errors
     /// What is in the way, for people.
-    pub async fn make(&self, failed: &mut BTreeSet<(ShardRef, PeerId)>) -> Result<BackupManifest> {
-        let version = self.client.version().await?;
-        let source = BackupSource {
-            cluster: self.label.store_id.clone(),
-            generation: self.label.generation.clone(),
-            qdrant: version,
-            image: env!("CARGO_PKG_VERSION").to_owned(),
-            controller: self.task.clone(),
+    pub(crate) async fn make(&self, failed: &mut FailedReplicas) -> Result<BackupManifest> {
+        let (label, version) = (&self.label, self.client.version().await?);
+        let run = BackupRun {
+            client: &self.client,
+            backup_store: &self.backup_store,
+            source: run::source(&label.store_id, &label.generation, &version, &self.task),
+            storage: &self.storage,
+            repository: self.repository,
+            // There are other replicas to try, and older backups that have everything.
+            must_be_complete: self.way == FinalBackupWay::Together,
         };
-        let ours = &source.cluster;
-        let there = look(self.backup_store, ours, &source.qdrant, &mut Known::new()).await?;
+        let there = BackupCatalog::read(&self.backup_store, &label.store_id, &version).await?;
         self.tell_tight(&there).await;
-        let plan = self.plan(&source, &there, failed).await?;
-        let backup = plan.backup;
-        self.board
-            .send_modify(|board| board.status.backups.running = Some(backup));
-        let made = self.finish(&plan, &source, failed).await;
-        made.with_context(|| format!("backup {backup}"))
-    }
-
-    async fn plan(
-        &self,
-        source: &BackupSource,
-        there: &BackupCatalog,
-        failed: &BTreeSet<(ShardRef, PeerId)>,
-    ) -> Result<BackupPlan> {
-        let now =
+        let started =
             now().context("the wall clock says no time that a backup could be named after")?;
         let latest = there.seen().iter().map(|seen| seen.id).max();
-        let backup = request::requested_backup_id(now, latest, self.interval);
-        let mut view = self.view().await?;
-        let mut described = self.described(&view).await;
-        let sources = OrderSources {
-            client: self.client,
-            backup_store: self.backup_store,
-            catalog: there,
+        let backup = request::requested_backup_id(started, latest, self.interval);
+        let seen = Observation {
+            now: started,
+            ..self.observe().await?
         };
-        let shut = self.party.iter().map(|(peer, shut)| (*peer, shut.since));
-        let order = BackupOrder {
-            origin: BackupOrigin::Stop,
-            repository: self.repository,
-            failed_before: failed.clone(),
-            shut: shut.collect(),
-            ..sources
-                .order(backup, source.clone(), now, &mut view, &mut described)
-                .await
-        };
-        let plan = plan_backup(&order, &view, &described)
-            .map_err(|why| anyhow!("backup {backup}: {why:#}"))?;
-        // Of several it has all that can be had, or is tried again: nothing is copied in vain.
-        let lacks = plan.collections.iter().find_map(|there| {
-            let missing = there
-                .missing
-                .iter()
-                .find(|missing| final_backup::may_be_had(&view, &there.name, missing))?;
-            Some(format!("{} cannot be complete: {missing}", there.name))
-        });
-        if let Some(lacks) = lacks.filter(|_| self.way == FinalBackupWay::Together) {
-            bail!(lacks);
-        }
-        if plan.format == REPOSITORY_FORMAT {
-            self.backup_store.mend(self.left / 4).await?;
-        }
-        match self.backup_store.create(&plan).await {
-            Ok(Created::Ours) => {
-                tracing::info!(event = events::BACKUP_BEGUN, "backup {backup}");
-                Ok(plan)
-            }
-            Ok(Created::Exists(_)) => Err(anyhow!("backup {backup} is another task's")),
-            Err(error) => Err(anyhow!("backup {backup}: {}", chain(&error))),
-        }
+        let closed = self.party.iter().map(|(peer, shut)| (*peer, shut.since));
+        let trigger = Trigger::Shutdown(closed.collect());
+        let plan = run.plan(backup, &trigger, &there, failed, seen).await?;
+        run.prepare(&plan, self.left / 4).await?;
+        let begun = run
+            .begin(&plan)
+            .await
+            .with_context(|| format!("backup {backup}"))?;
+        ensure!(begun == Created::Ours, "backup {backup} is another task's");
+        self.board
+            .send_modify(|board| board.status.backups.running = Some(backup));
+        let made = self.finish(&run, &plan, failed).await;
+        made.with_context(|| format!("backup {backup}"))
     }
 
     async fn finish(
         &self,
+        run: &BackupRun<'_>,
         plan: &BackupPlan,
-        source: &BackupSource,
-        failed_now: &mut BTreeSet<(ShardRef, PeerId)>,
+        failed: &mut FailedReplicas,
     ) -> Result<BackupManifest> {
         let worker = BackupWorker::new(
             self.backup_store.clone(),
@@ -169,7 +126,7 @@ impl FinalBackup<'_> {
         );
         let call = BackupCall {
             backup: plan.backup,
-            generation: source.generation.clone(),
+            generation: self.label.generation.clone(),
             peer: self.peer,
         };
         if self.way != FinalBackupWay::Together {
@@ -187,44 +144,27 @@ impl FinalBackup<'_> {
                 false => tokio::time::sleep(LOOK).await,
             }
         }
-        failed_now.extend(failed(plan, &parts));
+        failed.extend(run::failed(plan, &parts));
+        let (manifest, created) = run.finish(plan, &parts, &self.observe().await?).await?;
+        ensure!(created == Created::Ours, "it has another manifest");
+        Ok(manifest)
+    }
+
+    async fn observe(&self) -> Result<Observation> {
         let view = self.view().await?;
         let described = self.described(&view).await;
         let now = now().context("the wall clock says nothing that can be written down")?;
-        let end = ClusterAtEnd {
-            view: &view,
-            described: &described,
-            source,
+        Ok(Observation {
+            view,
+            described,
             now,
-        };
-        let manifest = create_manifest(plan, &parts, end).map_err(|why| anyhow!("{why:#}"))?;
-        // There are other copies, and older backups that have everything.
-        let lacks = manifest.collections.iter().find(|there| {
-            there
-                .missing
-                .iter()
-                .any(|missing| final_backup::may_be_had(&view, &there.name, missing))
-        });
-        if let Some(lacks) = lacks.filter(|_| self.way == FinalBackupWay::Together) {
-            let missing = lacks.missing.first();
-            let why = missing.map_or_else(String::new, |missing| format!(": {missing}"));
-            bail!("{} is not complete{why:#}", lacks.name);
-        }
-        let settings = ClusterSettings::of(&self.storage, &view);
-        self.backup_store.keep(&manifest, &settings).await?;
-        let created = self.backup_store.create(&manifest).await;
-        match created? {
-            Created::Ours => {}
-            Created::Exists(_) => bail!("it has another manifest"),
-        }
-        tell(&manifest);
-        Ok(manifest)
+        })
     }
 
     /// What our Qdrant sees of those who take part, and every copy that there is.
     async fn view(&self) -> Result<ClusterView> {
         let collections = loop {
-            let collections = observe_cluster::copies(self.client).await;
+            let collections = observe_cluster::copies(&self.client).await;
             let all = match self.way {
                 FinalBackupWay::Alone => final_backup::all_here(&collections, self.peer),
                 FinalBackupWay::Together | FinalBackupWay::Unmoved => {
@@ -266,7 +206,7 @@ impl FinalBackup<'_> {
     /// What every collection is; one that does not say it in time would be missing from the backup.
     async fn described(&self, view: &ClusterView) -> CollectionDescriptions {
         loop {
-            let described = describe(self.client, view).await;
+            let described = describe(&self.client, view).await;
             let needed = |name| {
                 let ours = view
                     .collection(name)

@@ -15,7 +15,7 @@ use super::BackupStore;
 use crate::log::chain;
 
 /// For callers that treat an invalid record like an unreadable one.
-pub fn required<R>(read: RecordRead<R>) -> anyhow::Result<Option<R>> {
+pub(crate) fn required<R>(read: RecordRead<R>) -> anyhow::Result<Option<R>> {
     match read {
         RecordRead::Good(record) => Ok(Some(record)),
         RecordRead::Absent => Ok(None),

@@ -6,10 +6,10 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`store`] | [`BackupStore`]: the backups, their records, what is in each; one thread |
+//! | [`store`] | [`BackupStore`]: the backups, their records, what is in each |
 //! | [`folder`] | what retention, restore and the end of a backup read of one backup |
 //! | [`catalog`] | the same of all backups |
-//! | [`file`] | [`FileWriter`], [`FileReader`]: one shard on its way into a backup, or out of it; one thread |
+//! | [`file`] | [`FileWriter`], [`FileReader`]: one shard on its way into a backup, or out of it |
 //! | [`error`] | what can go wrong, as one line each |
 //! | [`current_work`] | which backup this task has a part in, as the rounds hear it |
 //! | [`worker`] | a task's own part: the shards that a plan names it for |
@@ -19,7 +19,7 @@
 //! | [`restore_request`] | what people ask for about restores, in Qdrant's key map |
 //! | [`request`] | a request for a backup, in Qdrant's key map |
 //! | `announced_wait` | what somebody waits for, logged once in a while |
-//! | `order` | what the plan of any backup is made from |
+//! | [`run`] | one backup from plan to manifest, for the scheduler and the final backup |
 //! | `cluster_settings` | quotas and numbers of copies, which no collection's description has |
 //! | `idle` | no questions for requests while Raft stands still |
 //! | `cluster_view` | the cluster as scheduler and restorer see it |
@@ -34,7 +34,6 @@
 //! | [`pin`] | protects a backup from deletion |
 
 pub mod archive;
-mod cached_catalog;
 pub(crate) mod catalog;
 pub(crate) mod check_files;
 pub(crate) mod current_work;
@@ -47,6 +46,7 @@ pub(crate) mod prune;
 pub(crate) mod request;
 pub(crate) mod restore;
 pub mod restore_request;
+pub(crate) mod run;
 pub(crate) mod scheduler;
 pub(crate) mod serve_file;
 pub(crate) mod store;
@@ -60,7 +60,6 @@ mod describe_collection;
 mod idle;
 mod increment;
 mod left_out;
-mod order;
 mod prune_repository;
 mod record_blobs;
 mod repository;
@@ -76,10 +75,10 @@ use planner::records::backup::layout::{self, BackupEntry};
 use planner::records::backup::{FORMAT, Tombstone};
 use planner::time::Utc;
 
-pub use self::error::{BackupStoreError, FileError};
-pub use self::file::{FileReader, FileWriter};
+pub(crate) use self::error::{BackupStoreError, FileError};
+pub(crate) use self::file::FileReader;
 pub use self::repository::BackupRepository;
-pub use self::store::{BackupFiles, BackupStore};
+pub(crate) use self::store::BackupStore;
 pub use ::repository::OPEN;
 
 use crate::config::{BackupInterval, Config};
@@ -114,7 +113,7 @@ fn now() -> Option<Utc> {
 }
 
 /// When backups are made and how long they are kept; `None` where none are.
-pub fn retention_settings(config: &Config) -> Option<retention::RetentionSettings> {
+pub(crate) fn retention_settings(config: &Config) -> Option<retention::RetentionSettings> {
     let BackupInterval::Every(interval) = config.backups else {
         return None;
     };

@@ -18,7 +18,7 @@ use crate::store::Created;
 
 /// Who pins which backup, and why.
 #[derive(Debug, Clone)]
-pub struct Wish {
+pub(crate) struct Wish {
     /// The backup.
     pub backup: BackupId,
     /// Who.
@@ -28,7 +28,11 @@ pub struct Wish {
 }
 
 /// Pins a backup, and describes the result.
-pub async fn pinned(backup_store: &BackupStore, ours: &StoreId, wish: &Wish) -> Result<String> {
+pub(crate) async fn pinned(
+    backup_store: &BackupStore,
+    ours: &StoreId,
+    wish: &Wish,
+) -> Result<String> {
     let backup = wish.backup;
     if wish.owner.trim().is_empty() || wish.reason.trim().is_empty() {
         bail!("a pin needs an owner and a reason");
@@ -71,7 +75,7 @@ pub async fn pinned(backup_store: &BackupStore, ours: &StoreId, wish: &Wish) -> 
 }
 
 /// Removes the pin of a backup, and describes it.
-pub async fn unpinned(
+pub(crate) async fn unpinned(
     backup_store: &BackupStore,
     ours: &StoreId,
     backup: BackupId,

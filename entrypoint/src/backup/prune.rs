@@ -18,7 +18,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
 use planner::time::Utc;
 
-use super::catalog::{BackupCatalog, Kind, Known};
+use super::catalog::{BackupCatalog, Kind};
 use super::{BackupStore, tombstone};
 use crate::events;
 use crate::log::chain;
@@ -31,7 +31,7 @@ const PINNED: &str = "it has been pinned, or whether it has cannot be read";
 const SWEPT: usize = 4;
 
 /// Deletes backups of one store.
-pub struct Pruner {
+pub(crate) struct Pruner {
     backup_store: BackupStore,
     task: TaskId,
     settings: RetentionSettings,
@@ -43,7 +43,11 @@ pub struct Pruner {
 
 impl Pruner {
     /// One for the backups in `backup_store`.
-    pub fn new(backup_store: BackupStore, task: TaskId, settings: RetentionSettings) -> Self {
+    pub(crate) fn new(
+        backup_store: BackupStore,
+        task: TaskId,
+        settings: RetentionSettings,
+    ) -> Self {
         Self {
             backup_store,
             task,
@@ -54,17 +58,16 @@ impl Pruner {
     }
 
     /// Whether the last round ended before its work was done.
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.behind
     }
 
     /// Deletes a few of the backups that are not kept. `ours` is the store's own name, `running`
     /// the version of Qdrant. Gives, for people, what could not be deleted: it is tried again. A
     /// round is short enough that no scheduled time is missed for it.
-    pub async fn prune(
+    pub(crate) async fn prune(
         &mut self,
         there: &BackupCatalog,
-        known: &Known,
         ours: &StoreId,
         running: &str,
         now: Utc,
@@ -86,9 +89,9 @@ impl Pruner {
             }
             // A scheduled time that was given up is not taken again while its tombstone stands.
             let settled = there.newest().is_some_and(|newest| backup < newest)
-                && known
-                    .get(&backup)
-                    .is_some_and(|(kind, since)| self.is_old(*kind, *since));
+                && there
+                    .state_of(backup)
+                    .is_some_and(|(kind, since)| self.is_old(kind, since));
             if Instant::now() >= end {
                 self.behind = true;
                 break;
@@ -118,22 +121,18 @@ impl Pruner {
             )
         };
         let stay: Vec<&KnownBackup> = there.seen().iter().filter(|backup| !goes(backup)).collect();
-        troubles.extend(self.sweep(&stay, there.newest(), known).await);
+        troubles.extend(self.sweep(&stay, there).await);
         troubles
     }
 
     /// Takes what broken-off writes have left out of a few of the backups that stay. Once for each
     /// of them: nothing comes to one that is over. Gives, for people, what could not be looked at.
-    async fn sweep(
-        &mut self,
-        stay: &[&KnownBackup],
-        newest: Option<BackupId>,
-        known: &Known,
-    ) -> Vec<String> {
-        let interval = self.settings.interval;
-        self.swept.retain(|backup| known.contains_key(backup));
+    async fn sweep(&mut self, stay: &[&KnownBackup], there: &BackupCatalog) -> Vec<String> {
+        let (interval, newest) = (self.settings.interval, there.newest());
+        self.swept
+            .retain(|backup| there.state_of(*backup).is_some());
         let is_over = |backup: &&&KnownBackup| {
-            let since = known.get(&backup.id).map(|(_, since)| since.elapsed());
+            let since = there.state_of(backup.id).map(|(_, since)| since.elapsed());
             let over = |since| may_remove_leftovers(backup, since, newest, interval);
             !self.swept.contains(&backup.id) && since.is_some_and(over)
         };

@@ -15,7 +15,6 @@ use super::BackupStore;
 use super::repository::{BackupRepository, translated};
 use crate::events;
 use crate::log::chain;
-use crate::platform::priority;
 use crate::store::{Op, StoreError};
 
 /// How often what nobody needs is looked for. The index is written anew as well, of which each shard of each
@@ -82,18 +81,8 @@ impl RepositoryPruning {
             RepositoryStep::Prune => {}
         }
         (self.last, self.after) = (Instant::now(), EVERY);
-        // It may take minutes, or hang with the store: so it has a thread of its own, and nobody waits for it.
-        let (restic, (tell, pruned)) = (self.backup_store.restic(), oneshot::channel());
-        let work = move || {
-            priority::lower(priority::LATER);
-            // Nobody hears it when another task leads by then.
-            let _ = tell.send(restic.prune());
-        };
-        let started = std::thread::Builder::new()
-            .name("prune".to_owned())
-            .spawn(work);
-        started.map_err(|error| anyhow!("nothing is pruned: {error:#}"))?;
-        self.under_way = Some(pruned);
+        let begun = self.backup_store.begin_prune().await;
+        self.under_way = Some(begun.context("nothing is pruned")?.answer);
         Ok(())
     }
 
@@ -154,11 +143,20 @@ mod tests {
         let damaged = snapshots.join("0".repeat(64));
         std::fs::write(&damaged, "no snapshot").unwrap();
         let mut pruning = RepositoryPruning::new(bench.backup_store.clone());
-        let prune = || bench.backup_store.restic().prune();
-        assert!(pruning.ended(prune()).is_err());
+        let prune = async || {
+            bench
+                .backup_store
+                .begin_prune()
+                .await
+                .unwrap()
+                .answer
+                .await
+                .unwrap()
+        };
+        assert!(pruning.ended(prune().await).is_err());
         assert!(pruning.stuck().unwrap().contains("snapshots/0000"));
         std::fs::remove_file(damaged).unwrap();
-        pruning.ended(prune()).unwrap();
+        pruning.ended(prune().await).unwrap();
         assert_eq!(pruning.stuck(), None);
     }
 }

@@ -1,18 +1,19 @@
 //! Reads and writes large records of a backup.
 
-use crate::store::{BlobStore, Created, Key, Op, StoreError, read_through};
+use crate::store::read_back::fits;
+use crate::store::{Created, Key, Op, Store, StoreError, read_through};
 
 /// Largest record in bytes, for writing and for reading. A plan needs some kilobytes for each
 /// collection, most of it the collection's configuration; more would be held in the memory of PID 1.
 pub(super) const MAX_RECORD: usize = 16 * 1024 * 1024;
 
 /// The bytes of a record, or `None` when the store says that there is none.
-pub(super) fn load(store: &dyn BlobStore, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
+pub(super) fn load(store: &dyn Store, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
     let Some(mut reader) = store.blob(key)? else {
         return Ok(None);
     };
     // It never gives more than that.
-    fits(key, reader.size())?;
+    fits(key.as_str(), reader.size(), MAX_RECORD)?;
     let mut bytes = Vec::new();
     read_through(reader.as_mut(), |part| {
         bytes.extend_from_slice(part);
@@ -23,12 +24,8 @@ pub(super) fn load(store: &dyn BlobStore, key: &Key) -> Result<Option<Vec<u8>>, 
 
 /// Creates a record if nothing is there. What is there afterwards decides, and it is durable
 /// before it is called ours, also when an earlier attempt of ours made it.
-pub(super) fn create(
-    store: &dyn BlobStore,
-    key: &Key,
-    bytes: &[u8],
-) -> Result<Created, StoreError> {
-    fits(key, bytes.len() as u64)?;
+pub(super) fn create(store: &dyn Store, key: &Key, bytes: &[u8]) -> Result<Created, StoreError> {
+    fits(key.as_str(), bytes.len() as u64, MAX_RECORD)?;
     let Err(failed) = write(store, key, bytes) else {
         return Ok(Created::Ours);
     };
@@ -36,11 +33,7 @@ pub(super) fn create(
     if !taken && !failed.is_unclear() {
         return Err(failed);
     }
-    let unclear = |source| StoreError::Unclear {
-        op: Op::Create,
-        path: key.to_string(),
-        source: Box::new(source),
-    };
+    let unclear = |error: StoreError| error.unclear(Op::Create, key.as_str());
     match load(store, key) {
         Ok(Some(seen)) if seen == bytes => {
             store.settle(key).map_err(unclear)?;
@@ -59,21 +52,9 @@ pub(super) fn create(
     }
 }
 
-fn write(store: &dyn BlobStore, key: &Key, bytes: &[u8]) -> Result<(), StoreError> {
+fn write(store: &dyn Store, key: &Key, bytes: &[u8]) -> Result<(), StoreError> {
     let mut writer = store.begin(key)?;
     writer.write(bytes)?;
     writer.finish()?;
-    Ok(())
-}
-
-fn fits(key: &Key, size: u64) -> Result<(), StoreError> {
-    let limit = MAX_RECORD as u64;
-    if size > limit {
-        return Err(StoreError::TooLarge {
-            path: key.to_string(),
-            size,
-            limit,
-        });
-    }
     Ok(())
 }

@@ -11,18 +11,19 @@ use ::repository::{Error, Fault, Files, Id, Kind, Patience, Pruned, Reader, Repo
 use planner::records::backup::ids::Sha256;
 
 use super::increment::{Increment, Remembered};
-use super::store::clear;
 use crate::events;
 use crate::log::chain;
 use crate::runtime::status::BackupBytes;
-use crate::store::{BlobReader, BlobStore, Key, Prefix, StoreError, read_through, sha256};
+use crate::store::{
+    BlobReader, Key, Prefix, Store, StoreError, read_through, remove_leftovers, sha256,
+};
 
 /// Its folder in the store.
 pub(super) const FOLDER: &str = "restic";
 
 /// The repository of one store, opened when it is needed. All calls block.
 pub struct BackupRepository {
-    store: Arc<dyn BlobStore>,
+    store: Arc<dyn Store>,
     password: String,
     open: Mutex<Option<Arc<Repository>>>,
     remembered: Mutex<HashMap<PathBuf, Remembered>>,
@@ -32,7 +33,7 @@ pub struct BackupRepository {
 impl BackupRepository {
     /// `password`: [`repository::OPEN`] where nobody gives one.
     #[must_use]
-    pub fn new(store: Arc<dyn BlobStore>, password: &str) -> Self {
+    pub fn new(store: Arc<dyn Store>, password: &str) -> Self {
         Self {
             store,
             password: password.to_owned(),
@@ -86,7 +87,7 @@ impl BackupRepository {
         let (now, patience) = (jiff::Timestamp::now(), Patience::default());
         // First, for it makes room; a file that cannot be removed must not stop the prune.
         let young = patience.young.unsigned_abs();
-        if let Err(error) = clear(self.store.as_ref(), &Prefix::new(FOLDER)?, young) {
+        if let Err(error) = remove_leftovers(self.store.as_ref(), &Prefix::new(FOLDER)?, young) {
             tracing::warn!(event = events::BACKUP_KEPT, "{}", chain(&error));
         }
         match there.prune(now, patience).map_err(translated) {
@@ -175,7 +176,7 @@ fn key(kind: Kind, id: Id) -> Result<Key, StoreError> {
 }
 
 /// The store as the repository sees it.
-struct Place(Arc<dyn BlobStore>);
+struct Place(Arc<dyn Store>);
 
 impl Files for Place {
     fn describe(&self) -> String {

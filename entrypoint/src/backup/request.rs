@@ -28,7 +28,7 @@ const LONGEST_NAME: usize = 200;
 /// The body of `POST /v1/sets`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct RequestedBackup {
+pub(crate) struct RequestedBackup {
     /// The one collection that is wanted; otherwise all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collection: Option<CollectionName>,
@@ -39,7 +39,7 @@ pub struct RequestedBackup {
 /// A request as it is on record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Record {
+pub(crate) struct Record {
     /// Format of this record.
     pub format: u32,
     /// Unlike that of any other request.
@@ -54,7 +54,7 @@ pub struct Record {
 
 /// What the key map says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OnRecord {
+pub(crate) enum OnRecord {
     /// Nobody asks for anything.
     Nothing,
     /// Somebody does.
@@ -65,7 +65,7 @@ pub enum OnRecord {
 
 /// Why a request was not taken.
 #[derive(Debug, thiserror::Error)]
-pub enum NotTaken {
+pub(crate) enum NotTaken {
     /// What is asked for makes no sense.
     #[error("{0}")]
     Bad(&'static str),
@@ -127,7 +127,7 @@ impl NotTaken {
 }
 
 /// What a request is for, in words.
-pub fn what(scope: &BackupScope) -> String {
+pub(crate) fn what(scope: &BackupScope) -> String {
     match scope {
         BackupScope::All => "a backup of all collections".to_owned(),
         BackupScope::One(name) => format!("a backup of collection {name}"),
@@ -136,14 +136,14 @@ pub fn what(scope: &BackupScope) -> String {
 
 /// Takes requests for the control port.
 #[derive(Clone)]
-pub struct BackupRequests {
+pub(crate) struct BackupRequests {
     qdrant: Client,
     off: Option<&'static str>,
 }
 
 impl BackupRequests {
     /// One that asks our own Qdrant.
-    pub fn new(config: &Config, qdrant: Client) -> Self {
+    pub(crate) fn new(config: &Config, qdrant: Client) -> Self {
         let off = match (config.backups, config.heal) {
             (BackupInterval::Off, _) => {
                 Some("no backups are made: ENTRYPOINT_BACKUP_INTERVAL is off")
@@ -158,7 +158,7 @@ impl BackupRequests {
     ///
     /// # Errors
     /// Nothing would come of it, or another one stands there, or it is not known whether it was written.
-    pub async fn take(&self, wish: RequestedBackup) -> Result<Record, NotTaken> {
+    pub(crate) async fn take(&self, wish: RequestedBackup) -> Result<Record, NotTaken> {
         let by = wish.owner.trim();
         if by.is_empty() {
             return Err(NotTaken::Bad("a backup by hand needs an owner"));
@@ -205,7 +205,7 @@ impl BackupRequests {
     ///
     /// # Errors
     /// It could not be read.
-    pub async fn waiting(&self) -> Result<Option<Record>, NotTaken> {
+    pub(crate) async fn waiting(&self) -> Result<Option<Record>, NotTaken> {
         match read(&self.qdrant).await? {
             OnRecord::Nothing => Ok(None),
             OnRecord::Request(request) => Ok(Some(request.into())),

@@ -32,7 +32,7 @@ use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::on_record::{accepted, reading, unfinished};
-use super::catalog::{BackupCatalog, Known, look};
+use super::catalog::BackupCatalog;
 use super::{BackupStore, now};
 use crate::config::{Config, RepairMode};
 use crate::log::chain;
@@ -421,7 +421,7 @@ impl Restoring {
         let unnamed = || NotTaken::Unread(UNNAMED.to_owned());
         let ours = here.store.as_ref().ok_or_else(unnamed)?;
         let running = here.oldest_qdrant.known().map_or(UNKNOWN, String::as_str);
-        let there = look(&self.backup_store, ours, running, &mut Known::new()).await;
+        let there = BackupCatalog::read(&self.backup_store, ours, running).await;
         there.map_err(|error| NotTaken::Unread(format!("{error:#}")))
     }
 

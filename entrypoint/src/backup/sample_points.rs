@@ -21,7 +21,7 @@ use crate::store::sha256;
 
 /// Which shard of whom.
 #[derive(Clone, Debug)]
-pub struct Sampler {
+pub(crate) struct Sampler {
     client: Client,
     collection: String,
     shard: u32,
@@ -29,14 +29,14 @@ pub struct Sampler {
 }
 
 /// What was seen before a file was made.
-pub struct Before {
+pub(crate) struct Before {
     ids: Vec<PointId>,
     look: SampledPoints,
 }
 
 impl Sampler {
     /// Of a shard that the node of `client` holds.
-    pub fn new(client: Client, collection: &str, shard: ShardId) -> Self {
+    pub(crate) fn new(client: Client, collection: &str, shard: ShardId) -> Self {
         Self {
             client,
             collection: collection.to_owned(),
@@ -47,7 +47,7 @@ impl Sampler {
 
     /// With custom sharding an id may stand under several keys: it is searched under its own.
     #[must_use]
-    pub fn keyed(self, description: Option<&CollectionDescription>) -> Self {
+    pub(crate) fn keyed(self, description: Option<&CollectionDescription>) -> Self {
         let key = description.and_then(|what| what.keys.get(&ShardId(self.shard)));
         let key = key.map(|key| match key {
             ShardKey::Number(number) => qdrant_api::ShardKey::Number(*number),
@@ -58,7 +58,7 @@ impl Sampler {
 
     /// Looks at some points; about `count` there are. A backup is not worse for having none: what
     /// speaks against it is said and otherwise ignored.
-    pub async fn before(&self, count: u64) -> Option<Before> {
+    pub(crate) async fn before(&self, count: u64) -> Option<Before> {
         let looked = async {
             let ids = self.pick(count).await?;
             let look = self.look(&ids, None).await?;
@@ -68,7 +68,7 @@ impl Sampler {
     }
 
     /// Looks again, and notes what has not changed.
-    pub async fn after(&self, before: Option<Before>) -> Option<Samples> {
+    pub(crate) async fn after(&self, before: Option<Before>) -> Option<Samples> {
         let before = before?;
         let by: Vec<_> = asked(&before.look.searches);
         let after = self.or_none(self.look(&before.ids, Some(&by)).await)?;
@@ -85,7 +85,7 @@ impl Sampler {
     ///
     /// # Errors
     /// Those of Qdrant.
-    pub async fn again(&self, noted: &Samples) -> Result<SampledPoints, Error> {
+    pub(crate) async fn again(&self, noted: &Samples) -> Result<SampledPoints, Error> {
         let ids: Vec<_> = noted.points.iter().map(|point| id_out(&point.id)).collect();
         self.look(&ids, Some(&asked(&noted.searches))).await
     }
@@ -190,7 +190,7 @@ impl Sampler {
 }
 
 /// What was noted is as it was written.
-pub fn is_intact(noted: &Samples) -> bool {
+pub(crate) fn is_intact(noted: &Samples) -> bool {
     sum(&noted.points, &noted.searches) == Some(noted.sum)
 }
 

@@ -28,7 +28,7 @@ use crate::log::chain;
 
 /// What the control port hands to [`FileServer::lend`]: everything below, so that whatever is no file's
 /// name is answered here.
-pub const ROUTE: &str = "/v1/sets/{*file}";
+pub(crate) const ROUTE: &str = "/v1/sets/{*file}";
 const ROOT: &str = "/v1/";
 
 /// How long a file is waited for while as many as may be are being read. Qdrant waits for the
@@ -43,7 +43,7 @@ const LATER: &str = "10";
 
 /// Gives files out of the backups.
 #[derive(Clone)]
-pub struct FileServer {
+pub(crate) struct FileServer {
     backup_store: BackupStore,
     wait: Duration,
     idle: Duration,
@@ -51,7 +51,12 @@ pub struct FileServer {
 
 /// The path under which the control port gives this file: for the location of a recovery.
 #[must_use]
-pub fn path(backup: BackupId, index: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
+pub(crate) fn path(
+    backup: BackupId,
+    index: CollectionIndex,
+    shard: ShardId,
+    peer: PeerId,
+) -> String {
     let file = layout::payload(index, shard, peer);
     format!("{ROOT}{}/{file}", layout::backup_folder(backup))
 }
@@ -128,7 +133,7 @@ impl IntoResponse for NotServed {
 impl FileServer {
     /// One that gives out of `backup_store`.
     #[must_use]
-    pub fn new(backup_store: BackupStore) -> Self {
+    pub(crate) fn new(backup_store: BackupStore) -> Self {
         Self {
             backup_store,
             wait: WAIT,

@@ -1,6 +1,6 @@
-//! The backups in the store for async code. One thread does all calls, each with a deadline.
+//! The backups in the store for async code. Calls are done one at a time, each with a deadline.
 //!
-//! Files of shards have a thread of their own ([`super::file`]), for a record must not wait until
+//! Files of shards have a pool of their own ([`super::file`]), for a record must not wait until
 //! gigabytes are written.
 
 use std::collections::BTreeSet;
@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::repository::Pruned;
 use planner::backup::folder::RecordRead;
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -19,15 +20,15 @@ use planner::records::backup::read::{Record, read};
 use planner::records::backup::refusal::{RecordFault, RecordRefusal};
 use serde::Serialize;
 
-use super::file::{FileReader, FileWriter, Opener, Target, Turns};
-use super::repository::BackupRepository;
+use super::file::{FileReader, FileWriter, Opener, Target};
+use super::repository::{BackupRepository, FOLDER};
 use super::{BackupStoreError, FileError, key, record_blobs};
 use crate::config::Config;
 use crate::config::Secret;
 use crate::log::chain;
 use crate::platform::priority;
-use crate::store::lane::{Call, Lane};
-use crate::store::{BlobStore, Created, Key, Op, Prefix, StoreError, Stuck};
+use crate::store::blocking::{Call, Job, Pool};
+use crate::store::{Created, Key, Op, Prefix, Store, StoreError, Stuck, remove_leftovers};
 
 /// Most files in one backup that [`BackupStore::entries`] takes into memory.
 const MAX_INSIDE: usize = 64 * 1024;
@@ -61,15 +62,16 @@ struct Shared {
     patience: Duration,
     /// The same for the files of shards.
     files: Duration,
-    store: Arc<dyn BlobStore>,
-    lane: Lane<dyn BlobStore>,
-    written: Turns,
-    read: Turns,
+    store: Arc<dyn Store>,
+    records: Pool,
+    written: Pool,
+    read: Pool,
     restic: Arc<BackupRepository>,
     /// For what is done to the repository as a whole.
-    snapshots: Lane<BackupRepository>,
+    snapshots: Pool,
     /// For the look at all of its packs, which goes on when it is given up and must not hold up a backup's end.
-    mending: Lane<BackupRepository>,
+    mending: Pool,
+    pruning: Pool,
 }
 
 /// What lies in the folder of a backup.
@@ -85,46 +87,35 @@ pub struct BackupFiles {
 
 impl BackupStore {
     /// The backups of this configuration in `store`.
-    ///
-    /// # Errors
-    /// [`StoreError::Thread`].
-    pub fn of(config: &Config, store: Arc<dyn BlobStore>) -> Result<Self, StoreError> {
+    pub fn of(config: &Config, store: Arc<dyn Store>) -> Self {
         let password = config.backup_password.as_ref().map(Secret::expose);
-        let password = password.unwrap_or(::repository::OPEN);
-        Self::with(store, config.store_timeout, password)
+        Self::new(
+            store,
+            config.store_timeout,
+            password.unwrap_or(::repository::OPEN),
+        )
     }
 
-    /// Starts the threads for `store`. Every call is answered within about `patience`, and a file is
-    /// given up when nothing of it has moved for so long, or for as long as the store wants for files.
-    ///
-    /// # Errors
-    /// [`StoreError::Thread`].
-    pub fn start(store: Arc<dyn BlobStore>, patience: Duration) -> Result<Self, StoreError> {
-        Self::with(store, patience, ::repository::OPEN)
-    }
-
-    fn with(
-        store: Arc<dyn BlobStore>,
-        patience: Duration,
-        password: &str,
-    ) -> Result<Self, StoreError> {
-        let restic = Arc::new(BackupRepository::new(Arc::clone(&store), password));
+    /// Every call is answered within about `patience`, and a file is given up when nothing of it has moved for so
+    /// long, or for as long as the store wants for files.
+    pub fn new(store: Arc<dyn Store>, patience: Duration, password: &str) -> Self {
         let shared = Shared {
             place: store.describe(),
             patience,
             files: patience.max(store.patience()),
-            lane: Lane::start("keep", Arc::clone(&store))?,
+            restic: Arc::new(BackupRepository::new(Arc::clone(&store), password)),
             store,
-            written: Turns::new(1),
-            read: Turns::new(READ),
-            snapshots: Lane::start("snapshots", Arc::clone(&restic))?,
-            mending: Lane::start("mending", Arc::clone(&restic))?,
-            restic,
+            records: Pool::new("backup-records", 1),
+            written: Pool::new("backup-write", 1),
+            read: Pool::new("backup-read", READ),
+            snapshots: Pool::new("snapshots", 1),
+            mending: Pool::new("mending", 1),
+            pruning: Pool::new("prune", 1),
         };
-        Ok(Self {
+        Self {
             shared: Arc::new(shared),
             niceness: priority::LATER,
-        })
+        }
     }
 
     /// The same, whose files yield to nobody: they are what a Qdrant that has stopped serving waits
@@ -146,22 +137,21 @@ impl BackupStore {
     /// What is past its patience now: the call, and the files.
     #[must_use]
     pub fn stuck(&self) -> Vec<Stuck> {
-        let call = self.shared.lane.stuck();
         let Shared {
+            records,
             written,
             read,
-            files,
             ..
         } = self.shared.as_ref();
-        let files = [written, read].map(|desk| desk.stuck(*files));
-        call.into_iter()
-            .chain(files.into_iter().flatten())
+        [records, written, read]
+            .into_iter()
+            .flat_map(Pool::stuck)
             .collect()
     }
 
     /// Whether a call is past its patience now.
     pub(super) fn hangs(&self) -> bool {
-        self.shared.lane.stuck().is_some()
+        !self.shared.records.stuck().is_empty()
     }
 
     /// The folders that are named like a backup. Whether they are backups, their records say.
@@ -171,8 +161,9 @@ impl BackupStore {
     /// hangs.
     pub async fn backups(&self) -> Result<BTreeSet<BackupId>, StoreError> {
         let prefix = Prefix::new(layout::SETS)?;
-        let call = self.call(Op::List, prefix.as_str());
-        let names = self.shared.lane.read(call, move |s| s.folders(&prefix));
+        let names = self.ask(Op::List, prefix.as_str().to_owned(), move |s| {
+            s.folders(&prefix)
+        });
         let names = names.await?;
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
@@ -203,10 +194,10 @@ impl BackupStore {
         entry: BackupEntry,
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let key = key(backup, entry)?;
-        let call = self.call(Op::Read, key.as_str());
-        let lane = &self.shared.lane;
-        lane.read(call, move |store| record_blobs::load(store, &key))
-            .await
+        self.ask(Op::Read, key.as_str().to_owned(), move |store| {
+            record_blobs::load(store, &key)
+        })
+        .await
     }
 
     /// Creates a record at its place, which it knows itself, if nothing is there. Of any number of
@@ -229,11 +220,9 @@ impl BackupStore {
         })?;
         // A record that nobody would believe costs a complete backup, and cannot be taken back.
         read::<R>(&backup.to_string(), &path, &bytes).map_err(BackupStoreError::Unbelievable)?;
-        let call = self.call(Op::Create, key.as_str());
-        let created = self
-            .shared
-            .lane
-            .write(call, move |store| record_blobs::create(store, &key, &bytes));
+        let created = self.ask(Op::Create, key.as_str().to_owned(), move |store| {
+            record_blobs::create(store, &key, &bytes)
+        });
         Ok(created.await?)
     }
 
@@ -244,11 +233,10 @@ impl BackupStore {
     ) -> Result<Vec<BackupEntry>, StoreError> {
         let folder = layout::backup_folder(backup);
         let prefix = Prefix::new(format!("{folder}/{}", layout::VERIFICATIONS))?;
-        let call = self.call(Op::List, prefix.as_str());
         let keys = self
-            .shared
-            .lane
-            .read(call, move |s| s.list(&prefix))
+            .ask(Op::List, prefix.as_str().to_owned(), move |s| {
+                s.list(&prefix)
+            })
             .await?;
         let ours = keys.iter().filter_map(|key| in_set(&folder, key));
         let ours = ours.filter_map(BackupEntry::of);
@@ -282,8 +270,7 @@ impl BackupStore {
     pub async fn some(&self, backup: BackupId, most: usize) -> Result<BackupFiles, StoreError> {
         let folder = layout::backup_folder(backup);
         let prefix = Prefix::new(&folder)?;
-        let call = self.call(Op::List, prefix.as_str());
-        let inside = self.shared.lane.read(call, move |store| {
+        let inside = self.ask(Op::List, prefix.as_str().to_owned(), move |store| {
             let mut inside = BackupFiles {
                 complete: true,
                 ..BackupFiles::default()
@@ -317,9 +304,10 @@ impl BackupStore {
     /// As [`BackupStore::create`].
     pub async fn remove(&self, backup: BackupId, entry: BackupEntry) -> Result<bool, StoreError> {
         let key = key(backup, entry)?;
-        let call = self.call(Op::Remove, key.as_str());
-        let lane = &self.shared.lane;
-        lane.write(call, move |store| store.remove_blob(&key)).await
+        self.ask(Op::Remove, key.as_str().to_owned(), move |store| {
+            store.remove_blob(&key)
+        })
+        .await
     }
 
     /// Removes from the folder of a backup what writers left that ended too early, when none of it
@@ -330,9 +318,10 @@ impl BackupStore {
     /// As [`BackupStore::create`].
     pub async fn clear(&self, backup: BackupId, older: Duration) -> Result<usize, StoreError> {
         let prefix = Prefix::new(layout::backup_folder(backup))?;
-        let call = self.call(Op::Remove, prefix.as_str());
-        let clear = move |store: &(dyn BlobStore + 'static)| clear(store, &prefix, older);
-        self.shared.lane.write(call, clear).await
+        self.ask(Op::Remove, prefix.as_str().to_owned(), move |store| {
+            remove_leftovers(store, &prefix, older)
+        })
+        .await
     }
 
     /// Removes the folders of a backup in which nothing is. Who makes one just then has to make it
@@ -342,8 +331,7 @@ impl BackupStore {
     /// As [`BackupStore::create`].
     pub async fn fold(&self, backup: BackupId) -> Result<(), StoreError> {
         let prefix = Prefix::new(layout::backup_folder(backup))?;
-        let call = self.call(Op::Remove, prefix.as_str());
-        let folded = self.shared.lane.write(call, move |store| {
+        let folded = self.ask(Op::Remove, prefix.as_str().to_owned(), move |store| {
             for folder in store.folders(&prefix)? {
                 store.prune(&Prefix::new(prefix.join(&folder)?.as_str())?);
             }
@@ -385,8 +373,8 @@ impl BackupStore {
             ),
             None => (Target::File(Arc::clone(store)), *files),
         };
-        let turn = written.turn(&key, files, files).await?;
-        FileWriter::begin(target, key, turn, files, self.niceness).await
+        let call = Call::new(Op::Write, key.as_str(), files).queued_for(files);
+        FileWriter::begin(written, call, target, key, self.niceness).await
     }
 
     /// Opens a file that the manifest of this backup lists, wherever it lies; `None` when the store
@@ -435,8 +423,8 @@ impl BackupStore {
             }
         });
         let files = tree.map_or(*files, |_| PACK.max(*files));
-        let turn = read.turn(&key, files, longest).await?;
-        FileReader::begin(source, key, turn, files).await
+        let call = Call::new(Op::Read, key.as_str(), files).queued_for(longest);
+        FileReader::begin(read, call, source, key).await
     }
 
     /// Does something with the backup repository as a whole, which may take a while.
@@ -446,17 +434,19 @@ impl BackupStore {
         work: impl FnOnce(&BackupRepository) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let patience = self.shared.files.max(AS_A_WHOLE);
-        let call = Call::new(op, super::repository::FOLDER, patience);
-        self.shared.snapshots.write(call, work).await
+        let call = Call::new(op, FOLDER, patience);
+        let restic = Arc::clone(&self.shared.restic);
+        self.shared
+            .snapshots
+            .write(call, move || work(&restic))
+            .await
     }
 
     /// Looks for its lost files for so long at most; gives those that there were.
     pub(super) async fn lost_files(&self, patience: Duration) -> Result<Vec<String>, StoreError> {
-        let call = Call::new(Op::Write, super::repository::FOLDER, patience);
-        self.shared
-            .mending
-            .write(call, BackupRepository::mend)
-            .await
+        let call = Call::new(Op::Write, FOLDER, patience);
+        let restic = Arc::clone(&self.shared.restic);
+        self.shared.mending.write(call, move || restic.mend()).await
     }
 
     /// What backups into the repository have cost on this task.
@@ -464,27 +454,35 @@ impl BackupStore {
         *self.shared.restic.bytes()
     }
 
-    /// The repository, for what takes longer than anybody waits.
-    pub(super) fn restic(&self) -> Arc<BackupRepository> {
-        Arc::clone(&self.shared.restic)
+    /// Begins to prune the repository. It may take minutes, or hang with the store, so nobody waits for it.
+    pub(super) async fn begin_prune(&self) -> Result<Job<Result<Pruned, StoreError>>, StoreError> {
+        let restic = Arc::clone(&self.shared.restic);
+        let call = Call::new(Op::Remove, FOLDER, Duration::MAX).queued_for(Duration::ZERO);
+        let begun = self.shared.pruning.start(&call, move |_| {
+            priority::lower(priority::LATER);
+            restic.prune()
+        });
+        begun.await.map_err(|why| call.not_begun(why))
     }
 
-    fn call(&self, op: Op, path: &str) -> Call {
-        Call::new(op, path, self.shared.patience)
+    async fn ask<T: Send + 'static>(
+        &self,
+        op: Op,
+        path: String,
+        work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let (store, call) = (
+            Arc::clone(&self.shared.store),
+            Call::new(op, &path, self.shared.patience),
+        );
+        let work = move || work(&*store);
+        match op {
+            Op::Open | Op::Read | Op::List => self.shared.records.read(call, work).await,
+            Op::Create | Op::Put | Op::Remove | Op::Write | Op::Publish => {
+                self.shared.records.write(call, work).await
+            }
+        }
     }
-}
-
-/// Removes what writers left below `prefix` and have not touched for `older`; gives how many such files stay.
-pub(super) fn clear(
-    store: &dyn BlobStore,
-    prefix: &Prefix,
-    older: Duration,
-) -> Result<usize, StoreError> {
-    let mut left = 0;
-    for leftover in store.leftovers(prefix)? {
-        left += usize::from(!store.remove_leftover(&leftover, older)?);
-    }
-    Ok(left)
 }
 
 /// The path of a key in the folder of a backup.

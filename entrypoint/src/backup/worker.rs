@@ -35,7 +35,7 @@ const AGAIN: Duration = Duration::from_secs(5);
 
 /// A backup that is being made, and who we are in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupCall {
+pub(crate) struct BackupCall {
     /// The backup, as the leader names it.
     pub backup: BackupId,
     /// Our generation.
@@ -45,7 +45,7 @@ pub struct BackupCall {
 }
 
 /// Takes the shards of one task.
-pub struct BackupWorker {
+pub(crate) struct BackupWorker {
     backup_store: BackupStore,
     client: Client,
     task: TaskId,
@@ -83,7 +83,12 @@ struct Look {
 
 impl BackupWorker {
     /// One that has taken nothing yet. `client` asks our own Qdrant.
-    pub fn new(backup_store: BackupStore, client: Client, task: TaskId, storage: PathBuf) -> Self {
+    pub(crate) fn new(
+        backup_store: BackupStore,
+        client: Client,
+        task: TaskId,
+        storage: PathBuf,
+    ) -> Self {
         Self {
             backup_store,
             client,
@@ -95,7 +100,7 @@ impl BackupWorker {
 
     /// Does its part of every backup that is called for, until the rounds end. A call that is over,
     /// or is for another backup, ends what is under way: nothing of an unfinished file stays.
-    pub async fn run(mut self, mut calls: channel::Receiver<Option<BackupCall>>) {
+    pub(crate) async fn run(mut self, mut calls: channel::Receiver<Option<BackupCall>>) {
         loop {
             let call = calls.borrow_and_update().clone();
             let over = async {

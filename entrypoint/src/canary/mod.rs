@@ -32,7 +32,7 @@ const LOOK: Duration = Duration::from_secs(300);
 
 /// The canary of one task. Clones share their schedule.
 #[derive(Clone)]
-pub struct Canary {
+pub(crate) struct Canary {
     client: Client,
     pause: Pause,
     board: watch::Sender<Board>,
@@ -68,7 +68,7 @@ impl LeaderJob for Canary {
 
 impl Canary {
     /// `client` asks our own Qdrant.
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         pause: Pause,
         board: watch::Sender<Board>,
@@ -85,7 +85,7 @@ impl Canary {
     }
 
     /// Runs a canary now. Once begun, it is finished and cleaned up even if the caller stops waiting.
-    pub async fn now(&self) -> Result<Outcome> {
+    pub(crate) async fn now(&self) -> Result<Outcome> {
         let (answer, outcome) = oneshot::channel();
         let canary = self.clone();
         let mut due = Arc::clone(&self.due).lock_owned().await;

@@ -12,7 +12,7 @@ use planner::records::backup::ids::BackupId;
 /// own flags (--uri, --bootstrap, …) it supervises Qdrant and does nothing else.
 #[derive(Debug, Parser)]
 #[command(name = "entrypoint", version)]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(subcommand)]
     pub command: Option<Command>,
     /// As JSON.
@@ -21,7 +21,7 @@ pub struct Cli {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run this task (the default).
     Run,
     /// The container health check: exit 0 while the loop of PID 1 is alive.
@@ -79,7 +79,7 @@ pub enum Command {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum BackupCommand {
+pub(crate) enum BackupCommand {
     /// Every backup, and why it is kept or goes. Changes nothing.
     List,
     /// Read the files of the backups again: sizes, hashes, archives. Changes nothing.
@@ -129,7 +129,7 @@ pub enum BackupCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Restore {
+pub(crate) struct Restore {
     /// Which backup: its name, or `latest`, the newest that has what is wanted.
     #[arg(long, alias = "set", value_parser = backup_or_latest, default_value = "latest")]
     pub backup: BackupOrLatest,
@@ -168,7 +168,7 @@ pub struct Restore {
 
 /// A backup by its name, or the newest.
 #[derive(Clone, Copy, Debug)]
-pub enum BackupOrLatest {
+pub(crate) enum BackupOrLatest {
     Named(BackupId),
     Latest,
 }

@@ -17,12 +17,12 @@ use serde_json::json;
 use anyhow::{Context, Result, bail};
 
 use super::{EX_UNAVAILABLE, FAILURE, table};
-use crate::backup::catalog::{Known, look};
+use crate::backup::catalog::BackupCatalog;
 use crate::backup::check_files::{Checked, check};
 use crate::backup::{BackupStore, retention_settings};
 use crate::config::Config;
 use crate::store::records::StoreRecords;
-use crate::store::{self, BlobStore, DirectoryStore, Store, StoreHandle};
+use crate::store::{self, DirectoryStore, Store, StoreHandle};
 
 /// A backup as a person sees it.
 #[derive(Serialize)]
@@ -37,7 +37,7 @@ struct Judged {
 }
 
 /// Prints every backup with why it is kept, or that it goes.
-pub async fn list(config: &Config, json: bool) -> Result<()> {
+pub(crate) async fn list(config: &Config, json: bool) -> Result<()> {
     print(&judged(config).await?, json);
     Ok(())
 }
@@ -58,7 +58,7 @@ fn shown(backups: &[Judged], width: u16) -> String {
 }
 
 /// What would be deleted next, and why: what [`list`] says of those that are not kept.
-pub async fn prune(config: &Config, json: bool) -> Result<()> {
+pub(crate) async fn prune(config: &Config, json: bool) -> Result<()> {
     let mut backups = judged(config).await?;
     backups.retain(|one| !one.kept);
     match backups.is_empty() && !json {
@@ -73,7 +73,7 @@ async fn judged(config: &Config) -> Result<Vec<Judged>> {
     let settings = retention_settings(config)
         .context("no backups are made or deleted: ENTRYPOINT_BACKUP_INTERVAL is off")?;
     let (backup_store, ours) = open(config).await?;
-    let there = look(&backup_store, &ours, "", &mut Known::new()).await?;
+    let there = BackupCatalog::read(&backup_store, &ours, "").await?;
     let verdicts = decide_retention(&settings, there.seen(), there.is_failing());
     let judged = there.seen().iter().map(|backup| {
         let verdict = verdicts.get(&backup.id);
@@ -119,17 +119,17 @@ fn state(backup: &KnownBackup) -> String {
 
 /// Checks the files of one backup, or of all, in the store of the configuration or in `copy` of
 /// one. Gives the exit code.
-pub async fn verify(
+pub(crate) async fn verify(
     config: &Config,
     copy: Option<PathBuf>,
     only: Option<BackupId>,
     json: bool,
 ) -> Result<u8> {
-    let store: Arc<dyn BlobStore> = match copy {
+    let store: Arc<dyn Store> = match copy {
         Some(copy) => Arc::new(DirectoryStore::new(copy)),
         None => store::open(&config.store, &config.aws)?,
     };
-    let backup_store = BackupStore::of(config, store)?;
+    let backup_store = BackupStore::of(config, store);
     let backups = backup_store.backups().await?;
     let backups: Vec<_> = match only {
         None => backups.into_iter().collect(),
@@ -221,12 +221,12 @@ fn tell(one: &Verified) {
 }
 
 /// The backups, and the store's own name: a backup of another store is not ours.
-pub async fn open(config: &Config) -> Result<(BackupStore, StoreId)> {
+pub(crate) async fn open(config: &Config) -> Result<(BackupStore, StoreId)> {
     let store = store::open(&config.store, &config.aws)?;
-    let records = StoreHandle::start(Arc::clone(&store) as Arc<dyn Store>, config.store_timeout)?;
+    let records = StoreHandle::new(Arc::clone(&store) as Arc<dyn Store>, config.store_timeout);
     let id = StoreRecords::new(records, TaskId::from("a look from outside"))
         .store_id()
         .await?;
     let id = id.context("the store belongs to no cluster yet")?;
-    Ok((BackupStore::of(config, store)?, id))
+    Ok((BackupStore::of(config, store), id))
 }

@@ -12,7 +12,7 @@ use axum::http::Method;
 use super::control_port::{COMMIT, ControlPort, EMPTY, parse};
 use crate::backup::BackupStore;
 use crate::backup::request::{Record, RequestedBackup, what};
-use crate::backup::scheduler::lacks;
+use crate::backup::run::lacks;
 use crate::config::Config;
 use crate::store;
 
@@ -26,7 +26,12 @@ const GONE: &str = "the request is gone and no backup has come of it: `set.reque
                     `set.given_up` in the leader's log says why";
 
 /// Requests a backup, and waits for it if `wait`.
-pub async fn run(config: &Config, request: &RequestedBackup, wait: bool, json: bool) -> Result<()> {
+pub(crate) async fn run(
+    config: &Config,
+    request: &RequestedBackup,
+    wait: bool,
+    json: bool,
+) -> Result<()> {
     // The task reads the cluster metadata twice as well.
     let answer = ControlPort(config)
         .request(Method::POST, "/v1/sets", Some(request), COMMIT * 2)
@@ -57,7 +62,7 @@ pub async fn run(config: &Config, request: &RequestedBackup, wait: bool, json: b
 
 async fn waited(config: &Config, record: &Record) -> Result<(BackupId, String)> {
     let port = ControlPort(config);
-    let backup_store = BackupStore::of(config, store::open(&config.store, &config.aws)?)?;
+    let backup_store = BackupStore::of(config, store::open(&config.store, &config.aws)?);
     let end = Instant::now() + LONGEST;
     let (mut backup, mut gone, mut said) = (None, None, String::new());
     loop {

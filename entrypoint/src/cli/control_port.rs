@@ -14,19 +14,19 @@ use crate::config::Config;
 use crate::runtime::status::Status;
 
 /// For answers from memory. ECS allows a health check as little as two seconds.
-pub const QUICK: Duration = Duration::from_millis(1500);
+pub(crate) const QUICK: Duration = Duration::from_millis(1500);
 /// A write through consensus may wait for an election.
-pub const COMMIT: Duration = Duration::from_secs(15);
+pub(crate) const COMMIT: Duration = Duration::from_secs(15);
 const LONGEST_BODY: usize = 64 << 20;
 
 /// The body of a request that has none.
-pub const EMPTY: Option<&()> = None;
+pub(crate) const EMPTY: Option<&()> = None;
 
-pub struct ControlPort<'a>(pub &'a Config);
+pub(crate) struct ControlPort<'a>(pub &'a Config);
 
 impl ControlPort<'_> {
     /// Returns the status and body of any answer.
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         method: Method,
         path: &str,
@@ -66,7 +66,7 @@ impl ControlPort<'_> {
     }
 
     /// Returns the body of a success. The body of a refusal is the error.
-    pub async fn request(
+    pub(crate) async fn request(
         &self,
         method: Method,
         path: &str,
@@ -79,19 +79,19 @@ impl ControlPort<'_> {
     }
 
     /// Returns a document as it was sent, and parsed.
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<(String, T)> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<(String, T)> {
         let (code, text) = self.send(Method::GET, path, EMPTY, QUICK).await?;
         ensure!(code.is_success(), "{path} answers {code}: {}", text.trim());
         let parsed = serde_json::from_str(&text).with_context(|| format!("read {path}"))?;
         Ok((text, parsed))
     }
 
-    pub async fn status(&self) -> Result<Status> {
+    pub(crate) async fn status(&self) -> Result<Status> {
         Ok(self.get("/v1/status").await?.1)
     }
 }
 
 /// Parses the body of a success.
-pub fn parse<T: DeserializeOwned>(text: String) -> Result<T> {
+pub(crate) fn parse<T: DeserializeOwned>(text: String) -> Result<T> {
     serde_json::from_str(&text).map_err(|error| anyhow!("{text}: {error}"))
 }

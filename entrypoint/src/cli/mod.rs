@@ -28,16 +28,16 @@ const FAILURE: u8 = 1;
 /// `sysexits.h`: the configuration is wrong.
 const EX_CONFIG: u8 = 64;
 /// `sysexits.h`: something that the system should provide is missing.
-pub const EX_UNAVAILABLE: u8 = 69;
+pub(crate) const EX_UNAVAILABLE: u8 = 69;
 
 /// What the process does after the command line.
-pub enum Next {
+pub(crate) enum Next {
     Exit(u8),
     RunTask(Box<Config>),
 }
 
 /// Carries out the command line; `args` are without the program's name.
-pub async fn execute(args: Vec<OsString>) -> Next {
+pub(crate) async fn execute(args: Vec<OsString>) -> Next {
     let argv = std::iter::once(OsString::from("entrypoint")).chain(args);
     let Cli { command, json } = match Cli::try_parse_from(argv) {
         Ok(cli) => cli,

@@ -15,7 +15,7 @@ use crate::runtime::status::Status;
 
 /// Succeeds while the loop of PID 1 runs. It never fails for quorum, the store or a busy Qdrant, because ECS
 /// kills an unhealthy task.
-pub async fn health(config: &Config) -> Result<()> {
+pub(crate) async fn health(config: &Config) -> Result<()> {
     let (code, _) = ControlPort(config)
         .send(Method::GET, "/livez", EMPTY, QUICK)
         .await?;
@@ -23,11 +23,11 @@ pub async fn health(config: &Config) -> Result<()> {
     Ok(())
 }
 
-pub async fn status(config: &Config, json: bool) -> Result<()> {
+pub(crate) async fn status(config: &Config, json: bool) -> Result<()> {
     shown(config, "/v1/status", json, described).await
 }
 
-pub async fn plan(config: &Config, json: bool) -> Result<()> {
+pub(crate) async fn plan(config: &Config, json: bool) -> Result<()> {
     shown(config, "/v1/plan", json, |plan, _| lines(plan)).await
 }
 
@@ -136,7 +136,7 @@ async fn shown<T: DeserializeOwned>(
 }
 
 /// `entrypoint peers`: where each node of the cluster is reached.
-pub async fn peers(config: &Config, json: bool) -> Result<()> {
+pub(crate) async fn peers(config: &Config, json: bool) -> Result<()> {
     let head = ["zone", "address", "http", "grpc", "ready", "task", "peer"];
     let show = |all: &Peers, width| {
         let dash = || "-".to_owned();
@@ -157,7 +157,7 @@ pub async fn peers(config: &Config, json: bool) -> Result<()> {
 }
 
 /// `entrypoint events`: the latest log lines of this task.
-pub async fn events(config: &Config, json: bool) -> Result<()> {
+pub(crate) async fn events(config: &Config, json: bool) -> Result<()> {
     let show = |all: &Vec<Line>, width| {
         let rows = all.iter().map(|line| {
             let at = line.at.strftime("%F %T").to_string();
@@ -174,7 +174,7 @@ pub async fn events(config: &Config, json: bool) -> Result<()> {
 }
 
 /// `entrypoint canary`: runs one now, on whichever task does that. Exit code 0 when it went well on every node.
-pub async fn canary(config: &Config, json: bool) -> Result<u8> {
+pub(crate) async fn canary(config: &Config, json: bool) -> Result<u8> {
     let text = ControlPort(config)
         .request(Method::POST, "/v1/canary", EMPTY, COMMIT * 5)
         .await?;
@@ -207,7 +207,7 @@ fn flown(outcome: &Outcome, width: u16) -> String {
 }
 
 /// `entrypoint alarms`: every alarm that there is, for people and for those who watch from outside.
-pub fn alarms(json: bool, prometheus: bool) -> Result<()> {
+pub(crate) fn alarms(json: bool, prometheus: bool) -> Result<()> {
     match (json, prometheus) {
         (true, _) => println!("{}", serde_json::to_string_pretty(&rules::all())?),
         (_, true) => print!("{}", rules::prometheus()),

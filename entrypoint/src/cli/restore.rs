@@ -23,7 +23,7 @@ const ROUTE: &str = "/v1/restores";
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Requests or cancels a restore. With `--wait` it waits for as long as the restore takes.
-pub async fn run(config: &Config, args: Restore, json: bool) -> Result<()> {
+pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()> {
     let owner = args.owner.unwrap_or_else(user);
     if args.call_off {
         return cancel(config, &CallOff { owner }, json).await;

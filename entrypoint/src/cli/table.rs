@@ -12,13 +12,13 @@ const USUAL: u16 = 120;
 const NARROWEST: u16 = 40;
 
 /// How wide what we print may be.
-pub fn width() -> u16 {
+pub(crate) fn width() -> u16 {
     let terminal = terminal_size::terminal_size().map(|(width, _)| width.0);
     terminal.unwrap_or(USUAL).max(NARROWEST)
 }
 
 /// Rows under a head; long cells are broken into lines.
-pub fn rows<I, R>(head: &[&str], rows: I, width: u16) -> String
+pub(crate) fn rows<I, R>(head: &[&str], rows: I, width: u16) -> String
 where
     I: IntoIterator<Item = R>,
     R: IntoIterator<Item = String>,
@@ -46,7 +46,7 @@ fn one_line(text: &str) -> String {
 }
 
 /// The word for a severity, red or yellow on a terminal.
-pub fn severity(severity: Severity) -> String {
+pub(crate) fn severity(severity: Severity) -> String {
     let (word, colour) = match severity {
         Severity::Critical => ("ALARM", 31),
         Severity::Warning => ("WARNING", 33),

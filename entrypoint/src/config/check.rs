@@ -44,7 +44,7 @@ pub fn render_check(config: &Config) -> String {
 }
 
 /// The same for programs.
-pub fn check_as_json(config: &Config) -> serde_json::Value {
+pub(crate) fn check_as_json(config: &Config) -> serde_json::Value {
     serde_json::json!({
         "variables": config.effective,
         "for_qdrant": BTreeMap::from_iter(config.qdrant_env_overrides().iter().cloned()),

@@ -1,8 +1,9 @@
 //! `docs/configuration.md`, made from the declarations. Owns the words around the tables.
 
 use super::{
+    declaration::{Declared, Group},
     qdrant::{SETTINGS, Value, When},
-    vars::{ALL, Declared, Group},
+    vars::ALL,
 };
 
 const HEAD: &str = "\

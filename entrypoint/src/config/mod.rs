@@ -6,6 +6,7 @@
 
 mod backups;
 mod check;
+mod declaration;
 mod docs;
 mod env;
 mod error;
@@ -28,7 +29,8 @@ use std::{
     time::Duration,
 };
 
-pub use self::check::{check_as_json, render_check};
+pub(crate) use self::check::check_as_json;
+pub use self::check::render_check;
 pub use self::docs::render_markdown;
 pub use self::env::{Env, ProcessEnv};
 pub use self::error::{ConfigError, Printable};
@@ -74,7 +76,7 @@ impl Config {
 
     /// Reads and checks the configuration. Gives every mistake there is, never only the first.
     pub fn from_env(env: &impl Env) -> Result<Self, Vec<ConfigError>> {
-        let mut reader = reader::Reader::new(env);
+        let mut reader = reader::Reader::new(env, &vars::ALL);
         let mut config = Self::read(&mut reader);
         let cluster_size = config.cluster_size;
         reader.derive(&vars::READY_PEERS, &mut config.ready_peers, cluster_size);

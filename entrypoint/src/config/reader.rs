@@ -8,6 +8,7 @@ use std::{
 
 use super::{
     Effective, Source,
+    declaration::{Declared, Group, PREFIX, QDRANT_PREFIX, Var},
     env::Env,
     error::{ConfigError, Printable},
     files::{Files, Found},
@@ -16,7 +17,6 @@ use super::{
     old_names::{OLD_NAMES, todays_name},
     parse::{Value, read, unquoted},
     qdrant::SETTINGS,
-    vars::{ALL, Group, PREFIX, QDRANT_PREFIX, Var},
 };
 
 /// Reads from one snapshot of the environment.
@@ -25,6 +25,7 @@ pub(super) struct Reader {
     /// (crate `config` 0.15, env.rs:269).
     entries: BTreeMap<OsString, OsString>,
     files: Files,
+    declared: &'static [&'static dyn Declared],
     /// What each variable that was read came to.
     pub(super) effective: Vec<Effective>,
     pub(super) errors: Vec<ConfigError>,
@@ -37,10 +38,11 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Takes the environment and refuses the names that nobody knows.
-    pub(super) fn new(env: &impl Env) -> Self {
+    pub(super) fn new(env: &impl Env, declared: &'static [&'static dyn Declared]) -> Self {
         let mut reader = Self {
             entries: BTreeMap::new(),
             files: Files::default(),
+            declared,
             effective: Vec::new(),
             errors: Vec::new(),
             warnings: Vec::new(),
@@ -130,7 +132,7 @@ impl Reader {
                 continue;
             };
             let secret = name.ends_with("_KEY") || name.ends_with("TOKEN");
-            let ours = ALL.iter().any(|var| var.name() == name);
+            let ours = self.declared.iter().any(|var| var.name() == name);
             if let (false, false, Some(known)) = (secret, ours, known::setting(name))
                 && unquoted(value) != value
             {
@@ -244,7 +246,7 @@ impl Reader {
             let name = name.to_string_lossy();
             let upper = name.to_ascii_uppercase();
             let meant = if upper.starts_with(PREFIX) {
-                let ours = ALL.iter().map(|var| var.name());
+                let ours = self.declared.iter().map(|var| var.name());
                 let ours = ours.filter(|known| known.starts_with(PREFIX));
                 let old = OLD_NAMES.iter().map(|(old, _)| *old);
                 match ours.clone().chain(old.clone()).any(|known| known == name) {

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use super::{
     Config,
+    declaration::Declared,
     error::{ConfigError, Printable},
-    vars::{self, Declared},
+    vars,
 };
 
 /// What the rules found.

@@ -11,7 +11,7 @@ const MAX_SEGMENT: usize = 128;
 /// How names end whose value is for the user alone who wrote it.
 const SECRET: &str = ".secret";
 /// Most segments; bounds the depth of a walk.
-pub const MAX_DEPTH: usize = 8;
+pub(crate) const MAX_DEPTH: usize = 8;
 
 /// A relative name such as `generations/000001/claim.json`: 1 to 8 segments divided by `/`, each
 /// of 1 to 128 characters `A-Z a-z 0-9 . _ -`, none beginning with a dot (those names are the
@@ -131,7 +131,7 @@ impl FromStr for Key {
 }
 
 /// Whether one directory entry may be a segment of a key; others in the directory are foreign.
-pub fn is_segment(name: &str) -> bool {
+pub(crate) fn is_segment(name: &str) -> bool {
     segment_fault(name).is_none()
 }
 

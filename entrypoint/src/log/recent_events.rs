@@ -20,7 +20,7 @@ const LEFT_OUT: [&str; 2] = ["record", "plan"];
 
 /// One line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Line {
+pub(crate) struct Line {
     /// When, by this task's clock.
     pub at: Timestamp,
     /// `INFO`, `WARN` or `ERROR`.
@@ -48,18 +48,18 @@ fn kept() -> MutexGuard<'static, Kept> {
 }
 
 /// The latest lines, the oldest first.
-pub fn lines() -> Vec<Line> {
+pub(crate) fn lines() -> Vec<Line> {
     kept().lines.iter().cloned().collect()
 }
 
 /// How often each event came since this process began.
-pub fn counts() -> BTreeMap<String, u64> {
+pub(crate) fn counts() -> BTreeMap<String, u64> {
     kept().counts.clone()
 }
 
 /// Takes note of every event that is logged.
 #[derive(Debug)]
-pub struct Recent;
+pub(crate) struct Recent;
 
 impl<S: Subscriber> Layer<S> for Recent {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {

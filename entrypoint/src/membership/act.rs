@@ -6,21 +6,36 @@ use std::net::IpAddr;
 
 use planner::decision::{Action, DiscardReason, QuarantineReason};
 use planner::destruction::{self, Refused};
-use planner::ids::{GenerationId, StoreId, Token};
+use planner::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use planner::observation::{Child as ChildView, Observation, Probe, Store};
 use planner::observed::Observed;
 use planner::records::{Claim, ClaimMode, ClusterIdentity, DataLabel, FORMAT, Stage};
 
 use crate::events;
-use crate::membership::quorum_recovery::Succession;
 use crate::platform::disk::{Disk, DiskError};
 use crate::qdrant::metadata::{self, MetadataError};
 use crate::qdrant::{Qdrant, QdrantError, Start};
 use crate::store::records::{Depth, StoreRecordError, StoreRecords};
 
+/// What the planner asks a claimant to write down.
+pub(crate) struct Succession<'a> {
+    /// The number to claim.
+    pub(crate) number: u64,
+    /// The generation whose majority is lost.
+    pub(crate) previous: &'a GenerationId,
+    /// Who goes on.
+    pub(crate) survivors: &'a BTreeMap<PeerId, TaskId>,
+    /// Who is silent.
+    pub(crate) missing: &'a BTreeSet<PeerId>,
+    /// The last entry that is known here to be committed.
+    pub(crate) commit: u64,
+    /// Whose data has not changed while others went on.
+    pub(crate) behind: &'a BTreeSet<PeerId>,
+}
+
 /// Why an action was not carried out. The next round decides anew.
 #[derive(Debug, thiserror::Error)]
-pub enum ActError {
+pub(crate) enum ActError {
     /// The local disk.
     #[error(transparent)]
     Disk(#[from] DiskError),
@@ -51,7 +66,7 @@ pub enum ActError {
 }
 
 /// What actions work on.
-pub struct ActionRunner<'a> {
+pub(crate) struct ActionRunner<'a> {
     /// Our disk.
     pub disk: &'a Disk,
     /// The store.
@@ -66,7 +81,11 @@ pub struct ActionRunner<'a> {
 
 impl ActionRunner<'_> {
     /// Carries out `action`, decided upon `seen`.
-    pub async fn act(&mut self, action: &Action, seen: &Observation) -> Result<(), ActError> {
+    pub(crate) async fn act(
+        &mut self,
+        action: &Action,
+        seen: &Observation,
+    ) -> Result<(), ActError> {
         let label = seen.disk.label.as_ref();
         self.qdrant
             .expect_restore(label.is_some_and(|label| label.restore));

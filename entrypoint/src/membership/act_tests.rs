@@ -80,7 +80,7 @@ impl Bench {
 
 fn ledger(dir: &Path, task: &str) -> StoreRecords {
     let store = DirectoryStore::open(dir).unwrap();
-    let handle = StoreHandle::start(Arc::new(store), Duration::from_secs(10)).unwrap();
+    let handle = StoreHandle::new(Arc::new(store), Duration::from_secs(10));
     StoreRecords::new(handle, task.into())
 }
 

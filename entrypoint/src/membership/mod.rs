@@ -1,5 +1,5 @@
 //! Carries out what a task decided for itself: found, join, fence, recover the quorum.
 
-pub mod act;
-pub mod quorum_recovery;
-pub mod wakefulness;
+pub(crate) mod act;
+pub(crate) mod quorum_recovery;
+pub(crate) mod wakefulness;

@@ -3,18 +3,18 @@
 //!
 //! Every step looks again first and asks `planner::destruction`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use planner::destruction;
-use planner::ids::{GenerationId, PeerId, TaskId, Token};
+use planner::ids::{GenerationId, PeerId, Token};
 use planner::observation::Observation;
 use planner::records::{ClaimMark, ClusterIdentity, DataLabel, HoldMark, RejoinMark, Stage};
 use qdrant_api::{CollectionCluster, ReplicaState};
 
 use crate::events;
-use crate::membership::act::{ActError, ActionRunner, proven};
+use crate::membership::act::{ActError, ActionRunner, Succession, proven};
 use crate::qdrant::Start;
 
 /// How long Qdrant waits until a dropped copy is applied, and we for its answer.
@@ -22,22 +22,6 @@ const APPLY_SECS: u64 = 10;
 const ANSWER: Duration = Duration::from_secs(12);
 /// Copies dropped in one round at most, so that the loop of PID 1 goes on turning.
 const DROPS: usize = 32;
-
-/// What the planner asks a claimant to write down.
-pub(crate) struct Succession<'a> {
-    /// The number to claim.
-    pub(crate) number: u64,
-    /// The generation whose majority is lost.
-    pub(crate) previous: &'a GenerationId,
-    /// Who goes on.
-    pub(crate) survivors: &'a BTreeMap<PeerId, TaskId>,
-    /// Who is silent.
-    pub(crate) missing: &'a BTreeSet<PeerId>,
-    /// The last entry that is known here to be committed.
-    pub(crate) commit: u64,
-    /// Whose data has not changed while others went on.
-    pub(crate) behind: &'a BTreeSet<PeerId>,
-}
 
 impl ActionRunner<'_> {
     /// The mark on our own disk, then the claim: a claim that lands late is still ours.

@@ -21,7 +21,7 @@ const QUICK: Duration = Duration::from_millis(20);
 
 /// The watch over this process.
 #[derive(Debug)]
-pub struct Wakefulness {
+pub(crate) struct Wakefulness {
     /// In milliseconds, since it was last asked for.
     longest: Arc<AtomicU64>,
     _watch: AbortOnDropHandle<()>,
@@ -29,7 +29,7 @@ pub struct Wakefulness {
 
 impl Wakefulness {
     /// Begins to watch; calls `woken` at once after a sleep of at least `long`. Needs a tokio runtime.
-    pub fn watch(long: Duration, woken: impl Fn() + Send + 'static) -> io::Result<Self> {
+    pub(crate) fn watch(long: Duration, woken: impl Fn() + Send + 'static) -> io::Result<Self> {
         let longest = Arc::new(AtomicU64::new(0));
         let seen = Arc::clone(&longest);
         let quick = Arc::downgrade(&longest);
@@ -59,7 +59,7 @@ impl Wakefulness {
     }
 
     /// The longest time that this process did not run since the last call.
-    pub fn longest_sleep(&self) -> Duration {
+    pub(crate) fn longest_sleep(&self) -> Duration {
         Duration::from_millis(self.longest.swap(0, Ordering::Relaxed))
     }
 }

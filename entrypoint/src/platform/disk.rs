@@ -18,7 +18,7 @@ use planner::ids::PeerId;
 use planner::observation::Disk as View;
 use planner::records::{DataLabel, FORMAT, Stage};
 
-pub use lock::Held;
+pub(crate) use lock::Held;
 
 const OURS: &str = ".entrypoint";
 const LABEL: &str = "stamp.json";
@@ -35,7 +35,7 @@ const LABEL_LIMIT: u64 = 64 << 10;
 
 /// What went wrong with the local disk.
 #[derive(Debug, thiserror::Error)]
-pub enum DiskError {
+pub(crate) enum DiskError {
     /// A system call failed.
     #[error("{doing} {path}")]
     Io {
@@ -133,7 +133,7 @@ impl<T> At<T> for io::Result<T> {
 
 /// The storage directory of this task.
 #[derive(Clone, Debug)]
-pub struct Disk {
+pub(crate) struct Disk {
     storage: PathBuf,
     /// The last Raft state that could be read, for when it is damaged later.
     last_raft: Arc<Mutex<Option<raft::Raft>>>,
@@ -141,7 +141,7 @@ pub struct Disk {
 
 impl Disk {
     /// The disk with this storage directory, which is created when it is missing.
-    pub fn open(storage: PathBuf) -> Result<Self, DiskError> {
+    pub(crate) fn open(storage: PathBuf) -> Result<Self, DiskError> {
         let disk = Self {
             storage,
             last_raft: Arc::default(),
@@ -156,19 +156,19 @@ impl Disk {
     ///
     /// # Errors
     /// [`DiskError::Shared`] when another one stays on it for longer than `patience`.
-    pub async fn hold(&self, task: &str, patience: Duration) -> Result<Held, DiskError> {
+    pub(crate) async fn hold(&self, task: &str, patience: Duration) -> Result<Held, DiskError> {
         lock::hold(&self.ours(), &self.storage, task, patience).await
     }
 
     /// Where the peer on this disk is the only one of its cluster, it is found at `uri` from now on. Qdrant itself asks
     /// the other peers to take note of a new address, and does not start where there are none.
-    pub fn follow_address(&self, uri: &str) -> Result<(), DiskError> {
+    pub(crate) fn follow_address(&self, uri: &str) -> Result<(), DiskError> {
         raft::follow_address(&self.storage, uri)
     }
 
     /// Finishes a freeing that was interrupted, by a crash or by an error; gives whether there was
     /// one. To be called before every look: a mark that is left must not meet the next data.
-    pub fn finish(&self) -> Result<bool, DiskError> {
+    pub(crate) fn finish(&self) -> Result<bool, DiskError> {
         let Some(target) = read_if_there(&self.ours().join(FREEING), 4096)? else {
             return Ok(false);
         };
@@ -183,7 +183,7 @@ impl Disk {
     }
 
     /// What is on the disk now.
-    pub fn look(&self) -> Result<View, DiskError> {
+    pub(crate) fn look(&self) -> Result<View, DiskError> {
         let label = self.label()?;
         let member = (label.as_ref()).is_some_and(|label| label.stage == Stage::Member);
         let mut raft = self
@@ -240,7 +240,7 @@ impl Disk {
     }
 
     /// A mark of another task that once had this disk means nothing; to be called before the first look.
-    pub fn belongs_to(&self, task: &str) -> Result<(), DiskError> {
+    pub(crate) fn belongs_to(&self, task: &str) -> Result<(), DiskError> {
         let path = self.ours().join(SERVED);
         match read_if_there(&path, LABEL_LIMIT)? {
             Some(mark) if mark != task.as_bytes() => self.unmark_served(),
@@ -249,7 +249,7 @@ impl Disk {
     }
 
     /// What this task was ready with is here no more.
-    pub fn unmark_served(&self) -> Result<(), DiskError> {
+    pub(crate) fn unmark_served(&self) -> Result<(), DiskError> {
         let path = self.ours().join(SERVED);
         fs::remove_file(&path).at("remove", &path)?;
         sync_dir(&self.ours())
@@ -257,7 +257,7 @@ impl Disk {
 
     /// This task was ready: a process that starts later upon this disk is ready at once, or ECS would
     /// end the task, and with it the disk.
-    pub fn mark_served(&self, task: &str) -> Result<(), DiskError> {
+    pub(crate) fn mark_served(&self, task: &str) -> Result<(), DiskError> {
         self.write(SERVED, task.as_bytes())
     }
 
@@ -287,7 +287,7 @@ impl Disk {
 
     /// Writes our data label so that it survives a crash: temporary file, fsync, rename, fsync of
     /// the directory.
-    pub fn write_label(&self, label: &DataLabel) -> Result<(), DiskError> {
+    pub(crate) fn write_label(&self, label: &DataLabel) -> Result<(), DiskError> {
         let path = self.ours().join(LABEL);
         let bytes = serde_json::to_vec(label).map_err(|error| DiskError::Record {
             path: path.clone(),
@@ -303,20 +303,20 @@ impl Disk {
     /// Raises the term in Qdrant's Raft state to at least this one, so that no peer of the old
     /// generation is heard any more. The caller has asked
     /// [`planner::destruction::may_reinit`] just now.
-    pub fn raise_term(&self, least: u64) -> Result<(), DiskError> {
+    pub(crate) fn raise_term(&self, least: u64) -> Result<(), DiskError> {
         raft::raise_term(&self.storage, least)
     }
 
     /// Deletes Qdrant's files and our data label. The caller has asked `planner::destruction` just
     /// now.
-    pub fn discard(&self) -> Result<(), DiskError> {
+    pub(crate) fn discard(&self) -> Result<(), DiskError> {
         self.finish()?;
         self.begin_freeing("")
     }
 
     /// Renames Qdrant's files to `.entrypoint/aside/<name>` and removes our data label. The caller
     /// has asked `planner::destruction` just now.
-    pub fn quarantine(&self, name: &str) -> Result<(), DiskError> {
+    pub(crate) fn quarantine(&self, name: &str) -> Result<(), DiskError> {
         if self.finish()? {
             return Ok(());
         }

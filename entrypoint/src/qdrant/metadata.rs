@@ -18,20 +18,22 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Longer than Qdrant itself waits for a commit.
-pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Proves that a peer is a member of a generation.
-pub const CLUSTER_IDENTITY: MetadataKey<ClusterIdentity> = MetadataKey::plain(CLUSTER_IDENTITY_KEY);
+pub(crate) const CLUSTER_IDENTITY: MetadataKey<ClusterIdentity> =
+    MetadataKey::plain(CLUSTER_IDENTITY_KEY);
 /// One record, so that there is one admission and one drain at a time.
-pub const ORDERS: MetadataKey<ControllerOrders> = MetadataKey::versioned(ORDERS_KEY);
+pub(crate) const ORDERS: MetadataKey<ControllerOrders> = MetadataKey::versioned(ORDERS_KEY);
 /// The shards that have lost their last replica.
-pub const LOSSES: MetadataKey<Vec<ShardRef>> = MetadataKey::plain("entrypoint.losses");
+pub(crate) const LOSSES: MetadataKey<Vec<ShardRef>> = MetadataKey::plain("entrypoint.losses");
 /// The progress of a disaster recovery.
-pub const RESTORE: MetadataKey<RestoreProgress> = MetadataKey::versioned(RESTORE_KEY);
+pub(crate) const RESTORE: MetadataKey<RestoreProgress> = MetadataKey::versioned(RESTORE_KEY);
 /// An operator's decision about a disaster recovery.
-pub const RESTORE_DECISION: MetadataKey<RestoreDecision> = MetadataKey::request(DECISION_KEY);
+pub(crate) const RESTORE_DECISION: MetadataKey<RestoreDecision> =
+    MetadataKey::request(DECISION_KEY);
 /// The latest manual restore.
-pub const RESTORE_JOB: MetadataKey<RestoreJob> = MetadataKey::request(JOB_KEY);
+pub(crate) const RESTORE_JOB: MetadataKey<RestoreJob> = MetadataKey::request(JOB_KEY);
 
 /// Why a key was not read or written.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +50,7 @@ pub enum MetadataError {
 
 /// A key whose value is a `T`.
 #[derive(Debug)]
-pub struct MetadataKey<T> {
+pub(crate) struct MetadataKey<T> {
     pub name: &'static str,
     /// Only a record of [`FORMAT`] is valid: half of a newer one must not be acted upon.
     versioned: bool,
@@ -59,7 +61,7 @@ pub struct MetadataKey<T> {
 
 impl<T> MetadataKey<T> {
     /// A key whose value is valid if it has the shape of a `T`.
-    pub const fn plain(name: &'static str) -> Self {
+    pub(crate) const fn plain(name: &'static str) -> Self {
         Self {
             name,
             versioned: false,
@@ -76,7 +78,7 @@ impl<T> MetadataKey<T> {
     }
 
     /// An operator's request. Unlike other records, an invalid one is safe to delete.
-    pub const fn request(name: &'static str) -> Self {
+    pub(crate) const fn request(name: &'static str) -> Self {
         Self {
             advice: "; delete it, or use a version of the image that reads it",
             ..Self::versioned(name)
@@ -84,7 +86,7 @@ impl<T> MetadataKey<T> {
     }
 
     /// Returns when the deletion is committed.
-    pub async fn delete(&self, client: &Client) -> Result<(), MetadataError> {
+    pub(crate) async fn delete(&self, client: &Client) -> Result<(), MetadataError> {
         let client = client.with_timeout(COMMIT_TIMEOUT);
         Ok(client
             .delete_metadata_key(self.name, true)
@@ -95,12 +97,12 @@ impl<T> MetadataKey<T> {
 
 impl<T: DeserializeOwned> MetadataKey<T> {
     /// The record as the client's node has applied it.
-    pub async fn read(&self, client: &Client) -> Result<Option<T>, MetadataError> {
+    pub(crate) async fn read(&self, client: &Client) -> Result<Option<T>, MetadataError> {
         self.parse(client.metadata_key(self.name).await.map_err(Box::new)?)
     }
 
     /// The record in a value that was read from this key.
-    pub fn parse(&self, value: Option<Value>) -> Result<Option<T>, MetadataError> {
+    pub(crate) fn parse(&self, value: Option<Value>) -> Result<Option<T>, MetadataError> {
         let Some(value) = value.filter(|value| !value.is_null()) else {
             return Ok(None);
         };
@@ -124,20 +126,24 @@ impl<T: DeserializeOwned> MetadataKey<T> {
 
 impl<T: DeserializeOwned + Default> MetadataKey<T> {
     /// For records where absent means empty.
-    pub async fn read_or_default(&self, client: &Client) -> Result<T, MetadataError> {
+    pub(crate) async fn read_or_default(&self, client: &Client) -> Result<T, MetadataError> {
         Ok(self.read(client).await?.unwrap_or_default())
     }
 }
 
 impl<T: Serialize> MetadataKey<T> {
     /// Returns when the record is committed, or after [`COMMIT_TIMEOUT`].
-    pub async fn write(&self, client: &Client, record: &T) -> Result<(), MetadataError> {
+    pub(crate) async fn write(&self, client: &Client, record: &T) -> Result<(), MetadataError> {
         self.write_in_time(&client.with_timeout(COMMIT_TIMEOUT), record)
             .await
     }
 
     /// Like [`Self::write`], with the client's own timeout.
-    pub async fn write_in_time(&self, client: &Client, record: &T) -> Result<(), MetadataError> {
+    pub(crate) async fn write_in_time(
+        &self,
+        client: &Client,
+        record: &T,
+    ) -> Result<(), MetadataError> {
         let value = serde_json::to_value(record)?;
         Ok(client
             .put_metadata_key(self.name, &value, true)
@@ -148,7 +154,7 @@ impl<T: Serialize> MetadataKey<T> {
 
 impl<T: Serialize + PartialEq> MetadataKey<T> {
     /// Writes `current` if it differs from `recorded`, and then updates `recorded`.
-    pub async fn update(
+    pub(crate) async fn update(
         &self,
         client: &Client,
         recorded: &mut T,

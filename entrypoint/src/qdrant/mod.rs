@@ -40,14 +40,14 @@ use self::inspector::Inspector;
 use self::watch::{CommitProbe, ReadyWatch};
 
 pub use self::build::Build;
-pub use self::ports::check as check_ports;
+pub(crate) use self::ports::check as check_ports;
 pub(crate) use self::start::FOUNDER;
-pub use self::start::Start;
-pub use self::watch::probe_commit;
+pub(crate) use self::start::Start;
+pub(crate) use self::watch::probe_commit;
 
 /// What went wrong with our own Qdrant.
 #[derive(Debug, thiserror::Error)]
-pub enum QdrantError {
+pub(crate) enum QdrantError {
     /// It could not be started.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
@@ -109,7 +109,7 @@ fn scheme(secure: bool) -> &'static str {
 
 /// Our own Qdrant.
 #[derive(Debug)]
-pub struct Qdrant {
+pub(crate) struct Qdrant {
     start: Program,
     /// Which one it is; `Err`: it was not asked, or not understood.
     build: anyhow::Result<Build>,
@@ -148,7 +148,11 @@ pub struct Qdrant {
 
 impl Qdrant {
     /// Prepares to run Qdrant at `address`; nothing is started yet.
-    pub fn new(config: &Config, address: IpAddr, tls: Option<Tls>) -> Result<Self, QdrantError> {
+    pub(crate) fn new(
+        config: &Config,
+        address: IpAddr,
+        tls: Option<Tls>,
+    ) -> Result<Self, QdrantError> {
         let uri = format!(
             "{}://{}",
             scheme(config.qdrant.p2p_tls),
@@ -221,7 +225,7 @@ impl Qdrant {
     }
 
     /// Asks the binary which Qdrant it is. Whatever it says, everything works with it.
-    pub async fn identify(&mut self) {
+    pub(crate) async fn identify(&mut self) {
         let Program { program, env, .. } = &self.start;
         self.build = build::ask(program, env.clone()).await;
         match &self.build {
@@ -241,43 +245,43 @@ impl Qdrant {
     }
 
     /// Its release, such as `1.19.0`, when it has said that.
-    pub fn release(&self) -> Option<&str> {
+    pub(crate) fn release(&self) -> Option<&str> {
         let build = self.build.as_ref().ok();
         build.map(|build| build.version.as_str())
     }
 
     /// The URI under which this Qdrant is a peer.
-    pub fn uri(&self) -> &str {
+    pub(crate) fn uri(&self) -> &str {
         &self.start.uri
     }
 
     /// Talks to our own REST interface.
-    pub fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &Client {
         &self.client
     }
 
     /// Whether the generation that it is started for began with a restore.
-    pub fn expect_restore(&mut self, restoring: bool) {
+    pub(crate) fn expect_restore(&mut self, restoring: bool) {
         self.restoring = restoring;
     }
 
     /// Whether it can call peers with TLS and peers without.
-    pub fn mixes_tls(&self) -> bool {
+    pub(crate) fn mixes_tls(&self) -> bool {
         self.wants_mixed_tls && self.has_patch("mixed-tls")
     }
 
     /// Whether it and the members that answer can call each other, whoever of them has TLS.
-    pub fn may_differ_in_tls(&self) -> bool {
+    pub(crate) fn may_differ_in_tls(&self) -> bool {
         self.mixes_tls() && self.unreachable.is_none()
     }
 
     /// Among whom it would be a peer.
-    pub fn expect_peers(&mut self, seen: &Observation) {
+    pub(crate) fn expect_peers(&mut self, seen: &Observation) {
         self.unreachable = unreachable_peer(seen, self.uri(), self.mixes_tls()).map(str::to_owned);
     }
 
     /// What a person must look at.
-    pub fn alarm(&self) -> Option<String> {
+    pub(crate) fn alarm(&self) -> Option<String> {
         if self.mixed.is_some() {
             return self.mixed.clone();
         }
@@ -288,19 +292,19 @@ impl Qdrant {
     }
 
     /// It has joined: from now on its ends are ordinary ends.
-    pub fn joined(&mut self) {
+    pub(crate) fn joined(&mut self) {
         self.joining = false;
         self.joins = Restarts::default();
     }
 
     /// Whether Qdrant names this patch of ours.
-    pub fn has_patch(&self, name: &str) -> bool {
+    pub(crate) fn has_patch(&self, name: &str) -> bool {
         let build = self.build.as_ref();
         build.is_ok_and(|build| build.patches.contains(name))
     }
 
     /// The formed record in its key map is another one from now on.
-    pub fn published(&mut self) {
+    pub(crate) fn published(&mut self) {
         self.cluster_identity = None;
     }
 
@@ -317,7 +321,7 @@ impl Qdrant {
     }
 
     /// SIGKILL, and waits until it is gone.
-    pub async fn kill(&mut self) {
+    pub(crate) async fn kill(&mut self) {
         if let Some(exit) = self.end().await {
             tracing::warn!(
                 event = events::QDRANT_KILLED,
@@ -339,7 +343,7 @@ impl Qdrant {
     }
 
     /// `signal`, SIGKILL after `grace`; `None` when it was not running.
-    pub async fn stop(&mut self, signal: Signal, grace: Duration) -> Option<Stopped> {
+    pub(crate) async fn stop(&mut self, signal: Signal, grace: Duration) -> Option<Stopped> {
         let child = self.child.take()?;
         if let Some(exit) = child.exited() {
             return Some(Stopped {
@@ -358,17 +362,17 @@ impl Qdrant {
     }
 
     /// Whether it is suspended, and how to make it.
-    pub fn suspension(&self) -> &Suspension {
+    pub(crate) fn suspension(&self) -> &Suspension {
         &self.still
     }
 
     /// The running child, to wait for its end.
-    pub fn running(&self) -> Option<Child> {
+    pub(crate) fn running(&self) -> Option<Child> {
         self.child.clone()
     }
 
     /// Takes note when it has ended by itself.
-    pub fn notice_exit(&mut self) {
+    pub(crate) fn notice_exit(&mut self) {
         let Some(exit) = self.child.as_ref().and_then(Child::exited) else {
             return;
         };
@@ -432,14 +436,14 @@ impl Qdrant {
     }
 
     /// The disk was freed: what is known of the old peer does not hold for the next one.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.forget();
         self.restarts = Restarts::default();
         self.joins = Restarts::default();
     }
 
     /// For the status page.
-    pub fn describe(&self) -> serde_json::Value {
+    pub(crate) fn describe(&self) -> serde_json::Value {
         serde_json::json!({
             "pid": self.child.as_ref().map(Child::pid),
             "state": match (&self.child, &self.resting_until) {
@@ -460,7 +464,7 @@ impl Qdrant {
 
     /// It has ended again and again, and does not run calmly now: how it ended last. That it could not
     /// join is no such end.
-    pub fn crash_loop(&self) -> Option<String> {
+    pub(crate) fn crash_loop(&self) -> Option<String> {
         let calm = self
             .child
             .as_ref()
@@ -470,12 +474,12 @@ impl Qdrant {
     }
 
     /// What `/cluster` said last.
-    pub fn last(&self) -> Option<&ClusterInfo> {
+    pub(crate) fn last(&self) -> Option<&ClusterInfo> {
         self.last.as_ref()
     }
 
     /// Ends with the child; for ever when there is none.
-    pub async fn ended(child: Option<Child>) {
+    pub(crate) async fn ended(child: Option<Child>) {
         match child {
             Some(child) => {
                 child.wait().await;

@@ -19,7 +19,11 @@ const NO_ORDERS_HOLD: Duration = Duration::from_secs(30);
 impl Qdrant {
     /// Looks at it: the process, then its REST interface. `restoring` is the data label of a
     /// generation whose restore we have not seen finished.
-    pub async fn look(&mut self, probe_commit: bool, restoring: Option<&DataLabel>) -> ChildView {
+    pub(crate) async fn look(
+        &mut self,
+        probe_commit: bool,
+        restoring: Option<&DataLabel>,
+    ) -> ChildView {
         self.notice_exit();
         if self.child.is_none() {
             return match &self.resting_until {
@@ -86,17 +90,17 @@ impl Qdrant {
     }
 
     /// What the last iteration has learnt about its health.
-    pub fn inspection(&self) -> Inspection {
+    pub(crate) fn inspection(&self) -> Inspection {
         self.inspector.inspection()
     }
 
     /// Its Active replicas that it has not loaded.
-    pub fn unloaded(&self) -> BTreeSet<ShardRef> {
+    pub(crate) fn unloaded(&self) -> BTreeSet<ShardRef> {
         self.inspector.unloaded()
     }
 
     /// Has the next iteration inspect it although the commit index stands.
-    pub fn inspect_again(&mut self) {
+    pub(crate) fn inspect_again(&mut self) {
         self.inspector.invalidate();
     }
 

@@ -12,7 +12,7 @@ use crate::platform::discovery::host_of;
 ///
 /// # Errors
 /// Why its address is not known; for people.
-pub fn qdrant_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Result<Client> {
+pub(crate) fn qdrant_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Result<Client> {
     if peer.0 == info.peer_id {
         return Ok(client.clone());
     }
@@ -23,7 +23,7 @@ pub fn qdrant_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Result<Cl
 ///
 /// # Errors
 /// Why there cannot be one; for people.
-pub fn at(client: &Client, host: IpAddr) -> Result<Client> {
+pub(crate) fn at(client: &Client, host: IpAddr) -> Result<Client> {
     let ours = client.base();
     let port = ours.port().context("its address is not known")?;
     let base = ours.elsewhere(SocketAddr::new(host, port));
@@ -34,7 +34,7 @@ pub fn at(client: &Client, host: IpAddr) -> Result<Client> {
 ///
 /// # Errors
 /// Why it cannot be asked; for people.
-pub fn peer_port_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Result<Client> {
+pub(crate) fn peer_port_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Result<Client> {
     let uri = info.peers.get(&peer.0).and_then(|uri| uri.address());
     let base = uri.context("its address is not known")?.parse::<BaseUrl>();
     Ok(client.at(base?))
@@ -44,7 +44,7 @@ pub fn peer_port_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Result
 ///
 /// # Errors
 /// Why it is not known; for people.
-pub fn host_of_peer(info: &ClusterInfo, peer: PeerId) -> Result<IpAddr> {
+pub(crate) fn host_of_peer(info: &ClusterInfo, peer: PeerId) -> Result<IpAddr> {
     let uri = info.peers.get(&peer.0).and_then(|uri| uri.address());
     uri.and_then(host_of).context("its address is not known")
 }

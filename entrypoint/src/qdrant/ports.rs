@@ -10,7 +10,7 @@ use crate::config::Config;
 
 /// Why Qdrant can never listen there.
 #[derive(Debug, thiserror::Error)]
-pub enum PortError {
+pub(crate) enum PortError {
     /// Low ports are for root here.
     #[error(
         "{variable}={port}: this user may not listen on a port that low; give one from 1024, and the usual port to the load balancer"
@@ -37,7 +37,7 @@ pub enum PortError {
 ///
 /// # Errors
 /// [`PortError`], one line with what to do.
-pub fn check(config: &Config) -> Result<(), PortError> {
+pub(crate) fn check(config: &Config) -> Result<(), PortError> {
     let qdrant = &config.qdrant;
     for (variable, port) in [
         ("QDRANT__SERVICE__HTTP_PORT", qdrant.http_port),

@@ -21,7 +21,7 @@ pub(super) const URL_RECOVERY: &str = "QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECO
 
 /// As what Qdrant is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start<'a> {
+pub(crate) enum Start<'a> {
     /// As the first peer of a new cluster, when nothing is on its disk yet.
     Found,
     /// With what is on its disk.
@@ -67,7 +67,7 @@ impl<'a> Start<'a> {
 
 impl Qdrant {
     /// Starts it.
-    pub async fn start(&mut self, how: Start<'_>) -> Result<(), QdrantError> {
+    pub(crate) async fn start(&mut self, how: Start<'_>) -> Result<(), QdrantError> {
         let args = how.args(&self.start.uri);
         let bootstrap = how.bootstrap();
         let unlike = bootstrap.filter(|uri| !self.mixes_tls() && !alike(uri, &self.start.uri));
@@ -116,7 +116,7 @@ impl Qdrant {
 
     /// Starts it with what is on its disk where nobody reaches it: on loopback, at ports that nobody knows,
     /// with a key that nobody has. Gives who may talk to it.
-    pub async fn start_apart(&mut self, patience: Duration) -> Result<Client, QdrantError> {
+    pub(crate) async fn start_apart(&mut self, patience: Duration) -> Result<Client, QdrantError> {
         let key = uuid::Uuid::new_v4().simple().to_string();
         let apart = IsolatedPorts::find().map_err(QdrantError::Apart)?;
         let secret = ApiKey::new(key.clone())
@@ -134,7 +134,7 @@ impl Qdrant {
 
     /// Starts it with what is on its disk where no client reaches it, and its peers do: at ports for clients
     /// that nobody knows. From then on it is asked there, with this patience.
-    pub async fn start_shut(&mut self, patience: Duration) -> Result<(), QdrantError> {
+    pub(crate) async fn start_shut(&mut self, patience: Duration) -> Result<(), QdrantError> {
         let shut = ClosedClientPorts::find().map_err(QdrantError::Apart)?;
         self.client = self.here.client(shut.http, patience)?;
         self.start_with(shut.env()).await

@@ -11,7 +11,7 @@ use crate::qdrant::process::Child;
 
 /// Speaks of the Qdrant of this task; clones speak of the same one.
 #[derive(Clone, Debug)]
-pub struct Suspension {
+pub(crate) struct Suspension {
     inner: Arc<Mutex<Inner>>,
     still: watch::Sender<bool>,
 }
@@ -24,7 +24,7 @@ struct Inner {
 
 /// What was known of this process's sleeps when a decision was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wakes(u64);
+pub(crate) struct Wakes(u64);
 
 impl Default for Suspension {
     fn default() -> Self {
@@ -41,38 +41,38 @@ impl Suspension {
     }
 
     /// This Qdrant runs from now on, `None`: none does.
-    pub fn of(&self, child: Option<Child>) {
+    pub(crate) fn of(&self, child: Option<Child>) {
         let mut inner = self.inner();
         inner.child = child;
         self.still.send_replace(false);
     }
 
     /// It is suspended.
-    pub fn is_still(&self) -> bool {
+    pub(crate) fn is_still(&self) -> bool {
         *self.still.borrow()
     }
 
     /// Waits until it is suspended.
-    pub async fn begins(&self) {
+    pub(crate) async fn begins(&self) {
         let mut still = self.still.subscribe();
         // The sender is ours, so it cannot be gone.
         let _gone = still.wait_for(|still| *still).await;
     }
 
     /// To be read before the sleeps that a decision is made upon.
-    pub fn wakes(&self) -> Wakes {
+    pub(crate) fn wakes(&self) -> Wakes {
         Wakes(self.inner().wakes)
     }
 
     /// This process has just woken: nothing that was decided before holds.
-    pub fn woken(&self) {
+    pub(crate) fn woken(&self) {
         let mut inner = self.inner();
         inner.wakes += 1;
         self.stop(&inner, "this task has slept");
     }
 
     /// Carries out a decision that knew of these sleeps.
-    pub fn decided(&self, suspend: bool, wakes: Wakes) {
+    pub(crate) fn decided(&self, suspend: bool, wakes: Wakes) {
         let inner = self.inner();
         if suspend {
             self.stop(&inner, "the others may have gone on without it");

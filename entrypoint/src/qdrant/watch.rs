@@ -53,7 +53,7 @@ impl Drop for ReadyWatch {
 /// (v1.19.0, `consensus_manager.rs:854-872`), and one that was forwarded to a leader that died is
 /// waited for until its ten seconds are over, also when its caller went away long before (measured).
 /// Each probe meanwhile would join it, and call a consensus dead that works.
-pub async fn probe_commit(client: &Client) -> Result<(), Error> {
+pub(crate) async fn probe_commit(client: &Client) -> Result<(), Error> {
     let once = uuid::Uuid::new_v4().simple().to_string();
     let value = serde_json::json!({ "format": FORMAT, "once": once });
     client

@@ -15,7 +15,7 @@ const APPLY_SECS: u64 = 10;
 
 /// Asks Qdrant for this change; `view` is what the permission was given upon. After a timeout the
 /// change may still take effect.
-pub async fn carry_out(
+pub(crate) async fn carry_out(
     client: &Client,
     action: &RepairAction,
     view: &ClusterView,

@@ -33,7 +33,7 @@ const TO_FIND: u32 = 2;
 const EXACT_LIMIT: u64 = 2_000_000;
 
 /// The comparison of one term.
-pub struct Comparer {
+pub(crate) struct Comparer {
     client: Client,
     interval: Duration,
     pause: Duration,
@@ -48,7 +48,7 @@ pub struct Comparer {
 
 impl Comparer {
     /// One that has compared nothing yet. `client` asks our own Qdrant.
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         interval: Duration,
         ordered_writes: bool,

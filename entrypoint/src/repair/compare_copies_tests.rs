@@ -113,7 +113,7 @@ async fn qdrant(net: u8, nth: usize, told: Arc<Mutex<Told>>) {
     tokio::spawn(async move { axum::serve(listener, router).await });
 }
 
-pub fn post_of_a_controller() -> LeaderContext {
+pub(crate) fn post_of_a_controller() -> LeaderContext {
     let ourselves = Peer {
         liveness: Liveness::Alive,
         zone: None,

@@ -20,7 +20,7 @@ const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.extra_copies
 
 /// What is known of them.
 #[derive(Debug, Default)]
-pub struct Extra {
+pub(crate) struct Extra {
     copies: ExtraCopies,
     recorded: Vec<Entry>,
 }
@@ -38,7 +38,7 @@ impl Extra {
     ///
     /// # Errors
     /// Our Qdrant does not answer. A record that cannot be understood costs no more than room.
-    pub async fn read(client: &Client) -> Result<Self, MetadataError> {
+    pub(crate) async fn read(client: &Client) -> Result<Self, MetadataError> {
         let recorded: Vec<Entry> = match KEY.read_or_default(client).await {
             Err(error @ MetadataError::Invalid { .. }) => {
                 tracing::warn!(event = events::REPAIR_FAILED, "{}", chain(&error));
@@ -60,25 +60,29 @@ impl Extra {
     }
 
     /// Takes in what the comparison found and what has become of them, and shows them to whoever plans.
-    pub fn observe(&mut self, found: &BTreeMap<ShardRef, ComparedCopies>, view: &mut ClusterView) {
+    pub(crate) fn observe(
+        &mut self,
+        found: &BTreeMap<ShardRef, ComparedCopies>,
+        view: &mut ClusterView,
+    ) {
         extra_copies::observe(&mut self.copies, found, view);
         self.mark(view);
     }
 
     /// Nobody looked for a while: whether copies that were the same still are is not known.
-    pub fn interrupted(&mut self) {
+    pub(crate) fn interrupted(&mut self) {
         for extra in self.copies.values_mut() {
             *extra = extra_copies::ExtraCopyCount::of(extra.copies);
         }
     }
 
     /// Shows them to whoever asks a precondition.
-    pub fn mark(&self, view: &mut ClusterView) {
+    pub(crate) fn mark(&self, view: &mut ClusterView) {
         view.service.extra.clone_from(&self.copies);
     }
 
     /// Qdrant was asked for this, upon this view.
-    pub fn begun(&mut self, view: &ClusterView, action: &RepairAction) {
+    pub(crate) fn begun(&mut self, view: &ClusterView, action: &RepairAction) {
         extra_copies::begun(&mut self.copies, view, action);
     }
 
@@ -86,7 +90,7 @@ impl Extra {
     ///
     /// # Errors
     /// Our Qdrant did not write it, or not in time.
-    pub async fn write(&mut self, client: &Client) -> Result<(), MetadataError> {
+    pub(crate) async fn write(&mut self, client: &Client) -> Result<(), MetadataError> {
         let now = self.copies.iter().map(|(shard, extra)| Entry {
             shard: shard.clone(),
             copies: extra.copies,

@@ -16,7 +16,7 @@ pub(super) type Differences = BTreeMap<ShardRef, String>;
 
 /// Shared by both comparisons.
 #[derive(Clone)]
-pub struct Findings {
+pub(crate) struct Findings {
     pub(super) board: channel::Sender<Board>,
     current: Arc<Mutex<Current>>,
 }
@@ -30,7 +30,7 @@ struct Current {
 
 impl Findings {
     /// Starts with no findings.
-    pub fn new(board: channel::Sender<Board>) -> Self {
+    pub(crate) fn new(board: channel::Sender<Board>) -> Self {
         Self {
             board,
             current: Arc::default(),

@@ -7,14 +7,14 @@
 
 mod act;
 mod compare_copies;
-pub mod content;
+pub(crate) mod content;
 mod extra_copies;
 mod findings;
 mod focus;
-pub mod peer_liveness;
+pub(crate) mod peer_liveness;
 mod recheck;
 mod remove_stopping_peer;
-pub mod service_view;
+pub(crate) mod service_view;
 mod shard_sizes;
 mod shown_plan;
 mod stale_records;
@@ -45,13 +45,13 @@ use crate::runtime::cluster::{count_copies, observe_cluster};
 use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::status::{Board, Cluster, ControllerStatus};
 
-pub use self::compare_copies::Comparer;
+pub(crate) use self::compare_copies::Comparer;
 use self::extra_copies::Extra;
-pub use self::findings::Findings;
+pub(crate) use self::findings::Findings;
 use self::focus::Focus;
-pub use self::peer_liveness::{PeerLook, PeerWatch};
+pub(crate) use self::peer_liveness::{PeerLook, PeerWatch};
 use self::shard_sizes::Sizes;
-pub use self::stale_records::StaleRecordRemover;
+pub(crate) use self::stale_records::StaleRecordRemover;
 use self::user_recoveries::UserRecoveries;
 use crate::runtime::cluster::clocks::Clocks;
 use crate::runtime::cluster::incomplete_copies::Incomplete;
@@ -63,7 +63,7 @@ const BUSY: Duration = Duration::from_millis(200);
 const NEXT: Duration = Duration::from_millis(20);
 
 /// The controller of one term.
-pub struct Controller {
+pub(crate) struct Controller {
     client: Client,
     settings: ControllerSettings,
     mode: RepairMode,
@@ -88,7 +88,7 @@ pub struct Controller {
 
 impl Controller {
     /// A controller that has seen nothing yet. `client` asks our own Qdrant.
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         settings: ControllerSettings,
         mode: RepairMode,

@@ -19,7 +19,7 @@ use crate::platform::discovery::host_of;
 
 /// The watch over the peers of one generation.
 #[derive(Debug)]
-pub struct PeerWatch {
+pub(crate) struct PeerWatch {
     settings: ControllerSettings,
     sight: LivenessTracker,
     /// What a peer said of itself while it answered.
@@ -38,7 +38,7 @@ struct Known {
 
 /// One round, as far as the watch needs it.
 #[derive(Clone, Copy, Debug)]
-pub struct PeerLook<'a> {
+pub(crate) struct PeerLook<'a> {
     /// The time since the last one; `None` when this task slept between them.
     pub step: Option<Duration>,
     /// Our generation.
@@ -53,7 +53,7 @@ pub struct PeerLook<'a> {
 
 impl PeerWatch {
     /// Nobody has been seen yet.
-    pub fn new(settings: ControllerSettings) -> Self {
+    pub(crate) fn new(settings: ControllerSettings) -> Self {
         Self {
             settings,
             sight: LivenessTracker::default(),
@@ -64,7 +64,7 @@ impl PeerWatch {
     }
 
     /// Takes in one round and gives every listed peer but ourselves.
-    pub fn look(&mut self, look: PeerLook<'_>) -> BTreeMap<PeerId, Peer> {
+    pub(crate) fn look(&mut self, look: PeerLook<'_>) -> BTreeMap<PeerId, Peer> {
         let us = PeerId(look.listed.peer_id);
         let mut uris: BTreeMap<PeerId, String> = BTreeMap::new();
         for (id, uri) in &look.listed.peers {
@@ -106,18 +106,18 @@ impl PeerWatch {
     }
 
     /// A round in which nobody could be looked at: we hear nobody, and what was counted has a gap.
-    pub fn blind(&mut self) {
+    pub(crate) fn blind(&mut self) {
         self.heard.clear();
         self.blind = true;
     }
 
     /// How long until some peer's silence can be judged.
-    pub fn due(&self) -> Option<Duration> {
+    pub(crate) fn due(&self) -> Option<Duration> {
         self.sight.due(&self.settings)
     }
 
     /// The peers that answered in the last look.
-    pub fn hears(&self) -> BTreeSet<PeerId> {
+    pub(crate) fn hears(&self) -> BTreeSet<PeerId> {
         self.heard.clone()
     }
 

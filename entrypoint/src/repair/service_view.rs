@@ -10,7 +10,7 @@ use planner::records::{NodeDetails, NodeReport};
 use planner::repair::cluster_view::WaitingTask;
 
 /// The tasks of our service that answered.
-pub fn node_reports<'a>(
+pub(crate) fn node_reports<'a>(
     seen: &'a Observation,
     service: &'a str,
 ) -> impl Iterator<Item = &'a NodeReport> {
@@ -21,7 +21,7 @@ pub fn node_reports<'a>(
 }
 
 /// Those of them that are none of the listed peers.
-pub fn outside(
+pub(crate) fn outside(
     seen: &Observation,
     service: &str,
     listed: &BTreeSet<PeerId>,
@@ -42,7 +42,7 @@ pub fn outside(
 
 /// What is wanted of the service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     /// The `family:revision`, when it is known.
     pub revision: Option<String>,
     /// How many tasks, when anybody says.
@@ -58,7 +58,7 @@ pub struct Wanted {
 /// What the ECS API told a task, ourselves first; else the word of the task that ECS created last: it
 /// is of the revision that ECS starts now, and was told the size that is wanted now. Without any
 /// time of creation the revision is not known.
-pub fn wanted<'a>(
+pub(crate) fn wanted<'a>(
     task: &'a TaskId,
     details: &'a NodeDetails,
     others: impl Iterator<Item = &'a NodeReport>,

@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What is known of them.
 #[derive(Debug, Default)]
-pub struct Sizes {
+pub(crate) struct Sizes {
     holds_until: Option<Instant>,
     small: Small,
 }
@@ -30,7 +30,12 @@ type Small = BTreeMap<CollectionName, BTreeSet<ShardId>>;
 impl Sizes {
     /// Asks when it is worth it, and shows the small ones to whoever plans. `transfers`: we have begun one, which
     /// may be over before any look sees it.
-    pub async fn observe(&mut self, client: &Client, view: &mut ClusterView, transfers: bool) {
+    pub(crate) async fn observe(
+        &mut self,
+        client: &Client,
+        view: &mut ClusterView,
+        transfers: bool,
+    ) {
         if self.holds_until.is_none_or(|end| Instant::now() > end) {
             // Shards grow: what is not asked for again counts as large.
             *self = Self::default();
@@ -45,7 +50,7 @@ impl Sizes {
     }
 
     /// Shows them to whoever asks a precondition.
-    pub fn mark(&self, service: &mut ServiceView) {
+    pub(crate) fn mark(&self, service: &mut ServiceView) {
         service.small.clone_from(&self.small);
     }
 }

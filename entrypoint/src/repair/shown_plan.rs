@@ -9,17 +9,17 @@ use serde_json::{Value, json};
 use crate::config::RepairMode;
 
 /// Another task is the controller.
-pub fn idle() -> Value {
+pub(crate) fn idle() -> Value {
     json!({ "steward": false, "why": "another task's Qdrant leads" })
 }
 
 /// There is nothing to plan upon.
-pub fn blind(why: &str) -> Value {
+pub(crate) fn blind(why: &str) -> Value {
     json!({ "steward": true, "why": why })
 }
 
 /// What was decided, what not and why, and the state of the cluster in figures.
-pub fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
+pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
     let report = &plan.report;
     // Whether consensus commits is only asked when there is something to do.
     let waits = plan.waiting_on.iter().filter(|why| {
@@ -58,7 +58,7 @@ pub fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
 }
 
 /// The part of a plan whose change is worth a line: running times do not count.
-pub fn gist(plan: &RepairPlan) -> String {
+pub(crate) fn gist(plan: &RepairPlan) -> String {
     let report = &plan.report;
     let next = match (plan.actions.first(), &plan.withheld) {
         (Some(planned), _) => planned.to_string(),

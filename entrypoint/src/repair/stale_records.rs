@@ -30,7 +30,7 @@ use crate::store::records::StoreRecords;
 const FEW: usize = 4;
 
 /// The sweeper of one term.
-pub struct StaleRecordRemover {
+pub(crate) struct StaleRecordRemover {
     client: Client,
     ledger: StoreRecords,
     prober: Prober,
@@ -46,7 +46,7 @@ pub struct StaleRecordRemover {
 
 impl StaleRecordRemover {
     /// A sweeper that has counted nothing yet. `client` asks our own Qdrant.
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         ledger: StoreRecords,
         prober: Prober,
@@ -180,8 +180,9 @@ async fn stop(ecs: Api, task: TaskId, still: Duration) -> anyhow::Result<()> {
         "Unreachable for {} s and removed from the Qdrant cluster",
         still.as_secs()
     );
-    tokio::task::spawn_blocking(move || {
-        ecs.stop_task(&task, &reason)?;
+    // In a task of its own, so that a stop is logged even if this term ends meanwhile.
+    tokio::spawn(async move {
+        ecs.stop_task(&task, &reason).await?;
         tracing::info!(
             event = events::MEMBER_STOPPED,
             task = task.to_string(),

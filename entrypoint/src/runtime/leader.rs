@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// What a member's round hands over when its Qdrant leads and all is well with it.
 #[derive(Clone, Debug)]
-pub struct LeaderContext {
+pub(crate) struct LeaderContext {
     /// Ourselves.
     pub ourselves: Peer,
     /// The other peers.
@@ -41,11 +41,11 @@ pub struct LeaderContext {
 }
 
 /// Updated by each iteration of the reconcile loop; `None` while this task does not lead.
-pub type Leadership = watch::Receiver<Option<LeaderContext>>;
+pub(crate) type Leadership = watch::Receiver<Option<LeaderContext>>;
 
 /// When a job takes its next step.
 #[derive(Clone, Copy, Debug)]
-pub enum Next {
+pub(crate) enum Next {
     Now,
     After(Duration),
     /// After the next iteration of the reconcile loop.
@@ -53,7 +53,7 @@ pub enum Next {
 }
 
 /// A job for one term.
-pub trait LeaderJob: Send + 'static {
+pub(crate) trait LeaderJob: Send + 'static {
     /// The term survives a shorter gap in the leadership.
     const GRACE: Duration = Duration::ZERO;
     /// Whether the end of the term cancels a running step. Otherwise the step must check the leadership itself.
@@ -71,7 +71,7 @@ pub trait LeaderJob: Send + 'static {
 }
 
 /// Runs a new job in each term, until the reconcile loop ends or the handle is dropped.
-pub fn spawn<J: LeaderJob, T: Send + Sync + 'static>(
+pub(crate) fn spawn<J: LeaderJob, T: Send + Sync + 'static>(
     leadership: &watch::Receiver<Option<T>>,
     mut new_job: impl FnMut() -> J + Send + 'static,
 ) -> AbortOnDropHandle<()> {

@@ -3,4 +3,4 @@
 pub(crate) mod cluster;
 pub(crate) mod leader;
 pub(crate) mod pause;
-pub mod status;
+pub(crate) mod status;

@@ -16,12 +16,12 @@ use crate::qdrant::metadata::{MetadataError, MetadataKey};
 /// Where it is kept.
 const KEY: MetadataKey<Record> = MetadataKey::plain("entrypoint.pause");
 /// Nobody needs a longer one without asking again.
-pub const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The body of `POST /v1/pause`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Request {
+pub(crate) struct Request {
     /// Who asks.
     pub owner: String,
     /// What for.
@@ -41,7 +41,7 @@ struct Record {
 
 /// Why a pause could not be set or ended.
 #[derive(Debug, thiserror::Error)]
-pub enum PauseError {
+pub(crate) enum PauseError {
     /// What is asked for makes no sense.
     #[error("{0}")]
     Bad(&'static str),
@@ -51,7 +51,7 @@ pub enum PauseError {
 }
 
 /// Sets a pause, or replaces the one that is set.
-pub async fn set(client: &Client, request: Request) -> Result<Timestamp, PauseError> {
+pub(crate) async fn set(client: &Client, request: Request) -> Result<Timestamp, PauseError> {
     if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
         return Err(PauseError::Bad("a pause needs an owner and a reason"));
     }
@@ -72,22 +72,22 @@ pub async fn set(client: &Client, request: Request) -> Result<Timestamp, PauseEr
 }
 
 /// Ends the pause, if there is one.
-pub async fn end(client: &Client) -> Result<(), PauseError> {
+pub(crate) async fn end(client: &Client) -> Result<(), PauseError> {
     Ok(KEY.delete(client).await?)
 }
 
 /// The pause in force. One that cannot be read is in force: somebody has asked for something.
-pub async fn read(client: &Client) -> Result<Option<Pause>, MetadataError> {
+pub(crate) async fn read(client: &Client) -> Result<Option<Pause>, MetadataError> {
     in_force(KEY.read(client).await, Timestamp::now())
 }
 
 /// Whether changes are forbidden. A pause that Qdrant does not answer for may be in force.
-pub async fn may_hold(client: &Client) -> bool {
+pub(crate) async fn may_hold(client: &Client) -> bool {
     !matches!(read(client).await, Ok(None))
 }
 
 /// Fails while a pause is in force, or may be.
-pub async fn ensure_none(client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn ensure_none(client: &Client) -> anyhow::Result<()> {
     match read(client).await? {
         Some(Pause { owner, reason }) => {
             anyhow::bail!("the controller is paused by {owner}: {reason}")

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The record `authority.secret`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Authority {
+pub(crate) struct Authority {
     pub(crate) format: u32,
     /// What everybody trusts, in PEM.
     pub(crate) certificate: String,

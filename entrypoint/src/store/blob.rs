@@ -5,7 +5,6 @@
 //! know what is inside. ("Payload" would be the other word, but that is Qdrant's for what is stored
 //! with a point.)
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use planner::records::backup::ids::Sha256;
@@ -17,96 +16,6 @@ use super::{Key, Prefix, Store, StoreError};
 /// How much is read from a store at once. Large enough for NFS (1 MiB `rsize`), small enough to
 /// keep PID 1 within its memory.
 const CHUNK: usize = 256 * 1024;
-
-/// A store that also takes big files. Every call blocks, possibly for ever: use a thread that may
-/// be given up, never the async runtime.
-///
-/// A blob appears under its key whole or not at all. While it is written it is invisible to
-/// [`BlobStore::blobs`] and [`BlobStore::blob`].
-pub trait BlobStore: Store {
-    /// Holds room back for records, where a store can run full. To be called before much is written.
-    ///
-    /// # Errors
-    /// That room is not there.
-    fn reserve(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
-
-    /// For how long a blob that is written or read may rest and is not stuck, where that is longer than a
-    /// record may take.
-    fn patience(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    /// Begins to write `key`, which must not exist yet. To be finished with
-    /// [`BlobWriter::finish`]; dropping the writer leaves nothing behind, as far as the store can
-    /// be reached.
-    ///
-    /// # Errors
-    /// [`StoreError::AlreadyThere`], so that nobody streams for an hour in vain, and those of
-    /// [`Store`]; nothing was written.
-    fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError>;
-
-    /// Opens `key` for reading from its beginning, or gives `None` when the store says that there
-    /// is none. What it gives comes from the place itself and not from what this task has just
-    /// written into its cache, as far as the system lets us choose.
-    ///
-    /// # Errors
-    /// Everything that is neither a blob nor a definite "no such key".
-    fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError>;
-
-    /// So many bytes of `key` from `offset` on; `None` when it is not there, or ends before. A file of which
-    /// much else is not wanted is read like this.
-    ///
-    /// # Errors
-    /// As [`BlobStore::blob`].
-    fn piece(&self, key: &Key, offset: u64, length: usize) -> Result<Option<Vec<u8>>, StoreError>;
-
-    /// Shows `each` every key below `prefix` with its size, at any depth, directory by directory
-    /// and in no order to rely on, until it breaks off. What cannot be a key is left out. Nothing
-    /// is shown of an unreadable part: then it is an error, after what was shown already.
-    ///
-    /// # Errors
-    /// [`StoreError::TooMany`] when one directory holds too much; those of [`Store`].
-    fn blobs(
-        &self,
-        prefix: &Prefix,
-        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
-    ) -> Result<(), StoreError>;
-
-    /// Makes durable what is visible under `key`, as its writer may have died between the two.
-    /// Whether anything is there is not asked.
-    ///
-    /// # Errors
-    /// See [`Store`].
-    fn settle(&self, key: &Key) -> Result<(), StoreError>;
-
-    /// Removes the folder `prefix` when nothing is in it, and those above it for which the same holds
-    /// then: writers that were given up leave them. One that is not empty stays.
-    fn prune(&self, prefix: &Prefix);
-
-    /// Removes `key`, and every folder that holds nothing more then: it would be seen by
-    /// [`Store::folders`] for ever. Gives `false` when the blob was not there.
-    ///
-    /// # Errors
-    /// See [`Store`].
-    fn remove_blob(&self, key: &Key) -> Result<bool, StoreError>;
-
-    /// What writers that ended too early left below `prefix`, writers at work included: only their
-    /// age tells them apart. A store that keeps such things out of sight gives nothing.
-    ///
-    /// # Errors
-    /// See [`Store`].
-    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError>;
-
-    /// Removes what a writer left if it is, looked at again now, still there, by its name ours,
-    /// and was last written to more than `older` ago. A writer that is merely slow would find its
-    /// file gone, fail, and have to begin again. Gives whether it was removed.
-    ///
-    /// # Errors
-    /// See [`Store`].
-    fn remove_leftover(&self, leftover: &Leftover, older: Duration) -> Result<bool, StoreError>;
-}
 
 /// A blob that is being written.
 pub trait BlobWriter: Send {
@@ -212,6 +121,19 @@ pub fn read_through<E: From<StoreError>>(
         sum.add(bytes);
         each(bytes)?;
     }
+}
+
+/// Removes what writers left below `prefix` and have not touched for `older`; gives how many such files stay.
+pub(crate) fn remove_leftovers(
+    store: &dyn Store,
+    prefix: &Prefix,
+    older: Duration,
+) -> Result<usize, StoreError> {
+    let mut left = 0;
+    for leftover in store.leftovers(prefix)? {
+        left += usize::from(!store.remove_leftover(&leftover, older)?);
+    }
+    Ok(left)
 }
 
 /// The SHA-256 sum of `bytes` (FIPS 180-4).

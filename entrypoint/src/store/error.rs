@@ -285,7 +285,7 @@ pub enum StoreError {
     /// The backup repository in the store says so.
     #[error("store: {0}")]
     Repository(Box<repository::Error>),
-    /// The threads for the store could not be started.
+    /// A thread for the store could not be started.
     #[error("store: cannot start a thread; does the task have memory and process ids left?")]
     Thread {
         /// As the operating system put it.
@@ -366,6 +366,15 @@ impl StoreError {
             Some(Errno::EDQUOT) => Self::Quota { op, path },
             Some(Errno::EACCES | Errno::EPERM) => Self::Permission { op, path, source },
             _ => Self::Io { op, path, source },
+        }
+    }
+
+    /// This stood in the way of learning what a write has done.
+    pub(crate) fn unclear(self, op: Op, path: &str) -> Self {
+        Self::Unclear {
+            op,
+            path: path.to_owned(),
+            source: Box::new(self),
         }
     }
 

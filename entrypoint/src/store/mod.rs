@@ -1,5 +1,5 @@
-//! The store that all tasks of a service share: small records ([`Store`]) and the files of backups
-//! ([`BlobStore`]), in a directory or an S3 bucket.
+//! The store that all tasks of a service share: small records and the large files of backups
+//! (blobs), in a directory or an S3 bucket.
 //!
 //! It moves bytes under validated names and says exactly what is known about each call. It must
 //! not know what a record means, decide anything, or retry: that is the planner's. Nothing here
@@ -8,25 +8,29 @@
 
 pub(crate) mod authority;
 mod blob;
+pub(crate) mod blocking;
 mod directory;
 mod error;
-pub(crate) mod lane;
+mod handle;
 mod open;
+pub(crate) mod read_back;
 pub(crate) mod records;
 mod s3;
 #[cfg(test)]
 pub(crate) mod testing;
-mod worker;
+
+use std::ops::ControlFlow;
+use std::time::Duration;
 
 pub use crate::config::store_key::{BadKey, Key, Prefix};
-pub(crate) use blob::Sum;
-pub use blob::{BlobReader, BlobStore, BlobWriter, Leftover, Listed, Stored, read_through, sha256};
+pub use blob::{BlobReader, BlobWriter, Leftover, Listed, Stored, read_through, sha256};
+pub(crate) use blob::{Sum, remove_leftovers};
+pub(crate) use blocking::Stuck;
 pub use directory::DirectoryStore;
 pub use error::{Op, StoreError};
-pub use lane::Stuck;
-pub use open::open;
+pub(crate) use handle::{StoreHandle, Write};
+pub(crate) use open::open;
 pub use s3::S3Store;
-pub use worker::{PendingWrite, StoreHandle, Write};
 
 /// Largest value in bytes, for writing and for reading. Records are small JSON; anything bigger is
 /// not ours or is damaged, and must not be read into the memory of PID 1.
@@ -53,6 +57,9 @@ pub enum Created {
 /// Errors of the three writing calls are of two kinds. [`StoreError::is_unclear`] says that the
 /// write may have taken effect, or may still: read the key until it is decided. All other errors
 /// say that nothing was written.
+///
+/// A blob appears under its key whole or not at all. While it is written it is invisible to
+/// [`Store::blobs`] and [`Store::blob`].
 pub trait Store: Send + Sync {
     /// Where this store is, for messages: `file:///qdrant/snapshots/.cluster`.
     fn describe(&self) -> String;
@@ -109,4 +116,87 @@ pub trait Store: Send + Sync {
     /// # Errors
     /// See [`Store`].
     fn remove(&self, key: &Key) -> Result<bool, StoreError>;
+
+    /// Holds room back for records, where a store can run full. To be called before much is written.
+    ///
+    /// # Errors
+    /// That room is not there.
+    fn reserve(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// For how long a blob that is written or read may rest and is not stuck, where that is longer than a
+    /// record may take.
+    fn patience(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Begins to write `key`, which must not exist yet. To be finished with
+    /// [`BlobWriter::finish`]; dropping the writer leaves nothing behind, as far as the store can
+    /// be reached.
+    ///
+    /// # Errors
+    /// [`StoreError::AlreadyThere`], so that nobody streams for an hour in vain, and those of
+    /// [`Store`]; nothing was written.
+    fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError>;
+
+    /// Opens `key` for reading from its beginning, or gives `None` when the store says that there
+    /// is none. What it gives comes from the place itself and not from what this task has just
+    /// written into its cache, as far as the system lets us choose.
+    ///
+    /// # Errors
+    /// Everything that is neither a blob nor a definite "no such key".
+    fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError>;
+
+    /// So many bytes of `key` from `offset` on; `None` when it is not there, or ends before. A file of which
+    /// much else is not wanted is read like this.
+    ///
+    /// # Errors
+    /// As [`Store::blob`].
+    fn piece(&self, key: &Key, offset: u64, length: usize) -> Result<Option<Vec<u8>>, StoreError>;
+
+    /// Shows `each` every key below `prefix` with its size, at any depth, directory by directory
+    /// and in no order to rely on, until it breaks off. What cannot be a key is left out. Nothing
+    /// is shown of an unreadable part: then it is an error, after what was shown already.
+    ///
+    /// # Errors
+    /// [`StoreError::TooMany`] when one directory holds too much; those of [`Store`].
+    fn blobs(
+        &self,
+        prefix: &Prefix,
+        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
+    ) -> Result<(), StoreError>;
+
+    /// Makes durable what is visible under `key`, as its writer may have died between the two.
+    /// Whether anything is there is not asked.
+    ///
+    /// # Errors
+    /// See [`Store`].
+    fn settle(&self, key: &Key) -> Result<(), StoreError>;
+
+    /// Removes the folder `prefix` when nothing is in it, and those above it for which the same holds
+    /// then: writers that were given up leave them. One that is not empty stays.
+    fn prune(&self, prefix: &Prefix);
+
+    /// Removes `key`, and every folder that holds nothing more then: it would be seen by
+    /// [`Store::folders`] for ever. Gives `false` when the blob was not there.
+    ///
+    /// # Errors
+    /// See [`Store`].
+    fn remove_blob(&self, key: &Key) -> Result<bool, StoreError>;
+
+    /// What writers that ended too early left below `prefix`, writers at work included: only their
+    /// age tells them apart. A store that keeps such things out of sight gives nothing.
+    ///
+    /// # Errors
+    /// See [`Store`].
+    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError>;
+
+    /// Removes what a writer left if it is, looked at again now, still there, by its name ours,
+    /// and was last written to more than `older` ago. A writer that is merely slow would find its
+    /// file gone, fail, and have to begin again. Gives whether it was removed.
+    ///
+    /// # Errors
+    /// See [`Store`].
+    fn remove_leftover(&self, leftover: &Leftover, older: Duration) -> Result<bool, StoreError>;
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{BlobStore, DirectoryStore, S3Store, StoreError};
+use super::{DirectoryStore, S3Store, Store, StoreError};
 use crate::config::partition;
 use crate::config::{Aws, Secret, StoreUrl, Word};
 
@@ -10,7 +10,7 @@ use crate::config::{Aws, Secret, StoreUrl, Word};
 ///
 /// # Errors
 /// [`StoreError::Settings`], for S3 only.
-pub fn open(url: &StoreUrl, aws: &Aws) -> Result<Arc<dyn BlobStore>, StoreError> {
+pub(crate) fn open(url: &StoreUrl, aws: &Aws) -> Result<Arc<dyn Store>, StoreError> {
     Ok(match url {
         StoreUrl::Directory(path) => Arc::new(DirectoryStore::new(path)),
         StoreUrl::Bucket { name, prefix } => {

@@ -25,7 +25,7 @@ const LOOK_DEADLINES: u32 = 4;
 
 /// Why a record could not be written or read.
 #[derive(Debug, thiserror::Error)]
-pub enum StoreRecordError {
+pub(crate) enum StoreRecordError {
     /// The store did not do it.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -57,7 +57,7 @@ pub enum StoreRecordError {
 
 /// How much of the store a round needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Depth {
+pub(crate) enum Depth {
     /// Everything, members and leases included.
     Full,
     /// The generations: enough for a member in a settled cluster.
@@ -73,7 +73,7 @@ enum Newest {
 }
 
 /// The records of one store, as one task sees and writes them.
-pub struct StoreRecords {
+pub(crate) struct StoreRecords {
     store: StoreHandle,
     task: TaskId,
     heartbeat: u64,
@@ -89,7 +89,7 @@ pub struct StoreRecords {
 
 impl StoreRecords {
     /// The records in `store`, for `task`.
-    pub fn new(store: StoreHandle, task: TaskId) -> Self {
+    pub(crate) fn new(store: StoreHandle, task: TaskId) -> Self {
         Self {
             store,
             task,
@@ -102,28 +102,28 @@ impl StoreRecords {
     }
 
     /// Where the store is, for people.
-    pub fn place(&self) -> &str {
+    pub(crate) fn place(&self) -> &str {
         self.store.describe()
     }
 
     /// The same records for another loop of this task, which writes no heartbeat.
-    pub fn beside(&self) -> Self {
+    pub(crate) fn beside(&self) -> Self {
         Self::new(self.store.clone(), self.task.clone())
     }
 
     /// Reads the store. Any part that cannot be read makes the whole unknown, with the reason; so
     /// does a store that answers each question and takes too long for all of them.
-    pub async fn look(&mut self, depth: Depth) -> Observed<Store> {
+    pub(crate) async fn look(&mut self, depth: Depth) -> Observed<Store> {
         self.bounded(depth).await.0
     }
 
     /// Reads the whole store, and the heartbeat in our own record.
-    pub async fn census(&mut self) -> (Observed<Store>, Option<u64>) {
+    pub(crate) async fn census(&mut self) -> (Observed<Store>, Option<u64>) {
         self.bounded(Depth::Full).await
     }
 
     /// The store's own name; `None` while it belongs to no cluster.
-    pub async fn store_id(&mut self) -> Result<Option<StoreId>, StoreRecordError> {
+    pub(crate) async fn store_id(&mut self) -> Result<Option<StoreId>, StoreRecordError> {
         let identity = self.record::<StoreIdentity>(&Key::new(IDENTITY)?).await?;
         Ok(identity.map(|identity| identity.store_id))
     }
@@ -297,7 +297,7 @@ impl StoreRecords {
     }
 
     /// Writes our member record when it says something new or `every` has passed.
-    pub async fn heartbeat(
+    pub(crate) async fn heartbeat(
         &mut self,
         mut member: MemberRecord,
         every: Duration,
@@ -321,17 +321,17 @@ impl StoreRecords {
     }
 
     /// How long the last heartbeat took to be written.
-    pub fn heartbeat_took(&self) -> Option<Duration> {
+    pub(crate) fn heartbeat_took(&self) -> Option<Duration> {
         self.took
     }
 
     /// Removes our member record: this task ends and says so.
-    pub async fn remove_own_record(&mut self) -> Result<(), StoreRecordError> {
+    pub(crate) async fn remove_own_record(&mut self) -> Result<(), StoreRecordError> {
         self.remove(&self.task).await
     }
 
     /// Removes the member record of a task that is no more. Whether it may be is the planner's.
-    pub async fn forget(&mut self, task: &TaskId) -> Result<(), StoreRecordError> {
+    pub(crate) async fn forget(&mut self, task: &TaskId) -> Result<(), StoreRecordError> {
         self.remove(task).await
     }
 
@@ -343,7 +343,7 @@ impl StoreRecords {
     }
 
     /// Renews the lease of our claim.
-    pub async fn renew(
+    pub(crate) async fn renew(
         &mut self,
         generation: &GenerationId,
         heartbeat: u64,
@@ -358,7 +358,7 @@ impl StoreRecords {
     }
 
     /// Makes sure that the store has an identity and returns the one that it has.
-    pub async fn identify(
+    pub(crate) async fn identify(
         &mut self,
         service: &str,
         stack: Option<&str>,
@@ -375,7 +375,10 @@ impl StoreRecords {
     }
 
     /// Who signs the certificates of all tasks: `ours`, when there is nobody yet.
-    pub async fn authority(&mut self, ours: &Authority) -> Result<Authority, StoreRecordError> {
+    pub(crate) async fn authority(
+        &mut self,
+        ours: &Authority,
+    ) -> Result<Authority, StoreRecordError> {
         let there = self.create(&Key::new(AUTHORITY)?, ours).await?;
         let there = there.unwrap_or_else(|| ours.clone());
         self.authority = Some(there.clone());
@@ -383,7 +386,7 @@ impl StoreRecords {
     }
 
     /// Gives it back to a store that lost it: newcomers would sign for themselves, and not be trusted.
-    pub async fn renew_authority(&mut self) -> Result<(), StoreRecordError> {
+    pub(crate) async fn renew_authority(&mut self) -> Result<(), StoreRecordError> {
         match self.authority.clone() {
             Some(ours) => self.put(&Key::new(AUTHORITY)?, &ours).await,
             None => Ok(()),
@@ -391,7 +394,7 @@ impl StoreRecords {
     }
 
     /// Creates the claim to generation `number`; returns the one that is there when it is not this.
-    pub async fn claim(
+    pub(crate) async fn claim(
         &mut self,
         number: u64,
         claim: &Claim,
@@ -401,12 +404,12 @@ impl StoreRecords {
     }
 
     /// This task, as claims name it.
-    pub fn task(&self) -> &TaskId {
+    pub(crate) fn task(&self) -> &TaskId {
         &self.task
     }
 
     /// Creates *formed*; returns what is there when it is something else.
-    pub async fn form(
+    pub(crate) async fn form(
         &mut self,
         formed: &ClusterIdentity,
     ) -> Result<Option<ClaimOutcome>, StoreRecordError> {
@@ -423,7 +426,7 @@ impl StoreRecords {
 
     /// Creates the clean-shutdown record of our generation; returns what is there when it is
     /// something else.
-    pub async fn end(
+    pub(crate) async fn end(
         &mut self,
         end: &CleanShutdown,
     ) -> Result<Option<CleanShutdown>, StoreRecordError> {
@@ -432,7 +435,7 @@ impl StoreRecords {
     }
 
     /// Creates *abandoned*; returns what is there when it is something else.
-    pub async fn abandon(
+    pub(crate) async fn abandon(
         &mut self,
         number: u64,
         why: &str,

@@ -10,7 +10,7 @@ use planner::records::{ClaimMode, NodeState};
 
 fn ledger(dir: &Path, task: &str) -> StoreRecords {
     let store = DirectoryStore::open(dir).unwrap();
-    let handle = StoreHandle::start(Arc::new(store), Duration::from_secs(10)).unwrap();
+    let handle = StoreHandle::new(Arc::new(store), Duration::from_secs(10));
     StoreRecords::new(handle, task.into())
 }
 
@@ -294,39 +294,7 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     assert_eq!(look(&mut a).await.ended, None);
 }
 
-/// A bucket after versioning was switched on: what is new is listed, and cannot be read for a while.
-struct Late(DirectoryStore, &'static str);
-
-impl crate::store::Store for Late {
-    fn describe(&self) -> String {
-        self.0.describe()
-    }
-    fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
-        match key.as_str().ends_with(self.1) {
-            true => Ok(None),
-            false => self.0.read(key),
-        }
-    }
-    fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError> {
-        self.0.create(key, value)
-    }
-    fn put(&self, key: &Key, value: &[u8]) -> Result<(), StoreError> {
-        self.0.put(key, value)
-    }
-    fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
-        self.0.list(prefix)
-    }
-    fn shows(&self, key: &Key) -> Result<bool, StoreError> {
-        self.0.shows(key)
-    }
-    fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {
-        self.0.folders(prefix)
-    }
-    fn remove(&self, key: &Key) -> Result<bool, StoreError> {
-        self.0.remove(key)
-    }
-}
-
+/// As in a bucket after versioning was switched on: what is new is listed, and cannot be read for a while.
 #[tokio::test]
 async fn what_is_listed_and_cannot_be_read_is_unknown_and_not_missing() {
     let dir = tempfile::tempdir().unwrap();
@@ -351,8 +319,10 @@ async fn what_is_listed_and_cannot_be_read_is_unknown_and_not_missing() {
         "members/a.json",
         "manifest.json",
     ] {
-        let store = Late(DirectoryStore::open(dir.path()).unwrap(), late);
-        let handle = StoreHandle::start(Arc::new(store), Duration::from_secs(10)).unwrap();
+        let store =
+            crate::store::testing::FaultyStore::new(Arc::new(DirectoryStore::new(dir.path())));
+        store.hide(late);
+        let handle = StoreHandle::new(store, Duration::from_secs(10));
         match StoreRecords::new(handle, "b".into())
             .look(Depth::Full)
             .await

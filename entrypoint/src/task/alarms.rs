@@ -10,7 +10,7 @@ use planner::records::backup::ids::BackupId;
 use crate::runtime::status::Status;
 
 /// All of them. `interval`: how often a backup is made, where any is.
-pub fn standing(status: &Status, interval: Option<Duration>, now: Timestamp) -> Vec<Raised> {
+pub(crate) fn standing(status: &Status, interval: Option<Duration>, now: Timestamp) -> Vec<Raised> {
     let seen = &status.seen;
     let mut alarms = seen.strained.clone();
     let peers = seen.peers.iter().flat_map(|peers| peers.iter());

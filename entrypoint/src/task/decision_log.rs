@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::events;
 
 /// One round as one JSON object.
-pub fn decision(seen: &Observation, decision: &Decision) -> Value {
+pub(crate) fn decision(seen: &Observation, decision: &Decision) -> Value {
     json!({
         "phase": decision.phase.to_string(),
         "action": action(&decision.action),
@@ -24,7 +24,7 @@ pub fn decision(seen: &Observation, decision: &Decision) -> Value {
 }
 
 /// Why nothing else was decided, with what our own Qdrant does instead of answering.
-pub fn reason(seen: &Observation, decision: &Decision) -> String {
+pub(crate) fn reason(seen: &Observation, decision: &Decision) -> String {
     match (&decision.reason, &seen.child) {
         (Reason::QdrantStarting, Child::Running(Observed::Unknown(why))) => {
             format!("{}: {why}", decision.reason)
@@ -167,7 +167,7 @@ fn without_digits(text: &str) -> String {
 
 /// Logs what changed between rounds; a state that lasts is logged once.
 #[derive(Debug, Default)]
-pub struct Journal {
+pub(crate) struct Journal {
     said: Option<(String, String, String)>,
     alarms: Vec<Raised>,
     ready: bool,
@@ -178,7 +178,7 @@ pub struct Journal {
 impl Journal {
     /// A round has decided; `record` is its [`decision`], `alarms` are its own and those of what runs
     /// beside the rounds. Gives whether it decided something else than the one before.
-    pub fn decided(
+    pub(crate) fn decided(
         &mut self,
         seen: &Observation,
         decided: &Decision,
@@ -228,13 +228,13 @@ impl Journal {
     }
 
     /// An action was carried out.
-    pub fn acted(&mut self) {
+    pub(crate) fn acted(&mut self) {
         self.failure = None;
     }
 
     /// An action failed; the same failure again and again is one line, whatever times its text
     /// names.
-    pub fn failed(&mut self, what: &Action, why: &str) {
+    pub(crate) fn failed(&mut self, what: &Action, why: &str) {
         let what = action(what);
         let same = format!("{what}: {}", without_digits(why));
         if self.failure.as_ref() != Some(&same) {
@@ -244,14 +244,14 @@ impl Journal {
     }
 
     /// What the store does not do at the moment: `write our heartbeat: …read-only…`.
-    pub fn store_troubles(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn store_troubles(&self) -> impl Iterator<Item = String> {
         self.store
             .iter()
             .map(|(what, why)| format!("the store fails to {what}: {why}"))
     }
 
     /// How the store took something: an error, or that it is well.
-    pub fn store(&mut self, what: &'static str, error: Option<String>) {
+    pub(crate) fn store(&mut self, what: &'static str, error: Option<String>) {
         match error {
             Some(why) => {
                 if self.store.insert(what, why.clone()).is_none() {

@@ -9,8 +9,8 @@ mod publish;
 mod shutdown;
 mod start;
 
-pub use self::observe::Observer;
-pub use self::planner_settings::long_sleep;
+pub(crate) use self::observe::Observer;
+pub(crate) use self::planner_settings::long_sleep;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -52,7 +52,7 @@ use crate::store::records::StoreRecords;
 const MEMBERS_EVERY: u32 = 10;
 
 /// What a task is made of.
-pub struct TaskParts {
+pub(crate) struct TaskParts {
     /// What it was told.
     pub config: Arc<Config>,
     /// Who it is.
@@ -95,7 +95,7 @@ pub(crate) struct ObservedRound {
 }
 
 /// A task between its rounds.
-pub struct Task {
+pub(crate) struct Task {
     pub(crate) config: Arc<Config>,
     pub(crate) identity: Identity,
     pub(crate) settings: Settings,
@@ -148,7 +148,7 @@ pub(crate) struct BackupHandles {
 impl Task {
     /// Reconciles until this task should be replaced: its Qdrant hangs, and the controller says that nothing is lost
     /// with it. ECS ignores failed health checks during its grace period, which may have no end.
-    pub async fn run(&mut self) {
+    pub(crate) async fn run(&mut self) {
         loop {
             let pause = match self.round().await {
                 Ok(Round::Replace) => return,

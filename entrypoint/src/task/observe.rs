@@ -27,7 +27,7 @@ const STORE_ADDRESSES: usize = 64;
 
 /// What a task observes with.
 #[derive(Debug)]
-pub struct Observer {
+pub(crate) struct Observer {
     resolver: Option<Resolver>,
     prober: Prober,
     own: IpAddr,
@@ -41,7 +41,7 @@ pub struct Observer {
 
 /// What a round needs to know beforehand.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted<'a> {
+pub(crate) struct Wanted<'a> {
     /// Our generation and how far we are in it.
     pub stage: Option<(Stage, &'a GenerationId)>,
     /// Our data has been found to be the cluster's, and we serve.
@@ -59,7 +59,7 @@ pub struct Wanted<'a> {
 impl Observer {
     /// Sets the observer up; `qdrant` is the client of our own Qdrant, whose key and connections
     /// serve for the peers' as well. Other tasks are asked over `tls` where there is one.
-    pub fn new(
+    pub(crate) fn new(
         config: &Config,
         own: IpAddr,
         qdrant: &Client,
@@ -83,12 +83,12 @@ impl Observer {
     }
 
     /// When the others were last asked.
-    pub fn asked(&self) -> Instant {
+    pub(crate) fn asked(&self) -> Instant {
         self.asked
     }
 
     /// Sees everything once.
-    pub async fn look(
+    pub(crate) async fn look(
         &mut self,
         disk: DiskView,
         ledger: &mut StoreRecords,

@@ -50,6 +50,6 @@ pub(super) fn settings(config: &Config, identity: &Identity) -> Settings {
 }
 
 /// A sleep that may have been long enough for the others to remove our peer.
-pub fn long_sleep(config: &Config) -> Duration {
+pub(crate) fn long_sleep(config: &Config) -> Duration {
     config.dead_timeout / 2
 }

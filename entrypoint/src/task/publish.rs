@@ -206,7 +206,7 @@ impl Task {
         let ourselves = (&self.settings.task, self.qdrant.release());
         match oldest(others.chain([ourselves])) {
             Ok(release) => Observed::Known(release),
-            Err(why) => Observed::Unknown(why),
+            Err(why) => Observed::Unknown(why.into()),
         }
     }
 }

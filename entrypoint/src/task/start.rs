@@ -62,7 +62,7 @@ async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<Board>) {
 
 impl Task {
     /// A task that has not looked at anything yet, and the board that it writes.
-    pub fn new(parts: TaskParts) -> (Self, watch::Receiver<Board>, Canary) {
+    pub(crate) fn new(parts: TaskParts) -> (Self, watch::Receiver<Board>, Canary) {
         let TaskParts {
             config,
             identity,

@@ -165,7 +165,7 @@ impl BackupContents {
     }
 
     /// It was made by the clock or by a stop, and so it is for retention to keep or delete.
-    pub fn is_automatic(&self) -> bool {
+    pub(crate) fn is_automatic(&self) -> bool {
         self.origin != BackupOrigin::Hand
     }
 }

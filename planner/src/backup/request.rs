@@ -6,9 +6,10 @@
 //! scheduled time that is due, and its name is later than every other's, since the order of the
 //! names is the order in which backups were made.
 
-use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeMap;
+
+use derive_more::Display;
 
 use crate::backup::schedule::{self, HoldReason, Interval};
 use crate::ids::Token;
@@ -18,7 +19,7 @@ use crate::records::backup::{BackupScope, Requester};
 use crate::time::Utc;
 
 /// A request that is older is dropped: whoever asked has gone, or has done something else instead.
-pub const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
+const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
 /// While a request is younger, no other one takes its place: there is one at a time.
 pub const HOLDS_PLACE_FOR: Duration = Duration::from_secs(15 * 60);
 
@@ -73,29 +74,36 @@ pub enum RequestDecision {
 }
 
 /// Why a request waits.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum RequestWaits {
     /// A backup is being made.
+    #[display("backup {_0} is being made")]
     UnderWay(BackupId),
     /// The clock's backup is due, or it is not known.
+    #[display("the clock's backup comes first")]
     Clock,
     /// Which backups there are could not be read; for people.
+    #[display("the backups in the store cannot be read: {_0}")]
     Unread(String),
     /// No backup is wanted now.
+    #[display("{_0}")]
     Hold(HoldReason),
     /// Its name would be in the future: the clock of another task is ahead, or was.
+    #[display("its name, {_0}, is later than this task's clock")]
     Early(BackupId),
 }
 
 /// Why nothing comes of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum RequestDropped {
     /// It has waited for too long.
+    #[display("it has waited for {} s", age.as_secs())]
     TooOld {
         /// For so long.
         age: Duration,
     },
     /// It is from so far in the future that one of the two clocks is wrong.
+    #[display("it is {} s ahead of this task's clock: one of the two clocks is wrong", by.as_secs())]
     Ahead {
         /// By so much.
         by: Duration,
@@ -155,29 +163,4 @@ pub fn requested_backup_id(at: Utc, latest: Option<BackupId>, interval: Interval
     let after = |latest: BackupId| latest.time().plus(Duration::from_secs(1));
     let free = latest.map_or(at, after);
     interval.by_hand(at.max(free))
-}
-
-impl fmt::Display for RequestWaits {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnderWay(backup) => write!(f, "backup {backup} is being made"),
-            Self::Clock => f.write_str("the clock's backup comes first"),
-            Self::Unread(why) => write!(f, "the backups in the store cannot be read: {why}"),
-            Self::Hold(hold) => hold.fmt(f),
-            Self::Early(backup) => write!(f, "its name, {backup}, is later than this task's clock"),
-        }
-    }
-}
-
-impl fmt::Display for RequestDropped {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooOld { age } => write!(f, "it has waited for {} s", age.as_secs()),
-            Self::Ahead { by } => write!(
-                f,
-                "it is {} s ahead of this task's clock: one of the two clocks is wrong",
-                by.as_secs()
-            ),
-        }
-    }
 }

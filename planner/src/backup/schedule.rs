@@ -10,6 +10,8 @@ use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use derive_more::Display;
+
 use crate::observed::Observed;
 use crate::records::backup::ids::BackupId;
 use crate::time::{DAY, Utc};
@@ -24,18 +26,9 @@ const LATEST: u64 = 60;
 pub struct Interval(u64);
 
 /// An interval that does not divide a day into scheduled times.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
+#[display("{_0:?} does not divide a day into equal parts of whole seconds: 15 minutes do")]
 pub struct BadInterval(Duration);
-
-impl fmt::Display for BadInterval {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(interval) = self;
-        write!(
-            f,
-            "{interval:?} does not divide a day into equal parts of whole seconds: 15 minutes do"
-        )
-    }
-}
 
 impl core::error::Error for BadInterval {}
 
@@ -131,14 +124,17 @@ pub struct ScheduledBackups {
 }
 
 /// Why no backup is wanted. Scheduled times that pass meanwhile are not missed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum HoldReason {
     /// There is no collection. An empty cluster never becomes a backup: it could be one that has
     /// just lost everything.
+    #[display("there is no collection")]
     Empty,
     /// What was lost is not all back yet.
+    #[display("a restore is not finished")]
     Restoring,
     /// Somebody asked for no changes, or a configuration for no backups.
+    #[display("no backups are wanted")]
     Off,
 }
 
@@ -169,29 +165,37 @@ pub enum DueBackup {
 }
 
 /// Why no backup is due.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum NotDueReason {
     /// This scheduled time has its backup, or the plan for it.
+    #[display("this scheduled time has its backup")]
     Taken,
     /// The backup of this scheduled time was given up or deleted.
+    #[display("the backup of this scheduled time was given up")]
     GivenUp,
     /// This scheduled time has none, and began too long ago.
+    #[display("nobody began the backup of {scheduled_time} in time")]
     TooLate {
         /// When it began.
         scheduled_time: Utc,
     },
     /// The newest backup is later than this scheduled time: a clock was wrong, then or now.
+    #[display("the newest backup, {newest}, is later than this scheduled time")]
     Backwards {
         /// The newest backup.
         newest: BackupId,
     },
     /// The clock is known to be wrong.
+    #[display("the clock of this task is not synchronised")]
     Unsynchronised,
     /// Which backups there are could not be read; for people.
+    #[display("the backups in the store cannot be read: {_0}")]
     Unread(String),
     /// A backup is being made.
+    #[display("backup {_0} is being made")]
     UnderWay(BackupId),
     /// None is wanted.
+    #[display("{_0}")]
     Hold(HoldReason),
 }
 
@@ -331,38 +335,6 @@ impl BackupSchedule {
         }
         let ahead = day.max(self.interval.length().saturating_mul(2));
         (now.since(newest.time()) > ahead).then_some(ClockError::Ahead { newest, now })
-    }
-}
-
-impl fmt::Display for HoldReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Empty => "there is no collection",
-            Self::Restoring => "a restore is not finished",
-            Self::Off => "no backups are wanted",
-        })
-    }
-}
-
-impl fmt::Display for NotDueReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Taken => f.write_str("this scheduled time has its backup"),
-            Self::GivenUp => f.write_str("the backup of this scheduled time was given up"),
-            Self::TooLate { scheduled_time } => {
-                write!(f, "nobody began the backup of {scheduled_time} in time")
-            }
-            Self::Backwards { newest } => {
-                write!(
-                    f,
-                    "the newest backup, {newest}, is later than this scheduled time"
-                )
-            }
-            Self::Unsynchronised => f.write_str("the clock of this task is not synchronised"),
-            Self::Unread(why) => write!(f, "the backups in the store cannot be read: {why}"),
-            Self::UnderWay(backup) => write!(f, "backup {backup} is being made"),
-            Self::Hold(hold) => hold.fmt(f),
-        }
     }
 }
 

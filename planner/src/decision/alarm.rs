@@ -1,8 +1,8 @@
 //! The alarms that a decision can raise.
 
 use crate::alarms::AlarmName;
+use crate::decision::Fault;
 use crate::ids::{GenerationId, TaskId};
-use crate::membership::health::Fault;
 use crate::records::ClaimMode;
 use core::fmt;
 use core::time::Duration;

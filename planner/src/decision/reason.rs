@@ -4,6 +4,7 @@ use core::fmt;
 use core::net::IpAddr;
 use core::time::Duration;
 
+use crate::decision::Fault;
 use crate::ids::{GenerationId, TaskId};
 use crate::records::Grant;
 use crate::records::backup::ids::BackupId;
@@ -52,7 +53,7 @@ pub enum Reason {
     /// Our Qdrant has stopped.
     QdrantStopped,
     /// Qdrant answers and does not serve.
-    Unhealthy(crate::membership::health::Fault),
+    Unhealthy(Fault),
     /// Our Qdrant has stopped and its back-off is not over.
     Resting(String),
     /// A believed peer lets us in.

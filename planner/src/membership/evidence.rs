@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{GenerationId, TaskId};
 use crate::observation::{Dns, Observation, Probe, Store};
+use crate::obstacle::Obstacle;
 use crate::records::{
     CleanShutdown, ClusterIdentity, DataLabel, GrantKind, MemberRecord, NodeReport, NodeState,
 };
@@ -164,7 +165,11 @@ pub(crate) fn believed_peers<'a>(
 
 /// A believed member of our generation that leads, does not list our peer, and says that every
 /// shard has all its copies without us.
-pub fn complete_without_us(service: &str, seen: &Observation, label: &DataLabel) -> Option<IpAddr> {
+pub(crate) fn complete_without_us(
+    service: &str,
+    seen: &Observation,
+    label: &DataLabel,
+) -> Option<IpAddr> {
     let us = seen.disk.peer_id?;
     seen.peers.iter().find_map(|(address, probe)| match probe {
         Probe::Task {
@@ -207,7 +212,7 @@ pub(crate) fn generation_is_alive<'a>(
 
 /// A believed member of our generation that leads, and in whose key map the controller permits
 /// `task` to quarantine its data.
-pub fn quarantine_permitted_by(
+pub(crate) fn quarantine_permitted_by(
     service: &str,
     task: &TaskId,
     seen: &Observation,
@@ -238,7 +243,7 @@ pub fn quarantine_permitted_by(
 /// The highest generation among believed peers, or the contradiction between them.
 pub(crate) fn highest_generation<'a>(
     believed: &BTreeMap<IpAddr, (&'a NodeReport, &'a ClusterIdentity)>,
-) -> Result<Option<&'a ClusterIdentity>, String> {
+) -> Result<Option<&'a ClusterIdentity>, Obstacle> {
     let mut best: Option<&ClusterIdentity> = None;
     for (_, formed) in believed.values() {
         match best {
@@ -246,7 +251,8 @@ pub(crate) fn highest_generation<'a>(
                 return Err(format!(
                     "members of cluster {} and of cluster {} answer",
                     b.store_id, formed.store_id
-                ));
+                )
+                .into());
             }
             Some(b)
                 if b.generation.number == formed.generation.number
@@ -255,7 +261,8 @@ pub(crate) fn highest_generation<'a>(
                 return Err(format!(
                     "members of generation {} and of generation {} answer",
                     b.generation, formed.generation
-                ));
+                )
+                .into());
             }
             Some(b) if b.generation.number >= formed.generation.number => {}
             _ => best = Some(formed),

@@ -7,6 +7,7 @@ use crate::membership::fence::fence;
 use crate::membership::memory::TaskMemory;
 use crate::membership::quorum_recovery::rejoin;
 use crate::observation::{Child, Observation, Store};
+use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
@@ -41,7 +42,7 @@ pub(crate) fn superseded(
         if formed.generation.number > ours.number {
             return Some(match chain(store, formed, ours) {
                 Ok(()) => yield_to(settings, memory, seen, formed),
-                Err(what) => fence(seen, Alarm::BrokenChain(what)),
+                Err(what) => fence(seen, Alarm::BrokenChain(what.into())),
             });
         }
     }
@@ -74,7 +75,7 @@ pub(crate) fn superseded(
 }
 
 /// Does the formed generation follow from ours, claim by claim?
-fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result<(), String> {
+fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result<(), Obstacle> {
     let mut at = formed.previous.as_ref();
     let mut above = formed.generation.number;
     while let Some(id) = at {
@@ -83,7 +84,7 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
         }
         // Only ever downwards: records that name each other would be followed for ever.
         if id.number <= ours.number || id.number >= above {
-            return Err(format!("{} follows {id}, not {ours}", formed.generation));
+            return Err(format!("{} follows {id}, not {ours}", formed.generation).into());
         }
         above = id.number;
         at = match store
@@ -92,10 +93,10 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
             .and_then(|generation| generation.formed(id.number))
         {
             Some(earlier) if earlier.generation == *id => earlier.previous.as_ref(),
-            _ => return Err(format!("the record of generation {id} is missing")),
+            _ => return Err(format!("the record of generation {id} is missing").into()),
         };
     }
-    Err(format!("{} follows nothing, not {ours}", formed.generation))
+    Err(format!("{} follows nothing, not {ours}", formed.generation).into())
 }
 
 /// Stop, then yield for the newer generation: rejoin into it with the data when it counts on that;

@@ -4,7 +4,6 @@
 //! as a source or as a reason to drop another. The remedies destroy nothing: a rebuild only asks
 //! the controller for the permission to quarantine.
 
-use core::fmt;
 use core::time::Duration;
 
 use crate::decision::{Action, Alarm, Decision, NotReady, Phase, Reason};
@@ -15,6 +14,8 @@ use crate::observation::{Child, Observation, Qdrant};
 use crate::observed::Observed;
 use crate::records::{Layout, NodeReport, NodeState, Stage};
 use crate::settings::Settings;
+
+pub use crate::decision::Fault;
 
 /// A busy Qdrant can take this long for one Raft entry, however short the dead timeout is.
 const SHORTEST_STALL: Duration = Duration::from_secs(10);
@@ -36,17 +37,6 @@ pub struct Inspection {
     pub recovery_mode: bool,
     /// Its view of the replica states, once that has been read.
     pub layout: Option<Layout>,
-}
-
-/// Why a Qdrant that answers does not serve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// It runs in recovery mode.
-    RecoveryMode,
-    /// It does not apply the Raft entries after this one.
-    Stalled(u64),
-    /// Its view of the replica states is not that of the majority.
-    LayoutDiffers,
 }
 
 /// What this task remembers about the health of its Qdrant.
@@ -268,16 +258,4 @@ fn other_members<'a>(settings: &Settings, seen: &'a Observation) -> Vec<&'a Node
         .filter(|report| report.service == settings.service && report.state == NodeState::Member)
         .filter(|report| report.generation.as_ref() == generation && !report.peers.is_empty())
         .collect()
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::RecoveryMode => f.write_str("it runs in recovery mode and has loaded no shard"),
-            Self::Stalled(entry) => write!(f, "it has stopped applying Raft entries at {entry}"),
-            Self::LayoutDiffers => {
-                f.write_str("it lists other replica states than the majority of the nodes")
-            }
-        }
-    }
 }

@@ -111,7 +111,7 @@ pub(crate) fn may_found(
     let addresses = memory
         .dns
         .settled(settings, &seen.dns)
-        .map_err(|why| ClaimRefusal::not_yet(Reason::DnsNotSettled(why)))?;
+        .map_err(|why| ClaimRefusal::not_yet(Reason::DnsNotSettled(why.into())))?;
     match previous {
         None => {
             if !store.own_heartbeat_seen {

@@ -12,6 +12,7 @@ use crate::membership::quorum_recovery::{claim, may_claim, survivors};
 use crate::membership::{clean_shutdown, evidence, fencing, quarantine, suspension};
 use crate::observation::{Child, Observation, Probe, Qdrant};
 use crate::observed::Observed;
+use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
@@ -107,9 +108,10 @@ fn go_on(
             let generation = survivors::generation_to_rejoin(settings, seen, label)
                 .map_or(&label.generation, |formed| &formed.generation)
                 .clone();
-            decision
-                .alarms
-                .push(Alarm::SurvivorsWait { generation, why });
+            decision.alarms.push(Alarm::SurvivorsWait {
+                generation,
+                why: why.into(),
+            });
         }
         // Said by `commits::report_doubt`.
         Err(_) => {}
@@ -207,14 +209,14 @@ fn dns_is_witness(
     settings: &Settings,
     memory: &TaskMemory,
     seen: &Observation,
-) -> Result<(), String> {
+) -> Result<(), Obstacle> {
     let listed = memory.dns.settled(settings, &seen.dns)?;
     let unheard = listed
         .iter()
         .filter(|address| **address != settings.address)
         .find(|address| !matches!(seen.peers.get(*address), Some(Probe::Task { .. })));
     match unheard {
-        Some(address) => Err(format!("and DNS lists {address}, which does not answer")),
+        Some(address) => Err(format!("and DNS lists {address}, which does not answer").into()),
         None => Ok(()),
     }
 }

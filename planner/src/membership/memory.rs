@@ -14,6 +14,7 @@ use crate::membership::quorum_recovery::missing_peers;
 use crate::membership::silence::SilenceEvidence;
 use crate::observation::{Child, Dns, Observation, Probe, Store};
 use crate::observed::Observed;
+use crate::obstacle::Obstacle;
 use crate::settings::{DNS_ANSWERS, DNS_LIMIT, Settings};
 
 pub use crate::membership::silence::Silence;
@@ -35,7 +36,7 @@ pub struct TaskMemory {
     /// How long our own consensus has not committed.
     pub no_commit: Duration,
     /// How often consensus has ended in our Qdrant without a calm time between.
-    pub consensus_stops: u8,
+    pub(crate) consensus_stops: u8,
     /// How long our consensus has gone on since it last ended or lost its leader.
     pub calm: Duration,
     /// Why the peer of this disk must not run again; kept until the disk is freed.
@@ -43,9 +44,9 @@ pub struct TaskMemory {
     /// How long our claim has stood without our being able to form it.
     pub holding: Duration,
     /// A claim of ours came to nothing here: others go first. Kept until we belong to a cluster.
-    pub gave_up: Option<FailedClaim>,
+    pub(crate) gave_up: Option<FailedClaim>,
     /// How long this task has not been a member that works.
-    pub adrift: Duration,
+    pub(crate) adrift: Duration,
     /// How long a majority has not listed our peer.
     pub unlisted: Duration,
     /// The others have listed our peer before.
@@ -58,7 +59,7 @@ pub struct TaskMemory {
     /// Our data was found to be the cluster's since this process began, or last slept.
     pub verified: bool,
     /// Our data was to be quarantined because the cluster needs nothing of it.
-    pub gave_up_data: bool,
+    pub(crate) gave_up_data: bool,
     /// Readiness was given; it stays as long as the data does.
     pub ready: bool,
     /// Nothing is here that anybody could miss: this task begins anew, and is ready when it is
@@ -276,17 +277,18 @@ impl DnsMemory {
     }
 
     /// The addresses that founding must ask, or why DNS is not enough yet.
-    pub fn settled(&self, settings: &Settings, now: &Dns) -> Result<BTreeSet<IpAddr>, String> {
+    pub fn settled(&self, settings: &Settings, now: &Dns) -> Result<BTreeSet<IpAddr>, Obstacle> {
         match now {
             Dns::NotConfigured => return Ok(BTreeSet::new()),
-            Dns::Failed(why) => return Err(why.clone()),
+            Dns::Failed(why) => return Err(why.clone().into()),
             Dns::Arrived(_) => {}
         }
         if self.answers.len() < DNS_ANSWERS {
             return Err(format!(
                 "{} of {DNS_ANSWERS} answers have arrived",
                 self.answers.len()
-            ));
+            )
+            .into());
         }
         let whole_and_lists_us = self
             .answers
@@ -300,7 +302,8 @@ impl DnsMemory {
                 "no complete answer lists our own address; unchanged for {:.1} of {} s",
                 self.stable.as_secs_f64(),
                 settings.dns_settle.as_secs_f64()
-            ));
+            )
+            .into());
         }
         Ok(self.listed.keys().copied().collect())
     }
@@ -333,7 +336,7 @@ impl ClaimWatch {
     }
 
     /// The claim has shown no life for the claim time-out.
-    pub fn expired(&self, settings: &Settings) -> bool {
+    pub(crate) fn expired(&self, settings: &Settings) -> bool {
         self.watched.is_some() && self.unmoved >= settings.claim_timeout
     }
 }

@@ -16,7 +16,7 @@ pub mod mixed_tls;
 pub(crate) mod newcomer;
 pub(crate) mod own_removal;
 pub(crate) mod quarantine;
-pub mod quorum_recovery;
+pub(crate) mod quorum_recovery;
 pub(crate) mod readiness;
 mod silence;
 pub mod stale_records;

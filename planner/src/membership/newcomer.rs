@@ -45,7 +45,7 @@ pub(crate) fn join_target<'a>(
     let best = match evidence::highest_generation(&believed) {
         Ok(Some(best)) => best,
         Ok(None) => return JoinTarget::Nobody,
-        Err(what) => return JoinTarget::Conflict(Alarm::Contradiction(what)),
+        Err(what) => return JoinTarget::Conflict(Alarm::Contradiction(what.into())),
     };
     if let Observed::Known(store) = &seen.store
         && may_found::foreign_store(settings, store).is_none()

@@ -7,6 +7,7 @@ use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::membership::evidence;
 use crate::observation::Observation;
 use crate::observed::Observed;
+use crate::obstacle::Obstacle;
 use crate::settings::Settings;
 
 /// Adds `step` to a count and stops at `limit`, so that equal situations stay equal.
@@ -49,9 +50,9 @@ pub(crate) struct SilenceEvidence {
 
 impl SilenceEvidence {
     /// R7: everybody in the store and in DNS who does not yield.
-    pub(crate) fn of_total_loss(settings: &Settings, seen: &Observation) -> Result<Self, String> {
+    pub(crate) fn of_total_loss(settings: &Settings, seen: &Observation) -> Result<Self, Obstacle> {
         let Observed::Known(store) = &seen.store else {
-            return Err("the store cannot be read".to_owned());
+            return Err("the store cannot be read".into());
         };
         let generation = store.formed().map(|formed| formed.generation.clone());
         let heartbeats = store
@@ -77,12 +78,12 @@ impl Silence {
         &mut self,
         settings: &Settings,
         step: Option<Duration>,
-        watched: Result<SilenceEvidence, String>,
+        watched: Result<SilenceEvidence, Obstacle>,
     ) {
         let watched = match watched {
             Ok(watched) => watched,
             Err(why) => {
-                self.reset(&why);
+                self.reset(&String::from(why));
                 return;
             }
         };

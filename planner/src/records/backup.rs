@@ -11,6 +11,7 @@ pub mod layout;
 pub mod missing;
 pub mod read;
 pub mod refusal;
+pub mod samples;
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::backup::verify::samples::Samples;
 use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::ids::{BackupId, CollectionIndex, Sha256};
 use crate::records::backup::missing::Missing;
+use crate::records::backup::samples::Samples;
 use crate::time::Utc;
 
 /// The format of records, where nothing else is said.

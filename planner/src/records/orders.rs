@@ -3,8 +3,7 @@
 //! The key map has no compare-and-set, so a controller that is deposed just then can overwrite its
 //! successor's record. That costs a round: no permission destroys anything by itself.
 
-use core::fmt;
-
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{PeerId, TaskId};
@@ -33,15 +32,20 @@ pub struct Grant {
 }
 
 /// What a task may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum GrantKind {
     /// Join Raft.
+    #[display("join")]
     Join,
     /// Be ready for the load balancer.
+    #[display("serve")]
     Serve,
     /// Quarantine its data and begin anew, because its Qdrant cannot run with it.
     #[serde(rename = "set_aside")]
+    #[display("quarantine its data")]
     Quarantine,
 }
 
@@ -60,33 +64,18 @@ pub struct DrainOrder {
 }
 
 /// Why a task is being emptied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainReason {
     /// There are more tasks than wanted.
+    #[display("there are more tasks than wanted")]
     Surplus,
     /// It belongs to an earlier deployment, and there is one more task than wanted.
+    #[display("a newer deployment replaces it")]
     Revision,
     /// ECS says that protected tasks block its deployment, and nothing newer is here.
+    #[display("protected tasks block the deployment")]
     Blocked,
-}
-
-impl fmt::Display for GrantKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Join => "join",
-            Self::Serve => "serve",
-            Self::Quarantine => "quarantine its data",
-        })
-    }
-}
-
-impl fmt::Display for DrainReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Surplus => "there are more tasks than wanted",
-            Self::Revision => "a newer deployment replaces it",
-            Self::Blocked => "protected tasks block the deployment",
-        })
-    }
 }

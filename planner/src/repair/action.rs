@@ -4,6 +4,8 @@ use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use derive_more::Display;
+
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::{DrainOrder, DrainReason, Grant};
@@ -245,20 +247,6 @@ impl RepairAction {
                 | Self::EndDrain(_)
         )
     }
-
-    /// Whether it takes something away that only a copy elsewhere can bring back.
-    pub fn is_destructive(&self) -> bool {
-        matches!(
-            self,
-            Self::DropReplica { .. }
-                | Self::RemovePeer { .. }
-                | Self::RemoveLostPeer { .. }
-                | Self::RemoveLearner { .. }
-                | Self::ForgetUnlisted { .. }
-                | Self::RemoveStoppingPeer { .. }
-                | Self::MoveReplica { .. }
-        )
-    }
 }
 
 impl fmt::Display for RepairAction {
@@ -392,4 +380,14 @@ impl fmt::Display for Purpose {
             }
         }
     }
+}
+
+/// An action and what it is for.
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
+#[display("{action} ({purpose})")]
+pub struct PlannedAction {
+    /// What to do.
+    pub action: RepairAction,
+    /// What for.
+    pub purpose: Purpose,
 }

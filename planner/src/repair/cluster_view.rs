@@ -9,10 +9,8 @@ use crate::names::{CollectionName, ShardId, ShardRef, Zone};
 use crate::observed::Observed;
 use crate::records::{ControllerOrders, NodeDetails, NodeState, Protection};
 use crate::repair::action::RepairAction;
-use crate::repair::extra_copies::ExtraCopies;
 use crate::repair::liveness::Liveness;
-use crate::repair::missing_writes::MissingData;
-use crate::repair::placement::needed;
+use crate::repair::missing_writes::{ComparedCopies, MissingData};
 
 /// The whole cluster as one round saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +71,7 @@ pub struct ServiceView {
 
 impl ServiceView {
     /// Whether the primary deployment replaces this task; `None` while a revision is unknown.
-    pub fn is_outdated(&self, task: &NodeDetails) -> Option<bool> {
+    pub(crate) fn is_outdated(&self, task: &NodeDetails) -> Option<bool> {
         let other_revision = task.revision.as_ref()? != self.wanted_revision.as_ref()?;
         let own = task
             .wanted
@@ -217,7 +215,7 @@ impl Copy {
 impl Shard {
     /// Whether the copy on this peer lacks something, and an Active one that lacks nothing is on
     /// another that is not dead: whatever is taken from it, or left to it alone, loses that.
-    pub fn is_outdone(&self, view: &ClusterView, peer: PeerId) -> bool {
+    pub(crate) fn is_outdone(&self, view: &ClusterView, peer: PeerId) -> bool {
         let complete = |copy: &Copy| copy.lacks.is_none();
         let lacks = self.copies.get(&peer).is_some_and(|copy| !complete(copy));
         let mut others = self.copies.iter().filter(|(other, _)| **other != peer);
@@ -345,7 +343,7 @@ impl ClusterView {
     }
 
     /// The living peer of this task.
-    pub fn peer_of(&self, task: &TaskId) -> Option<(PeerId, &Peer)> {
+    pub(crate) fn peer_of(&self, task: &TaskId) -> Option<(PeerId, &Peer)> {
         let mut peers = self.peers.iter();
         let peer =
             peers.find(|(_, p)| p.liveness == Liveness::Alive && p.task.as_ref() == Some(task))?;
@@ -371,7 +369,7 @@ impl ClusterView {
     }
 
     /// Tasks that may get traffic, peers or not.
-    pub fn ready_tasks(&self) -> usize {
+    pub(crate) fn ready_tasks(&self) -> usize {
         let peers = self
             .peers
             .values()
@@ -403,7 +401,7 @@ pub type Unread<'a> = (Option<&'a CollectionName>, &'a str);
 impl Peer {
     /// It lives, votes, and was neither told to leave nor is being stopped: it counts, and may be
     /// given copies.
-    pub fn stays(&self) -> bool {
+    pub(crate) fn stays(&self) -> bool {
         self.liveness == Liveness::Alive && self.voter && !self.leaving && !self.details.ending
     }
 
@@ -413,12 +411,63 @@ impl Peer {
     }
 
     /// ECS has confirmed that it does not stop its task.
-    pub fn is_protected(&self) -> bool {
+    pub(crate) fn is_protected(&self) -> bool {
         self.details.protection == Some(Protection::Held)
     }
 
     /// It lives and is being stopped.
     pub fn ends(&self) -> bool {
         self.liveness == Liveness::Alive && self.details.ending
+    }
+}
+
+/// The bytes that a copy of this shard needs: unpacking takes its size once more for a while.
+pub(crate) fn needed(shard: &Shard) -> u64 {
+    let bytes = shard.copies.values().filter_map(|copy| copy.bytes).max();
+    bytes.unwrap_or(0).saturating_mul(2)
+}
+
+/// So many comparisons in a row must find that the copies agree.
+const AGREE: usize = 2;
+
+/// The shards of which we made copies too many.
+pub type ExtraCopies = BTreeMap<ShardRef, ExtraCopyCount>;
+
+/// What is known of the copies of such a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExtraCopyCount {
+    /// How many we made too many.
+    pub copies: usize,
+    /// The holders that were compared and agreed, …
+    holders: BTreeSet<PeerId>,
+    /// … and how often in a row, with nothing amiss between.
+    agreed: usize,
+}
+
+impl ExtraCopyCount {
+    /// So many too many, of which nothing else is known.
+    pub fn of(copies: usize) -> Self {
+        Self {
+            copies,
+            ..Self::default()
+        }
+    }
+
+    /// Whether all copies that are there now were compared, and agree.
+    pub fn agree(&self, there: &Shard) -> bool {
+        self.agreed >= AGREE && self.holders.iter().eq(there.copies.keys())
+    }
+
+    /// Takes in how the shard is, and what a comparison found, if there was one.
+    pub(super) fn compare(&mut self, complete: bool, found: Option<&ComparedCopies>) {
+        let agree = |found: &ComparedCopies| found.values().all(Option::is_none);
+        let again = |found: &ComparedCopies| agree(found) && self.holders.iter().eq(found.keys());
+        if !complete || !found.is_none_or(again) {
+            self.agreed = 0;
+        }
+        if let Some(found) = found.filter(|found| complete && agree(found)) {
+            self.holders = found.keys().copied().collect();
+            self.agreed += 1;
+        }
     }
 }

@@ -3,9 +3,10 @@
 //! One reason for waiting follows another (refused, tried, resting), so what counts is what is
 //! waited for, not why. The reasons stand in the plan.
 
-use core::fmt;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
+
+use derive_more::Display;
 
 use crate::alarms::AlarmName;
 use crate::ids::PeerId;
@@ -22,23 +23,31 @@ use crate::repair::waiting::Waiting;
 const FAILURES: u32 = 6;
 
 /// What the controller does not come on with.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConcernSubject {
     /// The copies of a shard.
+    #[display("the copies of {_0}")]
     Shard(ShardRef),
     /// A peer that neither serves nor can be removed.
+    #[display("peer {_0}")]
     Peer(PeerId),
     /// A collection that cannot be read or changed.
+    #[display("collection {_0}")]
     Collection(CollectionName),
     /// The list of collections.
+    #[display("the list of collections")]
     Collections,
     /// A task that ECS, or its revision, wants gone.
+    #[display("a task that is to go")]
     Deployment,
     /// Tasks that are to be ready for the first time.
+    #[display("tasks that are to be ready")]
     Readiness,
     /// Permissions.
+    #[display("permissions")]
     Orders,
     /// A transfer.
+    #[display("the transfer of {shard} from peer {from} to {to}")]
     Transfer {
         /// The shard.
         shard: ShardRef,
@@ -50,20 +59,32 @@ pub enum ConcernSubject {
 }
 
 /// What a person must look at. Equal ones have equal texts, so that each is said once.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Concern {
     /// The controller cannot look at the cluster, so nothing at all is done.
+    #[display(
+        "the controller cannot look at the cluster, so nothing is repaired and nobody joins: `entrypoint plan` says why"
+    )]
     Blind,
     /// The shard's loss is on record: its data comes back by a restore only.
+    #[display("every copy of {_0} is lost: restore its collection, or delete it")]
     Lost(ShardRef),
     /// No living peer has an Active copy of the shard.
+    #[display("no peer that answers has an Active copy of {_0}: look at the tasks that held one")]
     Dark(ShardRef),
     /// The address of a dead peer with last copies is another task's now, which cannot join for
     /// that.
+    #[display(
+        "peer {_0} is dead with the only copy of a shard, and the task that has its address now cannot join while that copy is waited for (ENTRYPOINT_LOST_COPY_TIMEOUT): end that task for one with another address"
+    )]
     Occupied(PeerId),
     /// The controller has been waiting for this for long.
+    #[display("repair of {_0} is stuck: `entrypoint plan` says why")]
     Stuck(ConcernSubject),
     /// What the controller asks of Qdrant for this fails again and again.
+    #[display(
+        "what the controller does about {_0} fails again and again: see its log for heal.failed"
+    )]
     Fails(ConcernSubject),
 }
 
@@ -279,53 +300,6 @@ impl Concern {
             Self::Occupied(_) => AlarmName::AddressOccupied,
             Self::Stuck(_) => AlarmName::RepairStuck,
             Self::Fails(_) => AlarmName::RepairFails,
-        }
-    }
-}
-
-impl fmt::Display for Concern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Blind => f.write_str(
-                "the controller cannot look at the cluster, so nothing is repaired and nobody joins: `entrypoint plan` says why"
-            ),
-            Self::Lost(shard) => write!(
-                f,
-                "every copy of {shard} is lost: restore its collection, or delete it"
-            ),
-            Self::Dark(shard) => write!(
-                f,
-                "no peer that answers has an Active copy of {shard}: look at the tasks that held one"
-            ),
-            Self::Occupied(peer) => write!(
-                f,
-                "peer {peer} is dead with the only copy of a shard, and the task that has its address now cannot join while that copy is waited for (ENTRYPOINT_LOST_COPY_TIMEOUT): end that task for one with another address"
-            ),
-            Self::Fails(subject) => write!(
-                f,
-                "what the controller does about {subject} fails again and again: see its log for heal.failed"
-            ),
-            Self::Stuck(subject) => write!(
-                f,
-                "repair of {subject} is stuck: `entrypoint plan` says why"
-            ),
-        }
-    }
-}
-
-impl fmt::Display for ConcernSubject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Shard(shard) => write!(f, "the copies of {shard}"),
-            Self::Peer(peer) => write!(f, "peer {peer}"),
-            Self::Collection(name) => write!(f, "collection {name}"),
-            Self::Collections => f.write_str("the list of collections"),
-            Self::Deployment => f.write_str("a task that is to go"),
-            Self::Readiness => f.write_str("tasks that are to be ready"),
-            Self::Orders => f.write_str("permissions"),
-            Self::Transfer { shard, from, to } => {
-                write!(f, "the transfer of {shard} from peer {from} to {to}")
-            }
         }
     }
 }

@@ -7,6 +7,8 @@
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 
+use derive_more::Display;
+
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::missing_writes::{self, Ticks};
@@ -33,7 +35,8 @@ pub enum DivergenceState {
 }
 
 /// A change of a shard's state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
+#[display("shard {shard}: {difference}")]
 pub struct Change {
     /// The shard.
     pub shard: ShardRef,
@@ -124,12 +127,6 @@ impl Divergence {
         let of = move |(_, watched): &(&ShardRef, &Watched)| watched.verdict == verdict;
         let all = self.shards.iter().filter(of);
         all.map(|(shard, watched)| (shard, &watched.differing))
-    }
-}
-
-impl fmt::Display for Change {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "shard {}: {}", self.shard, self.difference)
     }
 }
 

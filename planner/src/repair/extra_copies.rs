@@ -6,59 +6,15 @@
 //! is counted how many we made too many, and no more than these are ever dropped. None goes before all
 //! copies of the shard were compared and agree: what came back may lack what was written meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
-use crate::repair::cluster_view::{ClusterView, Peer, Shard};
+use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::missing_writes::ComparedCopies;
 use crate::repair::shard_health::{ShardHealth, wanted_copies};
 
-/// So many comparisons in a row must find that the copies agree.
-const AGREE: usize = 2;
-
-/// The shards of which we made copies too many.
-pub type ExtraCopies = BTreeMap<ShardRef, ExtraCopyCount>;
-
-/// What is known of the copies of such a shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ExtraCopyCount {
-    /// How many we made too many.
-    pub copies: usize,
-    /// The holders that were compared and agreed, …
-    holders: BTreeSet<PeerId>,
-    /// … and how often in a row, with nothing amiss between.
-    agreed: usize,
-}
-
-impl ExtraCopyCount {
-    /// So many too many, of which nothing else is known.
-    pub fn of(copies: usize) -> Self {
-        Self {
-            copies,
-            ..Self::default()
-        }
-    }
-
-    /// Whether all copies that are there now were compared, and agree.
-    pub fn agree(&self, there: &Shard) -> bool {
-        self.agreed >= AGREE && self.holders.iter().eq(there.copies.keys())
-    }
-
-    /// Takes in how the shard is, and what a comparison found, if there was one.
-    fn compare(&mut self, complete: bool, found: Option<&ComparedCopies>) {
-        let agree = |found: &ComparedCopies| found.values().all(Option::is_none);
-        let again = |found: &ComparedCopies| agree(found) && self.holders.iter().eq(found.keys());
-        if !complete || !found.is_none_or(again) {
-            self.agreed = 0;
-        }
-        if let Some(found) = found.filter(|found| complete && agree(found)) {
-            self.holders = found.keys().copied().collect();
-            self.agreed += 1;
-        }
-    }
-}
+pub use crate::repair::cluster_view::{ExtraCopies, ExtraCopyCount};
 
 /// Qdrant was asked for this, upon this view.
 pub fn begun(extra: &mut ExtraCopies, view: &ClusterView, action: &RepairAction) {

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
-use crate::repair::cluster_view::{ClusterView, Disk};
-use crate::repair::placement::needed;
+use crate::repair::cluster_view::{ClusterView, Disk, needed};
 
 /// A peer that may be given copies, and what it carries.
 #[derive(Clone, Copy, Debug)]

@@ -6,6 +6,8 @@ use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use derive_more::Display;
+
 use crate::ids::PeerId;
 
 /// What is known of a peer's life.
@@ -44,59 +46,40 @@ impl Liveness {
 }
 
 /// A second witness of a peer's end, read in this round. The silence itself is the first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DeathWitness {
     /// Its task's heartbeat in the store has stopped.
+    #[display("its heartbeat has stopped")]
     HeartbeatStopped,
     /// DNS lists its address no more.
+    #[display("DNS lists it no more")]
     NotInDns,
     /// Its address is another task's now.
+    #[display("its address is another task's now")]
     AddressTaken,
 }
 
 /// Why a silent peer is not called dead.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum UnsureReason {
     /// It has not been silent for long enough.
+    #[display("not silent for long enough")]
     TooSoon,
     /// We could not ask: our own trouble.
+    #[display("it could not be asked: {_0}")]
     CouldNotAsk(String),
     /// Somebody answers at its address whom we cannot read.
+    #[display("somebody answers at its address whom we cannot read: {_0}")]
     Unreadable(String),
     /// Its task's heartbeat in the store has moved lately.
+    #[display("it heartbeats in the store")]
     HeartbeatMoves,
     /// Another member says that it answers.
+    #[display("peer {_0} hears it")]
     HeardBy(PeerId),
     /// Nobody else says anything.
+    #[display("no second witness says that it is dead")]
     NoWitness,
-}
-
-impl fmt::Display for DeathWitness {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::HeartbeatStopped => "its heartbeat has stopped",
-            Self::NotInDns => "DNS lists it no more",
-            Self::AddressTaken => "its address is another task's now",
-        })
-    }
-}
-
-impl fmt::Display for UnsureReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooSoon => f.write_str("not silent for long enough"),
-            Self::CouldNotAsk(why) => write!(f, "it could not be asked: {why}"),
-            Self::Unreadable(why) => {
-                write!(
-                    f,
-                    "somebody answers at its address whom we cannot read: {why}"
-                )
-            }
-            Self::HeartbeatMoves => f.write_str("it heartbeats in the store"),
-            Self::HeardBy(peer) => write!(f, "peer {peer} hears it"),
-            Self::NoWitness => f.write_str("no second witness says that it is dead"),
-        }
-    }
 }
 
 impl fmt::Display for Liveness {

@@ -23,31 +23,31 @@ use crate::repair::transfer_method::is_too_new;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Measure {
     /// An order to empty a task that has no ground any more.
-    pub baseless: u64,
+    baseless: u64,
     /// Tasks that are one too many, or block a deployment, and were not told to leave.
-    pub to_go: u64,
+    to_go: u64,
     /// Tasks that wait to be admitted and have no permission.
     pub outside: u64,
     /// Members that wait to be ready and have no permission.
     pub unready: u64,
     /// Permissions that are out.
-    pub grants: u64,
+    grants: u64,
     /// What the factors of collections are short of the wanted one.
     pub factors: u64,
     /// Transfers that come to no end.
-    pub doomed: u64,
+    doomed: u64,
     /// Transfers that bring files to an older Qdrant.
-    pub too_new: u64,
+    too_new: u64,
     /// Lost shards that are not on record.
-    pub unrecorded: u64,
+    unrecorded: u64,
     /// Copies listed on dead peers.
-    pub dead_copies: u64,
+    dead_copies: u64,
     /// Copies listed on peers that are not in the address book.
     pub unlisted: u64,
     /// dead peers.
     pub dead: u64,
     /// Copies on peers whose tasks are being stopped.
-    pub ending_copies: u64,
+    ending_copies: u64,
     /// Peers whose tasks are being stopped.
     pub ending: u64,
     /// Shards with one living copy that should have more.
@@ -61,21 +61,21 @@ pub struct Measure {
     /// Copies that are known to lack what others have.
     pub incomplete: u64,
     /// Tasks that were drained and hold copies.
-    pub exposed: u64,
+    exposed: u64,
     /// Tasks that are being emptied and were not drained.
-    pub unreleased: u64,
+    unreleased: u64,
     /// Copies on peers that were told to leave.
-    pub leaving_copies: u64,
+    leaving_copies: u64,
     /// Peers that were told to leave.
     pub leaving: u64,
     /// Sum over shards and zones of squared copies.
-    pub crowding: u64,
+    crowding: u64,
     /// Sum over collections and peers of squared copies.
-    pub uneven_collections: u64,
+    uneven_collections: u64,
     /// Sum over peers of squared copies.
-    pub uneven_counts: u64,
+    uneven_counts: u64,
     /// Sum over peers of squared bytes.
-    pub uneven_bytes: u128,
+    uneven_bytes: u128,
 }
 
 /// Measures a view.

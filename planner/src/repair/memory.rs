@@ -261,7 +261,7 @@ impl ControllerMemory {
     }
 
     /// The actions that failed so often in a row, or more often.
-    pub fn failing(&self, often: u32) -> impl Iterator<Item = &RepairAction> {
+    pub(crate) fn failing(&self, often: u32) -> impl Iterator<Item = &RepairAction> {
         let all = self.failures.iter();
         all.filter(move |(_, failures)| failures.count >= often)
             .map(|(action, _)| action)
@@ -293,7 +293,7 @@ impl ControllerMemory {
 
     /// Whether this peer takes part in a transfer that has been under way for so long that copies which
     /// wait for the peer go elsewhere: for as long as they would wait for a replacement task.
-    pub fn is_slow(&self, settings: &ControllerSettings, peer: PeerId) -> bool {
+    pub(crate) fn is_slow(&self, settings: &ControllerSettings, peer: PeerId) -> bool {
         let mut transfers = self.transfers.iter();
         transfers.any(|((_, from, to), age)| {
             (*from == peer || *to == peer) && *age >= settings.replacement_wait
@@ -307,24 +307,24 @@ impl ControllerMemory {
     }
 
     /// How long the permission that is out has been, and how long its task has not been seen.
-    pub fn grant(&self) -> (Duration, Duration) {
+    pub(crate) fn grant(&self) -> (Duration, Duration) {
         let granted = self.granted.as_ref();
         granted.map_or_else(Default::default, |granted| (granted.age, granted.unseen))
     }
 
     /// How long the order to leave has stood as it is, and how long its task has not been seen.
-    pub fn leaving(&self) -> (Duration, Duration) {
+    pub(crate) fn leaving(&self) -> (Duration, Duration) {
         let leaving = self.leaving.as_ref();
         leaving.map_or_else(Default::default, |(_, age, unseen)| (*age, *unseen))
     }
 
     /// The tasks that ECS did not stop after their drain, the latest last, since there are too many tasks.
-    pub fn kept_by_ecs(&self) -> &[TaskId] {
+    pub(crate) fn kept_by_ecs(&self) -> &[TaskId] {
         &self.kept_by_ecs
     }
 
     /// For how long copies have been missing and nothing was under way for them.
-    pub fn wedged(&self) -> Duration {
+    pub(crate) fn wedged(&self) -> Duration {
         self.wedged
     }
 
@@ -344,7 +344,7 @@ impl ControllerMemory {
     }
 
     /// For how long in all somebody has not answered.
-    pub fn away(&self) -> Duration {
+    pub(crate) fn away(&self) -> Duration {
         self.away
     }
 

@@ -42,7 +42,7 @@ pub type ComparedCopies = BTreeMap<PeerId, Option<MissingData>>;
 
 impl MissingData {
     /// It is known well enough to make the copy anew.
-    pub fn is_proven(self) -> bool {
+    pub(crate) fn is_proven(self) -> bool {
         self != Self::Unclear
     }
 }

@@ -53,5 +53,6 @@ mod shard_health;
 mod steps;
 mod transfer_limits;
 
+pub use action::PlannedAction;
 pub use hung_task::{hung_task, may_be_unready};
-pub use plan::{PlannedAction, RepairPlan, plan_permissions, plan_repairs};
+pub use plan::{RepairPlan, plan_permissions, plan_repairs};

@@ -9,7 +9,7 @@ use core::cmp::Reverse;
 
 use crate::ids::PeerId;
 use crate::names::CollectionName;
-use crate::repair::cluster_view::{ClusterView, Disk, Shard};
+use crate::repair::cluster_view::{ClusterView, Disk, Shard, needed};
 use crate::repair::facts::{ClusterCounts, PeerLoad};
 use crate::repair::shard_health::crowd;
 
@@ -91,10 +91,4 @@ pub(crate) fn sources(
 /// stand in the way of a copy that is missing.
 pub(crate) fn has_room_for(disk: Option<Disk>, shard: &Shard) -> bool {
     disk.is_none_or(|disk| disk.free >= disk.reserve.saturating_add(needed(shard)))
-}
-
-/// The bytes that a copy of this shard needs: unpacking takes its size once more for a while.
-pub(crate) fn needed(shard: &Shard) -> u64 {
-    let bytes = shard.copies.values().filter_map(|copy| copy.bytes).max();
-    bytes.unwrap_or(0).saturating_mul(2)
 }

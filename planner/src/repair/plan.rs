@@ -34,7 +34,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::PlannedAction;
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::facts::ClusterCounts;
 use crate::repair::guard::{self, Refusal};
@@ -56,15 +56,6 @@ pub struct RepairPlan {
     pub waiting_on: Vec<Waiting>,
     /// The state of the cluster in figures.
     pub report: ClusterReport,
-}
-
-/// An action and what it is for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlannedAction {
-    /// What to do.
-    pub action: RepairAction,
-    /// What for.
-    pub purpose: Purpose,
 }
 
 /// Decides what to do now. Equal arguments give equal plans.
@@ -128,10 +119,4 @@ fn planned(
         }
     }
     plan
-}
-
-impl core::fmt::Display for PlannedAction {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        write!(f, "{} ({})", self.action, self.purpose)
-    }
 }

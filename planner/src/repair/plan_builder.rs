@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
-use crate::repair::action::{Purpose, RepairAction};
+use crate::repair::action::{PlannedAction, Purpose, RepairAction};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::facts::ClusterCounts;
 use crate::repair::guard::{self, Refusal};
 use crate::repair::memory::ControllerMemory;
-use crate::repair::plan::PlannedAction;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::transfer_limits::may_transfer;
 use crate::repair::waiting::Waiting;

@@ -7,8 +7,9 @@
 
 pub mod of_several;
 
-use core::fmt;
 use core::time::Duration;
+
+use derive_more::Display;
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
@@ -48,25 +49,34 @@ pub enum FinalBackupWay {
 }
 
 /// Why no final backup is made.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum NoFinalBackup {
     /// The others go on, or no peer runs here: there is nothing that would end with this task.
+    #[display("nothing ends with this task")]
     NotTheEnd,
     /// Our Qdrant does not run, and nobody else has what is on its disk.
+    #[display("Qdrant does not run: what was written since the newest backup ends with this disk")]
     NotRunning,
     /// No backups are made.
+    #[display("ENTRYPOINT_BACKUP_INTERVAL is off")]
     Off,
     /// The controller is paused, or only plans.
+    #[display("the controller is paused, or only plans")]
     Held,
     /// A restore into this generation has not been seen finished.
+    #[display("a restore is not finished: its backup is the newest")]
     Restoring,
     /// Our Qdrant does not say what is here; for people.
+    #[display("Qdrant does not say what is here: {_0}")]
     Unread(String),
     /// There is no collection.
+    #[display("there is no collection")]
     Empty,
     /// A copy is, or was to be, on another peer as well.
+    #[display("peer {_1} has a copy of {_0} as well, and may have taken writes that are not here")]
     Elsewhere(ShardRef, PeerId),
     /// The time is over.
+    #[display("the time to SIGKILL leaves none for it")]
     NoTime,
 }
 
@@ -87,27 +97,6 @@ pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) 
         .shard
         .and_then(|id| view.collection(name)?.shards.get(&id));
     shard.is_none_or(|shard| shard.copies.values().any(|copy| copy.is_active()))
-}
-
-impl fmt::Display for NoFinalBackup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotTheEnd => f.write_str("nothing ends with this task"),
-            Self::NotRunning => f.write_str(
-                "Qdrant does not run: what was written since the newest backup ends with this disk",
-            ),
-            Self::Off => f.write_str("ENTRYPOINT_BACKUP_INTERVAL is off"),
-            Self::Held => f.write_str("the controller is paused, or only plans"),
-            Self::Restoring => f.write_str("a restore is not finished: its backup is the newest"),
-            Self::Unread(why) => write!(f, "Qdrant does not say what is here: {why}"),
-            Self::Empty => f.write_str("there is no collection"),
-            Self::Elsewhere(shard, peer) => write!(
-                f,
-                "peer {peer} has a copy of {shard} as well, and may have taken writes that are not here"
-            ),
-            Self::NoTime => f.write_str("the time to SIGKILL leaves none for it"),
-        }
-    }
 }
 
 /// Is a final backup made of what is here, and how?

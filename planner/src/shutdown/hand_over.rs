@@ -11,6 +11,8 @@ use core::fmt;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use derive_more::Display;
+
 use crate::ids::PeerId;
 use crate::membership::own_removal::listing_reports;
 use crate::names::{CollectionName, ShardRef};
@@ -328,7 +330,8 @@ pub(crate) fn other_members<'a>(
 }
 
 /// A shard with a copy here and too few on those who stay.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
+#[display("{shard} has {elsewhere} of {wanted} copies elsewhere")]
 pub struct ShortShard {
     /// The shard.
     pub shard: ShardRef,
@@ -336,16 +339,6 @@ pub struct ShortShard {
     pub elsewhere: usize,
     /// How many copies its collection asks for.
     pub wanted: u32,
-}
-
-impl fmt::Display for ShortShard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} has {} of {} copies elsewhere",
-            self.shard, self.elsewhere, self.wanted
-        )
-    }
 }
 
 /// What is short of copies once this task has ended, as far as its Qdrant says.

@@ -103,7 +103,7 @@ fn the_oldest_is_known_when_everybody_says_what_it_runs() {
             let mut runs = [Some("1.19.0"); 3];
             runs[at] = unknown;
             let why = of(runs).unwrap_err();
-            assert!(why.contains(&tasks[at].0), "{why}");
+            assert!(why.to_string().contains(&tasks[at].0), "{why}");
         }
     }
     assert!(oldest([]).is_err());

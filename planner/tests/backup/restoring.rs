@@ -194,7 +194,7 @@ fn nothing_is_made_before_all_wanted_tasks_are_here_or_have_been_waited_for() {
     );
     view.service.complete = true;
     let why = enough_peers_are_here(&view, false).unwrap_err();
-    assert_eq!(why, "3 of 4 tasks are here");
+    assert_eq!(why.to_string(), "3 of 4 tasks are here");
     assert_eq!(enough_peers_are_here(&view, true), Ok(()));
     view.wanted_tasks = Some(3);
     assert_eq!(enough_peers_are_here(&view, false), Ok(()));
@@ -233,7 +233,7 @@ fn a_restore_goes_on_in_the_generation_that_a_quorum_recovery_made_of_its_own() 
     assert_eq!(later.generation, generation(3));
     assert_eq!(later.collections, record().collections);
     let refused = of(1).unwrap_err();
-    assert!(refused.contains("ours is"), "{refused}");
+    assert!(refused.to_string().contains("ours is"), "{refused}");
     assert_eq!(
         everything::ours(None, &generation(2)),
         Ok(empty(generation(2)))
@@ -256,7 +256,7 @@ fn copies_are_placed_when_all_are_active_on_living_peers_and_nothing_moves() {
         let mut view = cluster();
         change(&mut view);
         let refused = copies_are_placed(&view, &articles, entry).unwrap_err();
-        assert!(refused.contains(why), "{refused}");
+        assert!(refused.to_string().contains(why), "{refused}");
     };
     refused(
         &|view| view.collections = Observed::Unknown("no answer".to_owned()),

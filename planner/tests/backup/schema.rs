@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use planner::ids::PeerId;
 use planner::names::ShardId;
+use planner::obstacle::Obstacle;
 use planner::records::backup::missing::{CheckedWhen, Missing, MissingReason};
 use planner::records::backup::read::read;
 use planner::records::backup::{
@@ -25,7 +26,7 @@ struct Check {
 }
 
 impl Check {
-    fn valid(&self, schema: &Value, value: &Value) -> Result<(), String> {
+    fn valid(&self, schema: &Value, value: &Value) -> Result<(), Obstacle> {
         let rules = schema.as_object().unwrap();
         for (word, rule) in rules {
             let holds = match word.as_str() {
@@ -84,7 +85,7 @@ impl Check {
                 other => panic!("`{other}` is not checked"),
             };
             if !holds {
-                return Err(format!("{word} {rule} does not hold for {value}"));
+                return Err(format!("{word} {rule} does not hold for {value}").into());
             }
         }
         Ok(())
@@ -96,7 +97,7 @@ impl Check {
         rules: &Map<String, Value>,
         rule: &Value,
         value: &Value,
-    ) -> Result<(), String> {
+    ) -> Result<(), Obstacle> {
         let named = |key: &str| {
             rules
                 .get("properties")
@@ -105,7 +106,7 @@ impl Check {
         for (key, there) in value.as_object().into_iter().flatten() {
             match rule {
                 _ if named(key) => {}
-                Value::Bool(false) => return Err(format!("{key} is not known")),
+                Value::Bool(false) => return Err(format!("{key} is not known").into()),
                 schema => self.valid(schema, there)?,
             }
         }
@@ -155,7 +156,7 @@ fn matches(pattern: &str, text: &str) -> bool {
     text.next().is_none()
 }
 
-fn is_valid(value: &Value) -> Result<(), String> {
+fn is_valid(value: &Value) -> Result<(), Obstacle> {
     let root = schema();
     let check = Check { root: root.clone() };
     check.valid(&root, value)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use planner::destruction::Refused;
 use planner::ids::{GenerationId, PeerId, TaskId};
 use planner::membership::stale_records::{
     HeartbeatWatch, PATIENCE, RemovalEvidence, may_remove_record, may_stop_task,
@@ -155,15 +156,15 @@ impl Case {
         }
     }
 
-    fn asked(&self) -> Result<(), String> {
-        may_remove_record(LOSS, &task(), self.evidence()).map_err(|why| why.0)
+    fn asked(&self) -> Result<(), Refused> {
+        may_remove_record(LOSS, &task(), self.evidence())
     }
 }
 
 fn refused(expected: &str, spoil: impl FnOnce(&mut Case)) {
     let mut case = Case::good();
     spoil(&mut case);
-    let why = case.asked().expect_err(expected);
+    let why = case.asked().expect_err(expected).0;
     assert!(why.contains(expected), "{why}, not {expected}");
 }
 

@@ -1,5 +1,6 @@
 //! What must hold in every state, and what must come of every state once nothing disturbs it.
 
+use anyhow::{anyhow, bail};
 use planner::decision::Alarm;
 use planner::records::ClaimOutcome;
 
@@ -21,12 +22,12 @@ fn names(alarm: &Alarm) -> bool {
 
 impl World {
     /// No promise is broken in this state.
-    pub fn is_sound(&self) -> Result<(), String> {
+    pub fn is_sound(&self) -> anyhow::Result<()> {
         if let Some(what) = self.broken {
-            return Err(what.to_owned());
+            bail!(what);
         }
         if self.two_serve() {
-            return Err("two generations serve".to_owned());
+            bail!("two generations serve");
         }
         for (i, task) in self.tasks.iter().enumerate() {
             let label = task
@@ -41,10 +42,7 @@ impl World {
                 })
             });
             if ended && task.runs() && task.is_member() && self.commits(i) {
-                return Err(
-                    "a peer runs on in the generation of which it has made the final backup"
-                        .to_owned(),
-                );
+                bail!("a peer runs on in the generation of which it has made the final backup");
             }
         }
         for task in &self.tasks {
@@ -52,7 +50,7 @@ impl World {
                 continue;
             };
             if task.ready && task.runs() {
-                return Err("a task serves what is not restored yet".to_owned());
+                bail!("a task serves what is not restored yet");
             }
             let told = self.groups[group].cluster_identity.as_ref();
             let label = task.disk.label.as_ref();
@@ -60,7 +58,7 @@ impl World {
                 continue;
             };
             if label.generation == told.generation && !label.restore {
-                return Err("a member does not know of the restore".to_owned());
+                bail!("a member does not know of the restore");
             }
         }
         Ok(())
@@ -98,7 +96,7 @@ impl World {
     }
 
     /// After any past, with no further fault: a serving cluster of everybody, or an alarm.
-    pub fn comes_to_rest(&self) -> Result<(), String> {
+    pub fn comes_to_rest(&self) -> anyhow::Result<()> {
         let mut world = self.clone();
         world.budget = 0;
         while !world.store.late.is_empty() {
@@ -115,25 +113,25 @@ impl World {
         }
         world
             .is_excused()
-            .map_err(|why| format!("{why}: {}", world.story()))
+            .map_err(|why| anyhow!("{why}: {}", world.story()))
     }
 
     /// Rounds in fair weather until everybody is a member of one cluster.
-    pub fn rested(self) -> Result<World, String> {
+    pub fn rested(self) -> anyhow::Result<World> {
         let world = self.run_on()?;
         match world.at_rest() {
             true => Ok(world),
-            false => Err(format!("not at rest: {}", world.story())),
+            false => Err(anyhow!("not at rest: {}", world.story())),
         }
     }
 
     /// Rounds without a fault until nothing is left to do, or patience is over.
-    fn run_on(self) -> Result<World, String> {
+    fn run_on(self) -> anyhow::Result<World> {
         self.fair(PATIENCE)
     }
 
     /// So many ticks without a fault, fewer when nothing is left to do.
-    pub fn fair(mut self, ticks: u8) -> Result<World, String> {
+    pub fn fair(mut self, ticks: u8) -> anyhow::Result<World> {
         for _ in 0..ticks {
             for i in 0..self.tasks.len() {
                 for _ in 0..2 {
@@ -149,7 +147,7 @@ impl World {
                 }
             }
             self.is_sound().map_err(|why| {
-                format!("{why}, in fair weather:{}\n  before that:", self.story())
+                anyhow!("{why}, in fair weather:{}\n  before that:", self.story())
             })?;
             if self.at_rest() {
                 break;
@@ -161,7 +159,7 @@ impl World {
 
     /// Whoever is not where it should be calls for a person, and where nobody is served somebody
     /// names what is missing; nobody says that a quorum is lost which could still be had.
-    fn is_excused(&self) -> Result<(), String> {
+    fn is_excused(&self) -> anyhow::Result<()> {
         let served = self.served();
         let calls = |task: &Task| task.alarms.0.iter().any(names);
         let in_place = |task: &Task| task.group == served && task.runs() && task.is_member();
@@ -170,7 +168,7 @@ impl World {
             None => self.tasks.iter().any(calls),
         };
         if !excused {
-            return Err("no cluster and no alarm".to_owned());
+            bail!("no cluster and no alarm");
         }
         for (g, group) in self.groups.iter().enumerate() {
             let holders = self.tasks.iter().filter(|task| {
@@ -190,7 +188,7 @@ impl World {
                         .any(|a| matches!(a, Alarm::QuorumLost { .. }))
             });
             if said && could {
-                return Err("a quorum was thrown away".to_owned());
+                bail!("a quorum was thrown away");
             }
         }
         Ok(())

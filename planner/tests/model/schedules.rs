@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use anyhow::anyhow;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -18,10 +19,10 @@ const LENGTH: usize = 120;
 pub fn run(
     seeds: std::ops::Range<u64>,
     sabotage: Sabotage,
-    schedule: fn(u64, Sabotage) -> Result<(), String>,
-) -> Result<(), String> {
+    schedule: fn(u64, Sabotage) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let next = AtomicU64::new(seeds.start);
-    let failed = std::sync::Mutex::new(None::<(u64, String)>);
+    let failed = std::sync::Mutex::new(None::<(u64, anyhow::Error)>);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
@@ -43,13 +44,13 @@ pub fn run(
     });
     match failed.into_inner() {
         Ok(None) => Ok(()),
-        Ok(Some((seed, why))) => Err(format!("seed {seed}: {why}")),
-        Err(_) => Err("a schedule panicked".to_owned()),
+        Ok(Some((seed, why))) => Err(anyhow!("seed {seed}: {why}")),
+        Err(_) => Err(anyhow!("a schedule panicked")),
     }
 }
 
 /// One schedule.
-pub fn schedule(seed: u64, sabotage: Sabotage) -> Result<(), String> {
+pub fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks = rng.random_range(1..=4);
     let faults = rng.random_range(1..=6);
@@ -63,7 +64,7 @@ pub static REGROUPED: AtomicU64 = AtomicU64::new(0);
 pub static WENT_OVER: AtomicU64 = AtomicU64::new(0);
 
 /// One that begins where at least half of a cluster was just lost, for good or asleep.
-pub fn lost_schedule(seed: u64, sabotage: Sabotage) -> Result<(), String> {
+pub fn lost_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks: u8 = rng.random_range(2..=4);
     let survivors = rng.random_range(1..=tasks / 2);
@@ -81,7 +82,7 @@ pub static RESTORED: AtomicU64 = AtomicU64::new(0);
 /// One that begins where a whole cluster was just lost for good, and its backups are left. Where
 /// all of its members only sleep and the store is emptied meanwhile, nothing is left that could
 /// know of them: `docs/runbook.md` names that.
-pub fn gone_schedule(seed: u64, sabotage: Sabotage) -> Result<(), String> {
+pub fn gone_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks: u8 = rng.random_range(1..=4);
     if rng.random_ratio(1, 4) && rng.random_range(0..1_u64 << tasks) > 0 {
@@ -100,7 +101,7 @@ pub static ENDED: AtomicU64 = AtomicU64::new(0);
 pub static FOLLOWED: AtomicU64 = AtomicU64::new(0);
 
 /// One that begins with a cluster of one, which may make its final backup, and with newcomers.
-pub fn sole_schedule(seed: u64, sabotage: Sabotage) -> Result<(), String> {
+pub fn sole_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let newcomers = rng.random_range(0..=2);
     let faults = rng.random_range(1..=5);
@@ -108,7 +109,7 @@ pub fn sole_schedule(seed: u64, sabotage: Sabotage) -> Result<(), String> {
     go_on(World::sole(newcomers, faults, sabotage), rng, calm)
 }
 
-fn go_on(mut world: World, mut rng: SmallRng, calm: u32) -> Result<(), String> {
+fn go_on(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::Result<()> {
     let mut path = Vec::new();
     for _ in 0..LENGTH {
         let step = pick(&world, &mut rng, calm);
@@ -119,7 +120,7 @@ fn go_on(mut world: World, mut rng: SmallRng, calm: u32) -> Result<(), String> {
         world.take(step);
         world
             .is_sound()
-            .map_err(|why| format!("{why}\nafter {path:?}{}", world.story()))?;
+            .map_err(|why| anyhow!("{why}\nafter {path:?}{}", world.story()))?;
     }
     let by_survivors = world.history.iter().filter(|f| !f.survivors.is_empty());
     REGROUPED.fetch_add(u64::from(by_survivors.count() > 0), Ordering::Relaxed);
@@ -143,7 +144,7 @@ fn go_on(mut world: World, mut rng: SmallRng, calm: u32) -> Result<(), String> {
     RESTORED.fetch_add(u64::from(restored), Ordering::Relaxed);
     world
         .comes_to_rest()
-        .map_err(|why| format!("{why}\nafter {path:?}{}", world.story()))
+        .map_err(|why| anyhow!("{why}\nafter {path:?}{}", world.story()))
 }
 
 /// Mostly the ordinary course of things; about one step in `calm` is a fault.

@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use anyhow::bail;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::steps::Step;
@@ -105,7 +106,7 @@ impl Model for Bounds {
 }
 
 /// What a search found: the number of states, or the path to a broken promise.
-pub fn search(bounds: Bounds) -> Result<usize, String> {
+pub fn search(bounds: Bounds) -> anyhow::Result<usize> {
     let checker = bounds
         .checker()
         .threads(std::thread::available_parallelism().map_or(1, usize::from))
@@ -117,18 +118,16 @@ pub fn search(bounds: Bounds) -> Result<usize, String> {
             continue;
         }
         let last = path.last_state();
-        let why = match last.is_sound() {
-            Err(what) => what,
-            Ok(()) => last.comes_to_rest().err().unwrap_or_default(),
-        };
+        let broken = last.is_sound().and_then(|()| last.comes_to_rest()).err();
+        let why = broken.map(|why| why.to_string()).unwrap_or_default();
         let steps = path.into_actions();
-        return Err(format!(
+        bail!(
             "{name}: {why}\nafter {steps:?}{}",
             last_story(&steps, checker.model())
-        ));
+        );
     }
     if checker.discovery("a cluster serves").is_none() {
-        return Err("no cluster was ever served: the search saw nothing".to_owned());
+        bail!("no cluster was ever served: the search saw nothing");
     }
     Ok(checker.unique_state_count())
 }

@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::ids::PeerId;
 use planner::names::Zone;
+use planner::obstacle::Obstacle;
 use planner::records::GrantKind;
 use planner::repair::action::RepairAction;
 
 use crate::sim::{Sim, SimCopy, SimTransfer, Task};
 
 /// After every round: nothing is broken, and what was done beside each other does not touch each other.
-pub fn hold(sim: &Sim) -> Result<(), String> {
+pub fn hold(sim: &Sim) -> Result<(), Obstacle> {
     if let Some(why) = &sim.broken {
-        return Err(why.clone());
+        return Err(why.clone().into());
     }
     let actions = sim.last.iter().flat_map(|plan| &plan.actions);
     let actions: Vec<&RepairAction> = actions.map(|planned| &planned.action).collect();
@@ -25,27 +26,27 @@ pub fn hold(sim: &Sim) -> Result<(), String> {
         _ => None,
     });
     match actions.len() > 1 && shards.collect::<BTreeSet<_>>().len() < actions.len() {
-        true => Err(format!("beside each other: {actions:?}")),
+        true => Err(format!("beside each other: {actions:?}").into()),
         false => Ok(()),
     }
 }
 
 /// A transfer of ours begins. A move is alone, as far as anybody can see. The shard of a new copy is on no
 /// other way, and neither are its peers, or only in few transfers of small shards.
-pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), String> {
+pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let readable = sim.collections.iter().filter(|(_, c)| c.readable);
     let all = readable.flat_map(|(name, c)| c.transfers.iter().map(move |t| (name, c.small, t)));
     let all: Vec<_> = all.collect();
     let RepairAction::Replicate { shard, from, to } = action else {
         return match all.first() {
-            Some(other) => Err(format!("{action} beside {other:?}")),
+            Some(other) => Err(format!("{action} beside {other:?}").into()),
             None => Ok(()),
         };
     };
     if let Some((_, _, other)) = (all.iter())
         .find(|(name, _, other)| **name == shard.collection && other.shard == shard.shard)
     {
-        return Err(format!("{action} beside {other:?}"));
+        return Err(format!("{action} beside {other:?}").into());
     }
     for peer in [from, to] {
         let meets = |t: &SimTransfer| t.from == *peer || t.to == *peer;
@@ -54,10 +55,7 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), String> {
             .collect();
         let small = sim.collections[&shard.collection].small && others.iter().all(|small| *small);
         if !others.is_empty() && (!small || others.len() >= 16) {
-            return Err(format!(
-                "{action}: peer {peer} is in {} others",
-                others.len()
-            ));
+            return Err(format!("{action}: peer {peer} is in {} others", others.len()).into());
         }
     }
     Ok(())
@@ -65,7 +63,7 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), String> {
 
 /// Somebody is admitted: were everybody to vanish who neither holds data nor serves, the newcomer
 /// among them, the others could still commit. The first alone may let in a second.
-pub fn carried(sim: &Sim, action: &RepairAction) -> Result<(), String> {
+pub fn carried(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let RepairAction::Grant(grant) = action else {
         return Ok(());
     };
@@ -80,7 +78,7 @@ pub fn carried(sim: &Sim, action: &RepairAction) -> Result<(), String> {
     let carry = carry.filter(|(id, p)| p.task != Task::Dead && (p.ready || holds(id)));
     match 2 * carry.count() > sim.peers.len() + 1 {
         true => Ok(()),
-        false => Err(format!("{action}: too few would be left")),
+        false => Err(format!("{action}: too few would be left").into()),
     }
 }
 
@@ -106,11 +104,11 @@ pub fn copies(sim: &Sim) -> Copies {
 }
 
 /// An action of ours took no copy that is wanted from a task that works, and never the last that exists.
-pub fn nothing_lost(before: &Copies, after: &Copies, sim: &Sim) -> Result<(), String> {
+pub fn nothing_lost(before: &Copies, after: &Copies, sim: &Sim) -> Result<(), Obstacle> {
     for (shard, was) in before {
         let is = after.get(shard).cloned().unwrap_or_default();
         if !was.is_empty() && is.is_empty() {
-            return Err(format!("the last copy of {shard:?} was dropped"));
+            return Err(format!("the last copy of {shard:?} was dropped").into());
         }
         let works = |peer: &&PeerId| {
             sim.peers
@@ -120,7 +118,7 @@ pub fn nothing_lost(before: &Copies, after: &Copies, sim: &Sim) -> Result<(), St
         let factor = sim.collections.get(&shard.0.as_str().into());
         let wanted = factor.map_or(0, |there| there.factor as usize);
         if is.iter().filter(works).count() < was.iter().filter(works).count().min(wanted) {
-            return Err(format!("{shard:?} has fewer copies than before our action"));
+            return Err(format!("{shard:?} has fewer copies than before our action").into());
         }
     }
     Ok(())
@@ -128,13 +126,13 @@ pub fn nothing_lost(before: &Copies, after: &Copies, sim: &Sim) -> Result<(), St
 
 /// At rest: only living peers are listed, every shard that was not lost has its copies, zones are
 /// as even as can be, and so is each collection within a zone.
-pub fn at_rest(sim: &Sim) -> Result<(), String> {
+pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
     if let Some((peer, there)) = sim
         .peers
         .iter()
         .find(|(_, p)| p.task != Task::Up || !p.voter)
     {
-        return Err(format!("peer {peer} is listed and {:?}", there.task));
+        return Err(format!("peer {peer} is listed and {:?}", there.task).into());
     }
     let ready = sim.peers.values().filter(|p| p.ready).count();
     let enough = |count: usize| sim.wanted_tasks.is_some_and(|wanted| count > wanted);
@@ -143,12 +141,12 @@ pub fn at_rest(sim: &Sim) -> Result<(), String> {
     let held = sim.wanted_tasks == Some(1) && ready == 1 && !sim.losses.is_empty();
     if sim.complete && !held && !enough(ready) && sim.peers.values().any(|p| !p.ready && !p.leaving)
     {
-        return Err(format!("{ready} are ready, and others wait for it"));
+        return Err(format!("{ready} are ready, and others wait for it").into());
     }
     // Whoever was told to leave and cannot is not ready, and carries nobody.
     let stuck = sim.peers.values().any(|p| p.leaving);
     if !sim.outside.is_empty() && sim.complete && !enough(sim.peers.len()) && !stuck {
-        return Err(format!("{:?} wait to be let in", sim.outside.keys()));
+        return Err(format!("{:?} wait to be let in", sim.outside.keys()).into());
     }
     let stays = sim.peers.iter().filter(|(_, p)| !p.leaving && !p.ending);
     let stays: Vec<PeerId> = stays.map(|(peer, _)| *peer).collect();
@@ -171,19 +169,16 @@ pub fn at_rest(sim: &Sim) -> Result<(), String> {
                 {
                     continue;
                 }
-                return Err(format!("{name}/{} is lost and not on record", shard.0));
+                return Err(format!("{name}/{} is lost and not on record", shard.0).into());
             }
             let wanted = (there.factor as usize).min(stays.len());
             let active = holders.values().filter(|copy| copy.is_active()).count();
             if active < wanted || active < holders.len() {
-                return Err(format!(
-                    "{name}/{} has {active} of {wanted} copies",
-                    shard.0
-                ));
+                return Err(format!("{name}/{} has {active} of {wanted} copies", shard.0).into());
             }
             let extra = (sim.extra.keys()).any(|s| s.collection == *name && s.shard == *shard);
             if extra && !too_many && !stuck {
-                return Err(format!("{name}/{} has a copy too many", shard.0));
+                return Err(format!("{name}/{} has a copy too many", shard.0).into());
             }
             if !too_many {
                 zones_even(sim, &format!("{name}/{}", shard.0), holders.keys())?;
@@ -194,9 +189,9 @@ pub fn at_rest(sim: &Sim) -> Result<(), String> {
             for (b, fewest) in &spread {
                 if !too_many && zone(a) == zone(b) && *most >= fewest + 2 && complete(sim, name, *a)
                 {
-                    return Err(format!(
-                        "{name}: {most} copies on peer {a}, {fewest} on {b}"
-                    ));
+                    return Err(
+                        format!("{name}: {most} copies on peer {a}, {fewest} on {b}").into(),
+                    );
                 }
             }
         }
@@ -216,7 +211,7 @@ fn zones_even<'a>(
     sim: &Sim,
     shard: &str,
     holders: impl Iterator<Item = &'a PeerId>,
-) -> Result<(), String> {
+) -> Result<(), Obstacle> {
     let mut room: BTreeMap<Option<Zone>, usize> = BTreeMap::new();
     for peer in sim
         .peers
@@ -236,9 +231,9 @@ fn zones_even<'a>(
     let known = used.iter().filter(|(zone, _)| zone.is_some());
     let most = known.map(|(_, used)| *used).max();
     match most > fewest.map(|fewest| fewest + 1) && fewest.is_some() {
-        true => Err(format!(
-            "{shard} is crowded: {used:?} where there is room for {room:?}"
-        )),
+        true => {
+            Err(format!("{shard} is crowded: {used:?} where there is room for {room:?}").into())
+        }
         false => Ok(()),
     }
 }

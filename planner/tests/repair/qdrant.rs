@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
+use planner::obstacle::Obstacle;
 use planner::repair::action::RepairAction;
 
 use crate::sim::{Sim, SimCopy, SimTransfer, Task};
@@ -233,9 +234,9 @@ impl Sim {
     }
 
     /// A request to Qdrant, with its own conditions and no others (docs/qdrant.md).
-    pub fn request(&mut self, action: &RepairAction) -> Result<(), String> {
+    pub fn request(&mut self, action: &RepairAction) -> Result<(), Obstacle> {
         if !self.commits() {
-            return Err("Waiting for consensus operation commit failed".to_owned());
+            return Err("Waiting for consensus operation commit failed".into());
         }
         match action {
             RepairAction::RecordLoss { shards, .. } => {
@@ -303,16 +304,16 @@ impl Sim {
         }
     }
 
-    fn drop_replica(&mut self, shard: &ShardRef, peer: PeerId) -> Result<(), String> {
+    fn drop_replica(&mut self, shard: &ShardRef, peer: PeerId) -> Result<(), Obstacle> {
         let copies = &self.collections[&shard.collection].shards[&shard.shard];
         if !copies.contains_key(&peer) {
-            return Err("400: no replica there".to_owned());
+            return Err("400: no replica there".into());
         }
         if !copies
             .iter()
             .any(|(p, copy)| *p != peer && copy.is_active())
         {
-            return Err("400: must have at least one active replica after removing".to_owned());
+            return Err("400: must have at least one active replica after removing".into());
         }
         self.set_copy(&shard.collection, shard.shard, peer, None);
         Ok(())
@@ -324,34 +325,32 @@ impl Sim {
         from: PeerId,
         to: PeerId,
         sync: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), Obstacle> {
         let there = &self.collections[&shard.collection];
         let source = there.shards[&shard.shard].get(&from);
         if !source.is_some_and(SimCopy::is_active) {
-            return Err(format!("400: shard is not active on peer {from}"));
+            return Err(format!("400: shard is not active on peer {from}").into());
         }
         if !self.peers.contains_key(&to) {
-            return Err(format!("400: peer {to} does not exist"));
+            return Err(format!("400: peer {to} does not exist").into());
         }
         let ends = [from, to];
         let mut same = there.transfers.iter().filter(|t| t.shard == shard.shard);
         if same.any(|t| ends.contains(&t.from) || ends.contains(&t.to)) {
-            return Err("400: the shard is already involved in a transfer".to_owned());
+            return Err("400: the shard is already involved in a transfer".into());
         }
         self.start(&shard.collection, shard.shard, from, to, sync, true);
         Ok(())
     }
 
-    fn remove(&mut self, peer: PeerId, force: bool) -> Result<(), String> {
+    fn remove(&mut self, peer: PeerId, force: bool) -> Result<(), Obstacle> {
         let all = || self.collections.values().flat_map(|c| c.shards.values());
         if !force && all().any(|copies| copies.contains_key(&peer)) {
-            return Err("400: cannot remove peer as there are shards on it".to_owned());
+            return Err("400: cannot remove peer as there are shards on it".into());
         }
         let others = self.peers.iter().filter(|(id, p)| **id != peer && p.voter);
         if others.count() == 0 {
-            return Err(
-                "400: the last voter, without which every node is broken for good".to_owned(),
-            );
+            return Err("400: the last voter, without which every node is broken for good".into());
         }
         for collection in self.collections.values_mut() {
             for copies in collection.shards.values_mut() {

@@ -1,10 +1,12 @@
 //! Random schedules of deaths, returns, lies and creations, then fair weather: nothing is lost by
 //! an action of ours, and rest is reached.
 
+use std::fmt::Display;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use planner::ids::PeerId;
 use planner::repair::cluster_view::Pause;
 use planner::repair::settings::ControllerSettings;
@@ -43,14 +45,15 @@ fn broken_eyes_are_found_out() {
         Sabotage::Rosy,
     ] {
         let found = run(100_000, sabotage).expect_err(&format!("{sabotage:?} was not found"));
+        let found = found.to_string();
         println!("{sabotage:?}: {}", found.lines().next().unwrap_or_default());
     }
 }
 
 /// Runs so many schedules on all cores: the number of rounds, or the first that went wrong.
-fn run(count: u64, sabotage: Sabotage) -> Result<u64, String> {
+fn run(count: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     let (next, rounds) = (AtomicU64::new(0), AtomicU64::new(0));
-    let failed = Mutex::new(None::<String>);
+    let failed = Mutex::new(None);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
@@ -62,7 +65,7 @@ fn run(count: u64, sabotage: Sabotage) -> Result<u64, String> {
                     }
                     match schedule(seed, sabotage) {
                         Ok(took) => drop(rounds.fetch_add(took, Ordering::Relaxed)),
-                        Err(why) => *failed.lock().unwrap() = Some(format!("seed {seed}: {why}")),
+                        Err(why) => *failed.lock().unwrap() = Some(anyhow!("seed {seed}: {why}")),
                     }
                 }
             });
@@ -98,7 +101,7 @@ fn settings() -> ControllerSettings {
     }
 }
 
-fn schedule(seed: u64, sabotage: Sabotage) -> Result<u64, String> {
+fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut sim = Sim::new(settings());
     sim.round = Duration::from_secs(5);
@@ -137,7 +140,7 @@ fn schedule(seed: u64, sabotage: Sabotage) -> Result<u64, String> {
         let old = sim.old().any(|peer| !keeps(&peer)) && !sim.old().any(|peer| keeps(&peer));
         let rolling = sim.complete && sim.wanted_tasks.is_some() && old;
         if resting(&sim) && !rolling {
-            promises::at_rest(&sim).map_err(|why| told(&sim, &why))?;
+            promises::at_rest(&sim).map_err(|why| told(&sim, why))?;
             return Ok(sim.now.as_secs() / 5);
         }
     }
@@ -160,7 +163,7 @@ fn deploy(sim: &mut Sim, rng: &mut SmallRng, zones: u32, more: usize) {
     }
 }
 
-fn step(sim: &mut Sim) -> Result<(), String> {
+fn step(sim: &mut Sim) -> anyhow::Result<()> {
     // A task that was asked to stop ends.
     let ended: Vec<PeerId> = sim
         .peers
@@ -192,12 +195,12 @@ fn step(sim: &mut Sim) -> Result<(), String> {
         sim.set_task(peer, Task::Up);
     }
     sim.tick();
-    promises::hold(sim).map_err(|why| told(sim, &why))
+    promises::hold(sim).map_err(|why| told(sim, why))
 }
 
-fn told(sim: &Sim, why: &str) -> String {
+fn told(sim: &Sim, why: impl Display) -> anyhow::Error {
     let plan = sim.last.as_ref().map(show::plan).unwrap_or_default();
-    format!(
+    anyhow!(
         "{why}\n{}\n{}{plan}",
         sim.log.join("\n"),
         show::cluster(sim)

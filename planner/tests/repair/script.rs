@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::repair::cluster_view::{Disk, Pause};
@@ -35,7 +36,7 @@ pub fn run(script: &str) -> String {
     text
 }
 
-fn command(sim: &mut Sim, line: &str) -> Result<String, String> {
+fn command(sim: &mut Sim, line: &str) -> anyhow::Result<String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let options: BTreeMap<&str, &str> = words.iter().filter_map(|w| w.split_once('=')).collect();
     match words[..] {
@@ -60,8 +61,8 @@ fn command(sim: &mut Sim, line: &str) -> Result<String, String> {
             }
         }
         ["reinit", without] => {
-            let ids = without.strip_prefix("without=").ok_or("without=?")?;
-            let ids: Result<Vec<PeerId>, String> =
+            let ids = without.strip_prefix("without=").context("without=?")?;
+            let ids: anyhow::Result<Vec<PeerId>> =
                 ids.split(',').map(|id| number(id).map(PeerId)).collect();
             sim.go_on_without(&ids?);
         }
@@ -69,12 +70,12 @@ fn command(sim: &mut Sim, line: &str) -> Result<String, String> {
         ["peer", what, id, ..] => peer(sim, what, PeerId(number(id)?), &options)?,
         ["collection", name, what] if !what.contains('=') => collection(sim, name, what)?,
         ["collection", name, ..] => {
-            let copies = number(options.get("copies").ok_or("copies=?")?)?;
-            let copies = u32::try_from(copies).map_err(|e| e.to_string())?;
+            let copies = number(options.get("copies").context("copies=?")?)?;
+            let copies = u32::try_from(copies)?;
             if let Some(on) = options.get("on") {
                 sim.collection(name, copies, &holders(on)?);
             } else {
-                let shards = number(options.get("shards").ok_or("shards=?")?)?;
+                let shards = number(options.get("shards").context("shards=?")?)?;
                 let first = options.get("first").map_or(Ok(0), |n| number(n))?;
                 sim.place(name, shards as usize, copies, first as usize);
             }
@@ -98,13 +99,13 @@ fn command(sim: &mut Sim, line: &str) -> Result<String, String> {
         ["rest"] => return rest(sim),
         ["show", "cluster"] => return Ok(show::cluster(sim)),
         ["show", "plan"] => return Ok(show::plan(&planned(sim))),
-        _ => return Err("unknown command".to_owned()),
+        _ => bail!("unknown command"),
     }
     Ok(String::new())
 }
 
 /// The holders of each shard.
-fn holders(on: &str) -> Result<Vec<Vec<PeerId>>, String> {
+fn holders(on: &str) -> anyhow::Result<Vec<Vec<PeerId>>> {
     let ids = |list: &str| list.split(',').map(|id| number(id).map(PeerId)).collect();
     on.split('/').map(ids).collect()
 }
@@ -114,7 +115,7 @@ fn peer(
     what: &str,
     peer: PeerId,
     options: &BTreeMap<&str, &str>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let task = match what {
         "kill" => Some(Task::Dead),
         "back" => Some(Task::Up),
@@ -123,7 +124,7 @@ fn peer(
         "freeze" => Some(Task::Frozen),
         _ => None,
     };
-    let there = sim.peers.get_mut(&peer).ok_or("no such peer")?;
+    let there = sim.peers.get_mut(&peer).context("no such peer")?;
     match (task, what) {
         (Some(task), _) => sim.set_task(peer, task),
         (None, "leave") => there.leaving = true,
@@ -137,32 +138,32 @@ fn peer(
         }
         (None, "stop") => there.ending = true,
         (None, "disk") => {
-            let value = |name| number(options.get(name).ok_or("free=? reserve=?")?);
+            let value = |name| number(options.get(name).context("free=? reserve=?")?);
             let (free, reserve) = (value("free")?, value("reserve")?);
             there.disk = Some(Disk { free, reserve });
         }
-        (None, _) => return Err("unknown fate".to_owned()),
+        (None, _) => bail!("unknown fate"),
     }
     Ok(())
 }
 
-fn collection(sim: &mut Sim, name: &str, what: &str) -> Result<(), String> {
+fn collection(sim: &mut Sim, name: &str, what: &str) -> anyhow::Result<()> {
     let there = sim
         .collections
         .get_mut(&name.into())
-        .ok_or("no such collection")?;
+        .context("no such collection")?;
     match what {
         "unreadable" => there.readable = false,
         "readable" => there.readable = true,
         "small" => there.small = true,
         "resharding" => there.resharding = true,
         "settled" => there.resharding = false,
-        _ => return Err("unknown state".to_owned()),
+        _ => bail!("unknown state"),
     }
     Ok(())
 }
 
-fn set(sim: &mut Sim, name: &str, value: &str) -> Result<(), String> {
+fn set(sim: &mut Sim, name: &str, value: &str) -> anyhow::Result<()> {
     match name {
         "gone" => sim.settings.dead_timeout = duration(value)?,
         "lost" => sim.settings.lost_copy_timeout = duration(value)?,
@@ -171,7 +172,7 @@ fn set(sim: &mut Sim, name: &str, value: &str) -> Result<(), String> {
         "transfer" => sim.transfer_time = duration(value)?,
         "factor" => sim.settings.wanted_factor = Some(number(value)? as u32),
         "wanted" => sim.wanted_tasks = Some(number(value)? as usize),
-        _ => return Err(format!("no setting {name}")),
+        _ => bail!("no setting {name}"),
     }
     Ok(())
 }
@@ -184,7 +185,7 @@ fn tick(sim: &mut Sim, rounds: u64) {
 }
 
 /// Goes on until nothing happens and nothing is waited for that time alone would bring.
-fn rest(sim: &mut Sim) -> Result<String, String> {
+fn rest(sim: &mut Sim) -> anyhow::Result<String> {
     let began = sim.now;
     for _ in 0..3600 {
         let events = sim.log.len();
@@ -194,7 +195,7 @@ fn rest(sim: &mut Sim) -> Result<String, String> {
             return Ok(format!("      at rest after {took} s\n"));
         }
     }
-    Err(format!(
+    Err(anyhow!(
         "no rest:\n{}{}",
         sim.log.join("\n"),
         show::cluster(sim)
@@ -243,24 +244,24 @@ fn planned(sim: &Sim) -> RepairPlan {
     plan_repairs(&sim.settings, &sim.memory, &sim.view(us.unwrap()))
 }
 
-fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|e| format!("{text}: {e}"))
+fn number(text: &str) -> anyhow::Result<u64> {
+    text.parse().map_err(|e| anyhow!("{text}: {e}"))
 }
 
-fn up(text: &str) -> Result<bool, String> {
+fn up(text: &str) -> anyhow::Result<bool> {
     match text {
         "up" | "on" => Ok(true),
         "down" | "off" => Ok(false),
-        _ => Err(format!("{text}: up or down")),
+        _ => Err(anyhow!("{text}: up or down")),
     }
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn duration(text: &str) -> anyhow::Result<Duration> {
     let (digits, unit) = text.split_at(text.len() - 1);
     let seconds = match unit {
         "s" => 1,
         "m" => 60,
-        _ => return Err(format!("{text}: seconds (s) or minutes (m)")),
+        _ => bail!("{text}: seconds (s) or minutes (m)"),
     };
     Ok(Duration::from_secs(number(digits)? * seconds))
 }

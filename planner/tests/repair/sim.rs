@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use planner::ids::{PeerId, TaskId};
 use planner::names::{CollectionName, ShardId, ShardRef, Zone};
+use planner::obstacle::Obstacle;
 use planner::records::{ControllerOrders, GrantKind};
 use planner::repair::action::RepairAction;
 use planner::repair::cluster_view::{Disk, Pause};
@@ -423,30 +424,30 @@ impl Sim {
         Some(plan)
     }
 
-    fn act(&mut self, action: &RepairAction) -> Result<(), String> {
+    fn act(&mut self, action: &RepairAction) -> Result<(), Obstacle> {
         if self.refuse > 0 {
             self.refuse -= 1;
-            return Err("Waiting for consensus operation commit failed".to_owned());
+            return Err("Waiting for consensus operation commit failed".into());
         }
         if action.transfer().is_some()
             && let Err(why) = promises::within_limits(self, action)
         {
-            self.broken.get_or_insert(why);
+            self.broken.get_or_insert(why.into());
         }
         if let Err(why) = promises::carried(self, action) {
-            self.broken.get_or_insert(why);
+            self.broken.get_or_insert(why.into());
         }
         let before = promises::copies(self);
         if let Err(why) = self.request(action) {
             // Nothing happened since we looked, so Qdrant should have had no reason of its own.
-            if why.starts_with('4') {
+            if why.to_string().starts_with('4') {
                 let why = format!("Qdrant had to refuse: {action}: {why}");
                 self.broken.get_or_insert(why);
             }
             return Err(why);
         }
         if let Err(why) = promises::nothing_lost(&before, &promises::copies(self), self) {
-            self.broken.get_or_insert(why);
+            self.broken.get_or_insert(why.into());
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::{anyhow, bail};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::few::Few;
@@ -305,16 +306,16 @@ impl Model for Ordering {
 }
 
 /// The number of worlds searched, or the shortest way to a broken promise.
-pub fn search(ordering: Ordering) -> Result<usize, String> {
+pub fn search(ordering: Ordering) -> anyhow::Result<usize> {
     let checker = ordering.checker().finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
     for name in [REPLICAS_AGREE, LATER_WRITE_STAYS] {
         if let Some(path) = checker.discovery(name) {
-            return Err(format!("not so: {name}, after {:?}", path.into_actions()));
+            bail!("not so: {name}, after {:?}", path.into_actions());
         }
     }
     match checker.discovery(REBUILT) {
         Some(_) => Ok(checker.unique_state_count()),
-        None => Err("the search never saw both writes acknowledged".to_owned()),
+        None => Err(anyhow!("the search never saw both writes acknowledged")),
     }
 }

@@ -1,5 +1,6 @@
 //! Long random histories: what exhaustive search cannot reach.
 
+use anyhow::{anyhow, bail};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -13,16 +14,16 @@ use crate::world::{World, Write};
 const LENGTH: usize = 800;
 
 /// Runs the histories with these seeds. How many of them acknowledged their write, or the first that lost it.
-pub fn run(setting: Setting, seeds: std::ops::Range<u64>) -> Result<u64, String> {
+pub fn run(setting: Setting, seeds: std::ops::Range<u64>) -> anyhow::Result<u64> {
     let mut acknowledged = 0;
     for seed in seeds {
-        let world = history(&setting, seed).map_err(|why| format!("seed {seed}: {why}"))?;
+        let world = history(&setting, seed).map_err(|why| anyhow!("seed {seed}: {why}"))?;
         acknowledged += u64::from(world.write == Write::Acknowledged);
     }
     Ok(acknowledged)
 }
 
-fn history(setting: &Setting, seed: u64) -> Result<World, String> {
+fn history(setting: &Setting, seed: u64) -> anyhow::Result<World> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut world = World::new(setting);
     let mut taken = Vec::new();
@@ -44,12 +45,12 @@ fn history(setting: &Setting, seed: u64) -> Result<World, String> {
         taken.push(*step);
         world = next;
         if !world.keeps_its_word() {
-            return Err(format!("an acknowledged write is missing after {taken:#?}"));
+            bail!("an acknowledged write is missing after {taken:#?}");
         }
     }
     match world.acknowledges_when_caught_up(setting) {
         true => Ok(world),
-        false => Err(format!("nothing is acknowledged after {taken:#?}")),
+        false => Err(anyhow!("nothing is acknowledged after {taken:#?}")),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use anyhow::bail;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::rules::Setting;
@@ -52,7 +53,7 @@ impl Model for Setting {
 }
 
 /// The number of worlds searched, or the shortest way to a broken promise.
-pub fn search(setting: Setting) -> Result<usize, String> {
+pub fn search(setting: Setting) -> anyhow::Result<usize> {
     let checker = setting
         .checker()
         .threads(std::thread::available_parallelism().map_or(1, usize::from))
@@ -62,11 +63,11 @@ pub fn search(setting: Setting) -> Result<usize, String> {
     for (name, path) in checker.discoveries() {
         if name != ACKNOWLEDGED {
             let steps = path.into_actions();
-            return Err(format!("not so: {name}, after {steps:#?}"));
+            bail!("not so: {name}, after {steps:#?}");
         }
     }
     if checker.discovery(ACKNOWLEDGED).is_none() {
-        return Err("no write was ever acknowledged: the search saw nothing".to_owned());
+        bail!("no write was ever acknowledged: the search saw nothing");
     }
     Ok(checker.unique_state_count())
 }

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use entrypoint::store::{BlobStore, Key, Prefix, S3Store, read_through};
+use entrypoint::store::{Key, Prefix, S3Store, Store, read_through};
 use nix::sys::signal::Signal;
 
 use self::moto::Moto;
@@ -105,7 +105,7 @@ impl Drop for Bucket {
 
 /// Keeps the copy up.
 struct Copier {
-    store: Arc<dyn BlobStore>,
+    store: Arc<dyn Store>,
     copy: PathBuf,
     there: BTreeSet<Key>,
 }

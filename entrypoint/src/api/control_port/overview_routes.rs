@@ -33,7 +33,7 @@ const CANARY_PATIENCE: Duration = Duration::from_secs(60);
 
 /// What those who only look are given.
 #[derive(Clone)]
-pub struct Watching {
+pub(crate) struct Watching {
     /// The key that opens this and nothing else.
     pub read_only_key: Option<Secret>,
     /// Runs a canary.

@@ -82,7 +82,7 @@ async fn serve_with(
     let asking = BackupRequests::new(&config(env), qdrant.clone());
     // Nobody asks for a file.
     let nothing = DirectoryStore::new("/nonexistent");
-    let backup_store = BackupStore::start(Arc::new(nothing), patience).unwrap();
+    let backup_store = BackupStore::new(Arc::new(nothing), patience, crate::backup::OPEN);
     let restoring = Restoring::new(&config(env), qdrant.clone(), backup_store.clone());
     let file_server = FileServer::new(backup_store);
     let watching = watching(&qdrant);

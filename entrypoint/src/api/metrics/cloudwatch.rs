@@ -17,10 +17,10 @@ use crate::log;
 use crate::runtime::status::Board;
 
 /// How the metric of an alarm begins. It is only sent while the alarm holds: one that never does costs nothing.
-pub const ALARM_PREFIX: &str = "alarm_";
+pub(crate) const ALARM_PREFIX: &str = "alarm_";
 
 /// Writes a line in each pause, until the process ends. Without a `namespace` the service's name is one.
-pub async fn run(mut board: watch::Receiver<Board>, pause: Pause, namespace: Option<Name>) {
+pub(crate) async fn run(mut board: watch::Receiver<Board>, pause: Pause, namespace: Option<Name>) {
     let Pause::Every(pause) = pause else { return };
     loop {
         let raised = raised_within(&mut board, pause).await;
@@ -35,7 +35,7 @@ pub async fn run(mut board: watch::Receiver<Board>, pause: Pause, namespace: Opt
 }
 
 /// Every alarm that holds during the pause, if only for a moment: that a cluster is lost is over when the next begins.
-pub async fn raised_within(
+pub(crate) async fn raised_within(
     board: &mut watch::Receiver<Board>,
     pause: Duration,
 ) -> BTreeSet<AlarmName> {
@@ -56,7 +56,7 @@ pub async fn raised_within(
 }
 
 /// One line with all that is known.
-pub fn line(
+pub(crate) fn line(
     raised: &BTreeSet<AlarmName>,
     figures: &Figures,
     namespace: &str,

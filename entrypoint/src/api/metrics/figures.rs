@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::list::{ALL, Metric};
 
 /// A label and its value.
-pub type Label<'a> = (&'static str, &'a str);
+pub(crate) type Label<'a> = (&'static str, &'a str);
 
 /// One value of a metric.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,7 +2,7 @@
 //! Owns: which figure is which metric. Must not: find anything out; it says what the status says, and leaves
 //! out what is not known.
 
-pub mod cloudwatch;
+pub(crate) mod cloudwatch;
 mod cluster;
 pub mod docs;
 mod figures;
@@ -13,8 +13,8 @@ mod task;
 
 use jiff::Timestamp;
 
-pub use self::figures::{Figures, Sample};
-pub use self::qdrant::{Asked, QdrantFigures};
+pub(crate) use self::figures::Figures;
+pub(crate) use self::qdrant::{Asked, QdrantFigures};
 use crate::runtime::status::Status;
 
 /// What [`Figures::text`] writes.

@@ -42,7 +42,7 @@ impl Asked {
 
 /// Asks our own Qdrant.
 #[derive(Clone)]
-pub struct QdrantFigures {
+pub(crate) struct QdrantFigures {
     client: Client,
     last: Arc<Mutex<Last>>,
 }
@@ -55,7 +55,7 @@ struct Last {
 
 impl QdrantFigures {
     /// Through this client.
-    pub fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
             last: Arc::default(),
@@ -63,7 +63,7 @@ impl QdrantFigures {
     }
 
     /// What it said lately; has it asked again.
-    pub async fn recent(&self) -> Option<Asked> {
+    pub(crate) async fn recent(&self) -> Option<Asked> {
         let mut last = self.last.lock().await;
         if last.begun.is_none_or(|begun| begun.elapsed() > AGAIN) {
             last.begun = Some(Instant::now());

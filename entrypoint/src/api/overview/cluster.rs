@@ -13,7 +13,7 @@ use crate::runtime::status::Cluster;
 type Index = BTreeMap<PeerId, usize>;
 
 /// The cluster as JSON. `nodes` is where each node stands in the list.
-pub fn of(seen: &Cluster, nodes: &Index) -> Value {
+pub(crate) fn of(seen: &Cluster, nodes: &Index) -> Value {
     let (view, report) = (&seen.view, &seen.report);
     let collections = match &view.collections {
         Observed::Unknown(why) => json!({ "unknown": why }),

@@ -3,7 +3,7 @@
 
 mod cluster;
 mod nodes;
-pub mod peers;
+pub(crate) mod peers;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +20,7 @@ use crate::runtime::status::Status;
 const EVENTS: usize = 80;
 
 /// What this task knows.
-pub fn of(status: &Status) -> Value {
+pub(crate) fn of(status: &Status) -> Value {
     let nodes = nodes::all(status);
     let index: BTreeMap<_, _> = nodes
         .iter()
@@ -93,7 +93,7 @@ fn events() -> Vec<recent_events::Line> {
 }
 
 /// Where the control port of the task is whose Qdrant leads, when that is another one.
-pub fn controller(status: &Status, port: u16) -> Option<SocketAddr> {
+pub(crate) fn controller(status: &Status, port: u16) -> Option<SocketAddr> {
     let leader = status.seen.raft.as_ref()?.leader?;
     if status.peer_id == Some(leader) {
         return None;

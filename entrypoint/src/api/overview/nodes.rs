@@ -11,7 +11,7 @@ use crate::runtime::status::Status;
 
 /// One task.
 #[derive(Debug, Serialize)]
-pub struct Node {
+pub(crate) struct Node {
     /// Its name; `None` while it has never answered.
     pub task: Option<TaskId>,
     /// Its node in Raft. Text: JavaScript's numbers are too short for it.
@@ -49,7 +49,7 @@ fn as_text<S: serde::Serializer>(peer: &Option<PeerId>, out: S) -> Result<S::Ok,
 }
 
 /// All of them.
-pub fn all(status: &Status) -> Vec<Node> {
+pub(crate) fn all(status: &Status) -> Vec<Node> {
     let leader = status.seen.raft.as_ref().and_then(|raft| raft.leader);
     let ourselves = Node {
         task: Some(status.task.clone()),

@@ -18,7 +18,7 @@ use crate::store::{Key, StoreHandle, Write};
 
 /// All nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Peers {
+pub(crate) struct Peers {
     /// Version of this record.
     pub format: u32,
     /// The service.
@@ -29,7 +29,7 @@ pub struct Peers {
 
 /// One node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Peer {
+pub(crate) struct Peer {
     /// Its zone, when it has said it.
     pub zone: Option<String>,
     /// Its private address.
@@ -48,7 +48,7 @@ pub struct Peer {
 
 /// The ports of Qdrant, which are the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ports {
+pub(crate) struct Ports {
     /// REST.
     pub http: u16,
     /// gRPC.
@@ -56,7 +56,7 @@ pub struct Ports {
 }
 
 /// The nodes as this task sees them; `None` while it is no member, or its Qdrant does not answer.
-pub fn of(status: &Status, ports: Ports) -> Option<Peers> {
+pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
     let seen = status.seen.peers.as_deref()?;
     let peer = |id: PeerId, address, zone, ready, task| Peer {
         zone,
@@ -103,7 +103,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// Keeps `peers.json` in the store up to date while this task's Qdrant leads. Nothing depends on that file but
 /// those who read it, so a store that does not take it is asked again, and is told of by others.
 #[derive(Clone)]
-pub struct PeersFile {
+pub(crate) struct PeersFile {
     store: StoreHandle,
     board: watch::Receiver<Board>,
     ports: Ports,
@@ -111,7 +111,7 @@ pub struct PeersFile {
 }
 
 impl PeersFile {
-    pub fn new(store: StoreHandle, board: watch::Receiver<Board>, ports: Ports) -> Self {
+    pub(crate) fn new(store: StoreHandle, board: watch::Receiver<Board>, ports: Ports) -> Self {
         Self {
             store,
             board,

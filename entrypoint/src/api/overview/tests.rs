@@ -79,7 +79,7 @@ fn clients_get_addresses_from_members_alone() {
 async fn addresses_are_written_into_our_own_store_alone() {
     let folder = tempfile::tempdir().unwrap();
     let place = Arc::new(DirectoryStore::open(folder.path()).unwrap());
-    let store = StoreHandle::start(place, Duration::from_secs(10)).unwrap();
+    let store = StoreHandle::new(place, Duration::from_secs(10));
     let ports = Ports {
         http: 6333,
         grpc: 6334,

@@ -4,7 +4,7 @@ use super::tar::{Entry, Reader, Sink};
 use super::{Fault, Refusal};
 
 /// The next bytes of an archive.
-pub enum Piece<'a> {
+pub(crate) enum Piece<'a> {
     /// All headers of an entry that has `size` bytes of data.
     Head {
         path: &'a str,
@@ -19,7 +19,7 @@ pub enum Piece<'a> {
 
 /// Takes an archive in pieces of any length.
 #[derive(Default)]
-pub struct Splitter {
+pub(crate) struct Splitter {
     reader: Reader,
     read: u64,
     /// What has come since the last entry.
@@ -29,7 +29,7 @@ pub struct Splitter {
 
 impl Splitter {
     /// Hands these bytes on to `take`.
-    pub fn push<E>(
+    pub(crate) fn push<E>(
         &mut self,
         mut bytes: &[u8],
         refused: impl Fn(Refusal) -> E,
@@ -63,12 +63,12 @@ impl Splitter {
     }
 
     /// What came after the last entry: the end blocks.
-    pub fn rest(&self) -> &[u8] {
+    pub(crate) fn rest(&self) -> &[u8] {
         &self.head
     }
 
     /// How many bytes have come.
-    pub fn read(&self) -> u64 {
+    pub(crate) fn read(&self) -> u64 {
         self.read
     }
 }

@@ -5,31 +5,23 @@
 //! not is left where it is, visible: it counts for nothing without a record of the part, and goes
 //! with its backup.
 
-mod progress;
 mod reader;
 mod target;
-mod turns;
 mod work;
-
-use std::future::Future;
-use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use qdrant_api::KnownFiles;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 
-use self::progress::Progress;
-pub use self::reader::FileReader;
+pub(crate) use self::reader::FileReader;
 pub(super) use self::reader::Opener;
-pub use self::target::Kept;
+pub(crate) use self::target::Kept;
 pub(super) use self::target::Target;
-use self::turns::Turn;
-pub(super) use self::turns::Turns;
-use self::work::Message;
+use self::work::{Message, Work};
 use super::FileError;
-use crate::store::{Key, Op, StoreError};
+use crate::platform::priority;
+use crate::store::Key;
+use crate::store::blocking::{Call, Job, Pool};
 
 /// Largest piece that is handed over at once, and how many may wait for the thread: together what a
 /// file holds in memory at most, besides what the store itself does.
@@ -40,45 +32,40 @@ const PIECES: usize = 4;
 /// of it is visible.
 #[derive(Debug)]
 pub struct FileWriter {
-    path: String,
-    patience: Duration,
-    progress: Arc<Progress>,
+    job: Job<Result<Kept, FileError>>,
     /// Gone when the file was given up: that is how the thread learns of it.
     pieces: Option<mpsc::Sender<Message>>,
-    answer: oneshot::Receiver<Result<Kept, FileError>>,
     known: Option<KnownFiles>,
 }
 
 impl FileWriter {
     /// Starts the thread and waits until the store has taken the name.
     pub(super) async fn begin(
+        pool: &Pool,
+        call: Call,
         target: Target,
         key: Key,
-        turn: Turn,
-        patience: Duration,
         niceness: i32,
     ) -> Result<Self, FileError> {
         let (pieces, inbox) = mpsc::channel(PIECES);
         let (begun, has_begun) = oneshot::channel();
-        let (tell, answer) = oneshot::channel();
+        let path = key.to_string();
+        let job = pool.start(&call, move |progress| {
+            // Hashing and copying gigabytes is not worth a slower answer of a Qdrant beside us that serves.
+            priority::lower(niceness);
+            Work {
+                target: &target,
+                key: &key,
+                progress,
+            }
+            .run(inbox, begun)
+        });
         let mut file = Self {
-            path: key.to_string(),
-            patience,
-            progress: turn.progress(),
+            job: job.await.map_err(|why| FileError::not_begun(path, why))?,
             pieces: Some(pieces),
-            answer,
             known: None,
         };
-        let order = work::Order {
-            target,
-            key,
-            inbox,
-            begun,
-            tell,
-            niceness,
-        };
-        work::start(order, turn)?;
-        match file.moving(has_begun).await? {
+        match file.job.progress.watch(has_begun).await? {
             Ok(known) => Ok(Self { known, ..file }),
             Err(_ended) => Err(file.verdict().await),
         }
@@ -90,17 +77,15 @@ impl FileWriter {
         self.known.as_ref()
     }
 
-    /// Where it will be, in the store.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        &self.path
+    #[cfg(test)]
+    pub(super) fn path(&self) -> &str {
+        self.job.progress.path()
     }
 
     /// For how long the store has not answered; zero while the thread waits for pieces.
-    #[must_use]
-    pub fn stalled(&self) -> Duration {
-        let stalled = self.progress.stalled();
-        stalled.map_or(Duration::ZERO, |(_, since)| since)
+    #[cfg(test)]
+    pub(super) fn stalled(&self) -> std::time::Duration {
+        self.job.progress.step().since
     }
 
     /// Appends `bytes`; waits while the thread has enough to do.
@@ -131,18 +116,12 @@ impl FileWriter {
     pub async fn finish(mut self) -> Result<Kept, FileError> {
         let pieces = self.take()?;
         self.send(&pieces, Message::Finish).await?;
-        let (path, progress, patience) = (&self.path, &self.progress, self.patience);
-        let answer = &mut self.answer;
-        match moving(path, progress, patience, answer).await? {
-            Ok(result) => result,
-            Err(_) => Err(crashed(Op::Write, path)),
-        }
+        // `pieces` lives until then: its end tells the thread that the file is given up.
+        self.answer().await
     }
 
     fn take(&mut self) -> Result<mpsc::Sender<Message>, FileError> {
-        self.pieces.take().ok_or_else(|| FileError::Over {
-            path: self.path.clone(),
-        })
+        self.pieces.take().ok_or_else(|| self.over())
     }
 
     async fn send(
@@ -150,7 +129,7 @@ impl FileWriter {
         pieces: &mpsc::Sender<Message>,
         message: Message,
     ) -> Result<(), FileError> {
-        match self.moving(pieces.send(message)).await? {
+        match self.job.progress.watch(pieces.send(message)).await? {
             Ok(()) => Ok(()),
             Err(_ended) => Err(self.verdict().await),
         }
@@ -158,52 +137,19 @@ impl FileWriter {
 
     /// Why the thread has ended before it was told to.
     async fn verdict(&mut self) -> FileError {
-        let (path, progress, patience) = (&self.path, &self.progress, self.patience);
-        match moving(path, progress, patience, &mut self.answer).await {
-            Ok(Ok(Err(error))) => error,
-            Ok(Ok(Ok(_))) => FileError::Over { path: path.clone() },
-            Ok(Err(_)) => crashed(Op::Write, path),
-            Err(hangs) => hangs,
-        }
+        self.answer().await.err().unwrap_or_else(|| self.over())
     }
 
-    async fn moving<T>(&self, wait: impl Future<Output = T>) -> Result<T, FileError> {
-        moving(&self.path, &self.progress, self.patience, wait).await
+    async fn answer(&mut self) -> Result<Kept, FileError> {
+        let Job { progress, answer } = &mut self.job;
+        progress
+            .watch(answer)
+            .await?
+            .map_err(|_| progress.crashed())?
     }
-}
 
-/// Waits for the thread for as long as it moves.
-async fn moving<T>(
-    path: &str,
-    progress: &Progress,
-    patience: Duration,
-    wait: impl Future<Output = T>,
-) -> Result<T, FileError> {
-    tokio::pin!(wait);
-    loop {
-        let stalled = progress.stalled();
-        let left = patience.saturating_sub(stalled.map_or(Duration::ZERO, |(_, since)| since));
-        if let Ok(done) = timeout(left, &mut wait).await {
-            return Ok(done);
-        }
-        match progress.stalled() {
-            Some((op, since)) if since >= patience => {
-                return Err(FileError::Hangs {
-                    op,
-                    path: path.to_owned(),
-                    since,
-                });
-            }
-            // It has moved meanwhile.
-            Some(_) | None => {}
-        }
+    fn over(&self) -> FileError {
+        let path = self.job.progress.path().to_owned();
+        FileError::Over { path }
     }
-}
-
-/// The thread ended without a word, which it does only when it panics.
-fn crashed(op: Op, path: &str) -> FileError {
-    FileError::Store(StoreError::Crashed {
-        op,
-        path: path.to_owned(),
-    })
 }

@@ -2,16 +2,12 @@
 //! itself.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use super::progress::Progress;
-use super::turns::Turn;
-use super::{crashed, moving};
 use crate::backup::FileError;
-use crate::store::lane::STACK;
+use crate::store::blocking::{Call, Pool, Progress};
 use crate::store::{BlobReader, Key, Op, StoreError};
 
 /// Largest piece that is handed over at once. One is read, one waits, and the reader has one: that
@@ -25,10 +21,8 @@ pub(in crate::backup) type Opener =
 /// A file that is being read, from its beginning to its end. Dropped before that, the reading ends.
 #[derive(Debug)]
 pub struct FileReader {
-    path: String,
     size: u64,
     given: u64,
-    patience: Duration,
     progress: Arc<Progress>,
     /// Gone with this: that is how the thread learns of it.
     pieces: mpsc::Receiver<Result<Bytes, StoreError>>,
@@ -37,12 +31,12 @@ pub struct FileReader {
 impl FileReader {
     /// Starts the thread and waits until the store has opened the file.
     pub(in crate::backup) async fn begin(
+        pool: &Pool,
+        call: Call,
         source: Opener,
         key: Key,
-        turn: Turn,
-        patience: Duration,
     ) -> Result<Option<Self>, FileError> {
-        let (path, progress) = (key.to_string(), turn.progress());
+        let path = key.to_string();
         let (tell, opened) = oneshot::channel();
         let (give, pieces) = mpsc::channel(1);
         let order = Order {
@@ -51,18 +45,15 @@ impl FileReader {
             tell,
             give,
         };
-        order.start(turn)?;
-        let size = match moving(&path, &progress, patience, opened).await? {
-            Ok(Ok(Some(size))) => size,
-            Ok(Ok(None)) => return Ok(None),
-            Ok(Err(error)) => return Err(error.into()),
-            Err(_) => return Err(crashed(Op::Read, &path)),
-        };
-        Ok(Some(Self {
-            path,
+        let job = pool.start(&call, |progress| order.run(progress)).await;
+        let progress = job.map_err(|why| FileError::not_begun(path, why))?.progress;
+        let size = progress
+            .watch(opened)
+            .await?
+            .map_err(|_| progress.crashed())??;
+        Ok(size.map(|size| Self {
             size,
             given: 0,
-            patience,
             progress,
             pieces,
         }))
@@ -71,7 +62,7 @@ impl FileReader {
     /// Where it is, in the store.
     #[must_use]
     pub fn path(&self) -> &str {
-        &self.path
+        self.progress.path()
     }
 
     /// Its size in bytes, as it was when opened.
@@ -89,14 +80,14 @@ impl FileReader {
     /// After any of them it can only be dropped.
     pub async fn piece(&mut self) -> Result<Option<Bytes>, FileError> {
         let next = self.pieces.recv();
-        match moving(&self.path, &self.progress, self.patience, next).await? {
+        match self.progress.watch(next).await? {
             Some(piece) => {
                 let piece = piece?;
                 self.given += piece.len() as u64;
                 Ok(Some(piece))
             }
             None if self.given == self.size => Ok(None),
-            None => Err(crashed(Op::Read, &self.path)),
+            None => Err(self.progress.crashed().into()),
         }
     }
 }
@@ -110,23 +101,6 @@ struct Order {
 }
 
 impl Order {
-    /// Starts the thread. It is detached: the end of the process does not wait for it.
-    fn start(self, turn: Turn) -> Result<(), StoreError> {
-        // Counted from now, so that a thread that does not come to run is one that hangs.
-        let progress = turn.progress();
-        progress.enter(Op::Read);
-        std::thread::Builder::new()
-            .name("keep-read".to_owned())
-            .stack_size(STACK)
-            .spawn(move || {
-                self.run(&progress);
-                // Held until the file is closed, which may hang as well.
-                drop(turn);
-            })
-            .map_err(|source| StoreError::Thread { source })?;
-        Ok(())
-    }
-
     fn run(self, progress: &Progress) {
         let reader = match (self.source)(&self.key) {
             Ok(Some(reader)) => reader,
@@ -153,6 +127,7 @@ impl Order {
                 break;
             }
         }
+        // Closing the file may hang as well.
         progress.enter(Op::Read);
     }
 }

@@ -8,12 +8,12 @@ use qdrant_api::KnownFiles;
 
 use crate::backup::increment::Increment;
 use crate::backup::repository::{BackupRepository, translated};
-use crate::store::{BlobStore, BlobWriter, Key, StoreError};
+use crate::store::{BlobWriter, Key, Store, StoreError};
 
 /// One of the two.
 pub(in crate::backup) enum Target {
     /// The file of this key.
-    File(Arc<dyn BlobStore>),
+    File(Arc<dyn Store>),
     /// The repository; Qdrant has the shard in this folder.
     Repository(Arc<BackupRepository>, PathBuf),
 }

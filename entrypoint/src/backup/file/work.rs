@@ -1,20 +1,15 @@
 //! The thread that writes one file and reads it back. If the store hangs, it is left behind and ends
 //! by itself.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 use qdrant_api::KnownFiles;
 use tokio::sync::{mpsc, oneshot};
 
-use super::progress::Progress;
 use super::target::{Kept, Target, Writing};
-use super::turns::Turn;
 use crate::backup::FileError;
 use crate::backup::archive::{Refusal, Verifier};
-use crate::platform::priority;
-use crate::store::lane::STACK;
-use crate::store::{BlobStore, Key, Op, StoreError, Stored, read_through};
+use crate::store::blocking::Progress;
+use crate::store::{Key, Op, Store, StoreError, Stored, read_through};
 
 /// What the thread is told. That there will be no more without a finish, it learns from the end of
 /// the channel.
@@ -26,67 +21,17 @@ pub(super) enum Message {
     Finish,
 }
 
-/// What the thread is to do, and whom it tells.
-pub(super) struct Order {
-    pub(super) target: Target,
-    pub(super) key: Key,
-    pub(super) inbox: mpsc::Receiver<Message>,
-    pub(super) begun: oneshot::Sender<Option<KnownFiles>>,
-    pub(super) tell: oneshot::Sender<Result<Kept, FileError>>,
-    pub(super) niceness: i32,
-}
-
-/// Starts the thread. It is detached: the end of the process does not wait for it.
-pub(super) fn start(order: Order, turn: Turn) -> Result<(), StoreError> {
-    let Order {
-        target,
-        key,
-        inbox,
-        begun,
-        tell,
-        niceness,
-    } = order;
-    // Counted from now, so that a thread that does not come to run is one that hangs.
-    let progress = turn.progress();
-    progress.enter(Op::Write);
-    let run = move || {
-        // Hashing and copying gigabytes is not worth a slower answer of a Qdrant beside us that serves.
-        priority::lower(niceness);
-        let work = Work {
-            target: &target,
-            key: &key,
-            progress: &progress,
-        };
-        let is_wanted = || !tell.is_closed();
-        let result = catch_unwind(AssertUnwindSafe(|| work.run(inbox, begun, &is_wanted)));
-        // First the turn, so that whoever gets the answer can go on at once.
-        drop(turn);
-        if let Ok(result) = result {
-            // Nobody waits for it any more: then it was given up. After a panic the dropped `tell`
-            // says so.
-            let _ = tell.send(result);
-        }
-    };
-    std::thread::Builder::new()
-        .name("keep-file".to_owned())
-        .stack_size(STACK)
-        .spawn(run)
-        .map_err(|source| StoreError::Thread { source })?;
-    Ok(())
-}
-
-struct Work<'a> {
-    target: &'a Target,
-    key: &'a Key,
-    progress: &'a Progress,
+pub(super) struct Work<'a> {
+    pub(super) target: &'a Target,
+    pub(super) key: &'a Key,
+    pub(super) progress: &'a Progress,
 }
 
 impl Work<'_> {
-    fn run(
+    pub(super) fn run(
         &self,
         mut inbox: mpsc::Receiver<Message>,
         begun: oneshot::Sender<Option<KnownFiles>>,
-        is_wanted: &dyn Fn() -> bool,
     ) -> Result<Kept, FileError> {
         let mut writer = self.target.begin(self.key)?;
         self.progress.rest();
@@ -108,7 +53,7 @@ impl Work<'_> {
             size: written.size,
             sha256,
         };
-        let read = self.read_back(store.as_ref(), is_wanted)?;
+        let read = self.read_back(store.as_ref(), &|| !inbox.is_closed())?;
         if read != stored {
             return Err(FileError::Differs {
                 path: self.key.to_string(),
@@ -147,7 +92,7 @@ impl Work<'_> {
     /// they are the same archive.
     fn read_back(
         &self,
-        store: &dyn BlobStore,
+        store: &dyn Store,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<Stored, FileError> {
         self.progress.enter(Op::Read);

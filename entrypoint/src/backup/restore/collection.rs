@@ -17,7 +17,6 @@ use super::context::{Basis, Place, RestoreContext};
 use super::lapse::{in_time, within};
 use super::outcome::{Done, Failed, named, not_made, wait};
 use crate::backup::describe_collection::api_key;
-use crate::events;
 use crate::log::chain;
 use crate::runtime::status::Board;
 
@@ -43,7 +42,7 @@ pub(super) struct Making<'a> {
 impl Making<'_> {
     /// Makes it from nothing, for there is no collection of this name, and gives the uuid of what
     /// is complete now.
-    async fn make(&self) -> Done<String> {
+    pub(super) async fn make(&self) -> Done<String> {
         let (site, name, backup) = (self.site, self.name, self.manifest.backup);
         let description = self.entry.description.as_ref();
         let description = description.ok_or_else(|| {
@@ -69,24 +68,6 @@ impl Making<'_> {
         // Last: what its owner limits is also what we ask for above. One slow answer must not cost all that was filled.
         within(SETTLE, || self.limit(&with, &uuid)).await?;
         Ok(uuid)
-    }
-
-    /// Makes it, and writes the record that `done` makes of its uuid.
-    pub(super) async fn run<R: serde::Serialize + Sync>(
-        &self,
-        done: impl FnOnce(String) -> R,
-    ) -> Done<()> {
-        let done = done(self.make().await?);
-        in_time(|| self.site.write(self.basis, &done)).await?;
-        let bytes: u64 = self.entry.files.iter().map(|file| file.bytes).sum();
-        tracing::info!(
-            event = events::RESTORE_COLLECTION,
-            bytes,
-            "{} of backup {}",
-            self.name,
-            self.manifest.backup
-        );
-        Ok(())
     }
 
     /// Has what its owner limits hold again.
@@ -210,7 +191,9 @@ impl Making<'_> {
             let since = before.as_ref().map_or(began, |(_, at)| *at);
             let looked = Instant::now();
             let now = match self.site.survey(self.place).await {
-                Ok(view) => everything::copies_are_placed(&view, name, self.entry),
+                Ok(view) => {
+                    everything::copies_are_placed(&view, name, self.entry).map_err(String::from)
+                }
                 Err(why) => Err(why.words()),
             };
             let now = now.and_then(|now| match self.site.controller_rests(since) {

@@ -234,9 +234,9 @@ impl RestoreContext {
     }
 
     /// Of each collection, whether it is restored.
-    pub(super) fn show_progress(&self, restored: impl ExactSizeIterator<Item = bool>) {
+    pub(super) fn show_progress(&self, restored: &[bool]) {
         let all = restored.len();
-        let done = restored.filter(|done| *done).count();
+        let done = restored.iter().filter(|done| **done).count();
         self.board
             .send_modify(|board| board.status.restore.progress = Some((done, all)));
     }

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use planner::backup::catalog::BackupState;
 use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
 use planner::backup::restore::decision::{self, DecisionEffect, RestoreDecision};
 use planner::backup::restore::everything::{self, RestoreStep};
+use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
@@ -22,15 +22,15 @@ use planner::records::{
 use planner::release::UNKNOWN;
 use planner::repair::cluster_view::ClusterView;
 
-use super::super::catalog::{Known, look};
+use super::super::catalog::BackupCatalog;
 use super::super::left_out;
+use super::PAUSE;
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
-use super::collection::Making;
 use super::context::{Basis, Counts, Place, RestoreContext};
+use super::driver::{Restore, RestoreRecord};
 use super::outcome::{Done, Failed, wait};
-use super::{PAUSE, Step};
 use crate::events;
-use crate::qdrant::metadata::{self, COMMIT_TIMEOUT};
+use crate::qdrant::metadata;
 use crate::qdrant::probe_commit;
 
 /// How long all wanted tasks are waited for before anything is created.
@@ -38,46 +38,19 @@ const GATHER: Duration = Duration::from_secs(60);
 /// So long Qdrant must refuse a collection at every try before the others are served without it.
 const INSIST: Duration = Duration::from_secs(30);
 
-/// One step of it by the record; `stalled`: nothing has come on for so long. `Err`: nothing could be
-/// done, for people.
-pub(super) async fn step(site: &RestoreContext, stalled: Duration) -> Result<Step> {
-    let place = site.place()?;
+/// The record of this generation's restore. `None`: it has just been written for the first time.
+pub(super) async fn on_record(
+    site: &RestoreContext,
+    place: &Place,
+) -> Result<Option<(Basis, RestoreProgress)>> {
     let basis = Basis::read(&site.client, RESTORE_KEY).await?;
     let there = metadata::RESTORE.parse(basis.value.clone())?;
-    let record = everything::ours(there.clone(), &place.generation).map_err(anyhow::Error::msg)?;
+    let record = everything::ours(there.clone(), &place.generation)?;
     if there.as_ref() != Some(&record) {
         site.write(&basis, &record).await?;
-        return Ok(Step::On);
+        return Ok(None);
     }
-    let step = RestoreOfEverything {
-        site,
-        place,
-        record,
-        basis,
-    };
-    if step.record.finished {
-        return Ok(Step::Over);
-    }
-    site.show_progress(
-        step.record
-            .collections
-            .values()
-            .map(|at| matches!(at, CollectionProgress::Done { .. })),
-    );
-    let done = match step.wished().await {
-        Ok(true) => Ok(()),
-        Ok(false) => step.next(stalled).await,
-        Err(why) => Err(why),
-    };
-    let done = match done {
-        Err(Failed::Set(backup, why)) => {
-            let after = everything::failed(&step.record, backup);
-            step.count_failure(after, backup, why).await
-        }
-        done => done,
-    };
-    done?;
-    Ok(Step::On)
+    Ok(Some((basis, record)))
 }
 
 /// In a cluster that serves the restore is finished. A controller that slept through its end can still write an older
@@ -93,28 +66,42 @@ pub(super) async fn keep_finished(site: &RestoreContext) -> Result<()> {
     }
 }
 
-struct RestoreOfEverything<'a> {
-    site: &'a RestoreContext,
-    place: Place,
-    record: RestoreProgress,
-    basis: Basis,
-}
-
-impl RestoreOfEverything<'_> {
-    async fn next(&self, stalled: Duration) -> Done<()> {
-        match everything::next_restore_step(&self.record) {
+impl RestoreRecord for RestoreProgress {
+    async fn next(restore: &Restore<'_, Self>) -> Done<()> {
+        if restore.wished().await? {
+            return Ok(());
+        }
+        match everything::next_restore_step(&restore.record) {
             RestoreStep::Finished => Ok(()),
-            RestoreStep::Choose => self.choose(stalled).await,
-            RestoreStep::Clear(names) => self.clear(&names).await,
-            RestoreStep::Collection(..) => self.next_collection().await,
-            RestoreStep::Finish(backup) => self.finish(backup).await,
+            RestoreStep::Choose => restore.choose().await,
+            RestoreStep::Clear(names) => restore.clear(&names).await,
+            RestoreStep::Collection(..) => restore.next_collection().await,
+            RestoreStep::Finish(backup) => restore.finish(backup).await,
         }
     }
 
-    async fn write(&self, after: &RestoreProgress) -> Done<()> {
-        self.site.write(&self.basis, after).await
+    fn restored(&self) -> Vec<bool> {
+        self.collections
+            .values()
+            .map(|at| matches!(at, CollectionProgress::Done { .. }))
+            .collect()
     }
 
+    /// No client is served meanwhile.
+    fn mark(&self) -> Option<&Token> {
+        None
+    }
+
+    fn after_bad_backup(&self, backup: BackupId, _: &str) -> (Self, bool) {
+        everything::failed(self, backup)
+    }
+
+    fn explain(&self, why: String) -> String {
+        why
+    }
+}
+
+impl Restore<'_, RestoreProgress> {
     /// Does what a person has decided meanwhile, once; says whether there was anything to do.
     async fn wished(&self) -> Done<bool> {
         let wish = metadata::RESTORE_DECISION.read(&self.site.client).await;
@@ -149,17 +136,16 @@ impl RestoreOfEverything<'_> {
     }
 
     /// Chooses a backup, and has on record what will be made of it before anything is.
-    async fn choose(&self, stalled: Duration) -> Done<()> {
+    async fn choose(&self) -> Done<()> {
         let (site, record) = (self.site, &self.record);
         let view = site.survey(&self.place).await?;
         self.complete(&view).await?;
         // Whoever comes later gets its copies by transfers, which is slower.
-        everything::enough_peers_are_here(&view, stalled > GATHER).map_err(Failed::Wait)?;
+        everything::enough_peers_are_here(&view, self.stalled > GATHER)?;
         // Every copy is filled with the same file, so all of them have to be able to open it.
         let oldest = site.board.borrow().status.oldest_qdrant.clone();
         let running = oldest.known().map_or(UNKNOWN, String::as_str);
-        let mut known = Known::new();
-        let there = look(&site.backup_store, &self.place.store, running, &mut known).await?;
+        let there = BackupCatalog::read(&site.backup_store, &self.place.store, running).await?;
         let (chosen, older) = choose_after_total_loss(there.seen(), record);
         let ChosenBackup {
             backup,
@@ -167,11 +153,7 @@ impl RestoreOfEverything<'_> {
             skipped,
         } = chosen;
         // One that cannot be read may be the newest of all, or say what the others lack.
-        let unread = there.seen().iter().find_map(|seen| match &seen.state {
-            BackupState::Unread(why) => Some(format!("backup {}: {why}", seen.id)),
-            _ => None,
-        });
-        if let Some(why) = unread {
+        if let Some(why) = there.unread() {
             return Err(Failed::Wait(why));
         }
         if let Some((backup, why)) = skipped.iter().find(|(_, why)| !why.is_settled()) {
@@ -226,22 +208,6 @@ impl RestoreOfEverything<'_> {
         self.begin(&begun, &manifest, None).await
     }
 
-    /// Has on record that bytes of a backup are wrong; the step has failed all the same.
-    async fn count_failure(
-        &self,
-        (after, given_up): (RestoreProgress, bool),
-        backup: BackupId,
-        why: String,
-    ) -> Done<()> {
-        self.write(&after).await?;
-        tracing::warn!(
-            event = events::RESTORE_FAILED,
-            given_up,
-            "backup {backup}: {why}"
-        );
-        Err(Failed::Wait(why))
-    }
-
     /// Restores the first collection that Qdrant takes. Those that it refuses do not keep the others from
     /// being served.
     async fn next_collection(&self) -> Done<()> {
@@ -275,7 +241,7 @@ impl RestoreOfEverything<'_> {
             }
             self.site.show(&why);
             tokio::time::sleep(PAUSE).await;
-            self.site.still(&self.basis).await?;
+            self.still().await?;
         }
     }
 
@@ -384,10 +350,7 @@ impl RestoreOfEverything<'_> {
         everything::may_delete(&self.record, &self.place.generation, name)
             .map_err(|why| Failed::Wait(format!("{name} is not deleted: {why}")))?;
         probe_commit(client).await.map_err(|error| wait(&error))?;
-        self.site.still(&self.basis).await?;
-        let client = client.with_timeout(COMMIT_TIMEOUT);
-        let existed = client.delete_collection(&name.0).await;
-        if existed.map_err(|error| wait(&error))? {
+        if self.drop_collection(name).await? {
             tracing::info!(event = events::RESTORE_CLEARED, "{name}");
         }
         Ok(())
@@ -404,18 +367,8 @@ impl RestoreOfEverything<'_> {
             return self.write(&decision::instead(&self.record)).await;
         }
         self.delete(name).await?;
-        let making = Making {
-            site: self.site,
-            place: &self.place,
-            basis: &self.basis,
-            manifest: &manifest,
-            entry,
-            name,
-            mark: None,
-        };
-        making
-            .run(|uuid| everything::done(&self.record, name, &uuid))
-            .await
+        let done = |uuid: String| everything::done(&self.record, name, &uuid);
+        self.restore_collection(&manifest, entry, name, done).await
     }
 
     /// A last look, the aliases, and with them the end.
@@ -430,7 +383,7 @@ impl RestoreOfEverything<'_> {
             ));
         }
         let there = site.uuids().await?;
-        let lost = everything::lost(&view, &there, record).map_err(Failed::Wait)?;
+        let lost = everything::lost(&view, &there, record)?;
         if !lost.is_empty() {
             // Who held it died meanwhile, or a controller that was late made it anew. The backup
             // has it still, and nobody was served.
@@ -457,10 +410,7 @@ impl RestoreOfEverything<'_> {
         // That took its time, and what a late controller deletes is not made again once it is
         // finished.
         let there = site.uuids().await?;
-        if !everything::lost(&view, &there, record)
-            .map_err(Failed::Wait)?
-            .is_empty()
-        {
+        if !everything::lost(&view, &there, record)?.is_empty() {
             return Err(Failed::Overtaken(
                 "what was restored has changed".to_owned(),
             ));

@@ -151,7 +151,7 @@ impl Making<'_> {
     async fn compare_once(&self, holders: &Holders, uuid: &str) -> Done<()> {
         let (site, name) = (self.site, self.name);
         let view = site.survey(self.place).await?;
-        let now = everything::copies_are_placed(&view, name, self.entry).map_err(Failed::Wait)?;
+        let now = everything::copies_are_placed(&view, name, self.entry)?;
         if now != *holders {
             return Err(Failed::Wait("its copies are elsewhere now".to_owned()));
         }

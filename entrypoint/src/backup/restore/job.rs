@@ -1,104 +1,63 @@
 //! Carries out a restore that a person asked for, beside the collections that are served.
 //! `planner::backup::restore::job` decides each step.
 
-use anyhow::{Result, anyhow, bail};
 use planner::backup::restore::job::{self, JobStep};
 use planner::ids::Token;
 use planner::names::CollectionName;
+use planner::records::backup::ids::BackupId;
 use planner::records::{
     JobCollection, JobCollectionState, MARK, NameChange, RestoreJob, RestoreJobState,
 };
 use qdrant_api::{Alias, AliasChange, CollectionIdentity};
 
-use super::collection::Making;
-use super::context::{Basis, Counts, Place, RestoreContext};
+use super::APPLY_SECS;
+use super::context::Counts;
+use super::driver::{Restore, RestoreRecord};
 use super::outcome::{Done, Failed, named, wait};
-use super::{APPLY_SECS, Step};
 use crate::events;
-use crate::qdrant::metadata::{self, COMMIT_TIMEOUT};
 
-/// A job and the record that it was read from.
-pub(super) struct OnRecord {
-    job: RestoreJob,
-    basis: Basis,
-}
-
-/// What stands in the key map; `Err`: it could not be asked, for people.
-pub(super) async fn on_record(site: &RestoreContext) -> Result<Basis> {
-    Basis::read(&site.client, planner::records::JOB_KEY).await
-}
-
-/// The job that is to be done; `None`: there is none. `Err`: what stands there is not believed, for people.
-pub(super) fn wanted(basis: Basis) -> Result<Option<OnRecord>> {
-    let job = metadata::RESTORE_JOB.parse(basis.value.clone())?;
-    let wanted = job.filter(|job| !job.is_over());
-    Ok(wanted.map(|job| OnRecord { job, basis }))
-}
-
-/// One step of it; `Err`: nothing could be done, for people.
-pub(super) async fn step(site: &RestoreContext, there: OnRecord) -> Result<Step> {
-    let OnRecord { job, basis } = there;
-    let place = site.place()?;
-    site.show_progress(
-        job.pieces
-            .values()
-            .map(|piece| matches!(piece.at, JobCollectionState::Done { .. })),
-    );
-    let step = Work {
-        site,
-        place,
-        job,
-        basis,
-    };
-    match step.next().await {
-        Ok(()) => Ok(Step::On),
-        Err(Failed::Wait(why) | Failed::Overtaken(why) | Failed::Refused(why)) => {
-            Err(anyhow!("{} by {}: {why:#}", step.job.backup, step.job.by))
-        }
-        Err(Failed::Set(backup, why)) => {
-            let after = job::failed(&step.job, &format!("backup {backup}: {why}"));
-            step.write(&after).await?;
-            let given_up = after.state != RestoreJobState::Running;
-            tracing::warn!(
-                event = events::RESTORE_FAILED,
-                given_up,
-                "backup {backup}: {why}"
-            );
-            bail!(why)
-        }
-    }
-}
-
-struct Work<'a> {
-    site: &'a RestoreContext,
-    place: Place,
-    job: RestoreJob,
-    basis: Basis,
-}
-
-impl Work<'_> {
-    async fn next(&self) -> Done<()> {
-        match job::next_job_step(&self.job) {
+impl RestoreRecord for RestoreJob {
+    async fn next(restore: &Restore<'_, Self>) -> Done<()> {
+        match job::next_job_step(&restore.record) {
             JobStep::Over => Ok(()),
-            JobStep::Begin(name) => self.begin(&name).await,
-            JobStep::Make(name) => self.make(&name).await,
-            JobStep::Check => self.check().await,
-            JobStep::Name => self.name().await,
-            JobStep::Undo(names, why) => self.undo(&names, &why).await,
+            JobStep::Begin(name) => restore.claim(&name).await,
+            JobStep::Make(name) => restore.make(&name).await,
+            JobStep::Check => restore.check().await,
+            JobStep::Name => restore.name().await,
+            JobStep::Undo(names, why) => restore.undo(&names, &why).await,
         }
     }
 
-    async fn write(&self, after: &RestoreJob) -> Done<()> {
-        self.site.write(&self.basis, after).await
+    fn restored(&self) -> Vec<bool> {
+        self.pieces
+            .values()
+            .map(|piece| matches!(piece.at, JobCollectionState::Done { .. }))
+            .collect()
     }
 
+    fn mark(&self) -> Option<&Token> {
+        Some(&self.token)
+    }
+
+    fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool) {
+        let after = job::failed(self, &format!("backup {backup}: {why}"));
+        let given_up = after.state != RestoreJobState::Running;
+        (after, given_up)
+    }
+
+    fn explain(&self, why: String) -> String {
+        format!("{} by {}: {why}", self.backup, self.by)
+    }
+}
+
+impl Restore<'_, RestoreJob> {
     async fn give_up(&self, why: String) -> Done<()> {
-        let undoing = job::in_state(&self.job, RestoreJobState::Undoing(why));
+        let undoing = job::in_state(&self.record, RestoreJobState::Undoing(why));
         self.write(&undoing).await
     }
 
     /// Has on record that this one is made, when nothing has its name.
-    async fn begin(&self, name: &CollectionName) -> Done<()> {
+    async fn claim(&self, name: &CollectionName) -> Done<()> {
         let client = &self.site.client;
         let aliases = client.aliases().await.map_err(|error| wait(&error))?;
         let is_alias = aliases.iter().any(|alias| alias.alias_name == name.0);
@@ -106,16 +65,16 @@ impl Work<'_> {
         if is_alias || there.contains(&name.0) {
             return self.give_up(format!("there is a {name} by now")).await;
         }
-        self.write(&job::moved(&self.job, name, JobCollectionState::Making))
+        self.write(&job::moved(&self.record, name, JobCollectionState::Making))
             .await
     }
 
     /// Makes one collection anew, fills all copies of each shard with the same file, and compares them.
     async fn make(&self, name: &CollectionName) -> Done<()> {
-        let Some(piece) = self.job.pieces.get(name) else {
+        let Some(piece) = self.record.pieces.get(name) else {
             return Ok(());
         };
-        let backup = self.job.backup;
+        let backup = self.record.backup;
         let manifest = match self.site.counts(backup, &self.place.store).await? {
             Counts::Yes(manifest) => manifest,
             Counts::No(why) => return self.give_up(why).await,
@@ -130,30 +89,20 @@ impl Work<'_> {
                 .give_up(format!("backup {backup} has no complete {from}"))
                 .await;
         };
-        match self.delete(name).await? {
+        match self.delete_own(name).await? {
             Deletion::Yes => {}
             Deletion::Foreign(why) => return self.give_up(why).await,
         }
-        let making = Making {
-            site: self.site,
-            place: &self.place,
-            basis: &self.basis,
-            manifest: &manifest,
-            entry,
-            name,
-            mark: Some(&self.job.token),
-        };
-        making
-            .run(|uuid| job::moved(&self.job, name, JobCollectionState::Done { uuid }))
-            .await
+        let done = |uuid| job::moved(&self.record, name, JobCollectionState::Done { uuid });
+        self.restore_collection(&manifest, entry, name, done).await
     }
 
     /// Deletes what there is of a collection that the job makes.
-    async fn delete(&self, name: &CollectionName) -> Done<Deletion> {
+    async fn delete_own(&self, name: &CollectionName) -> Done<Deletion> {
         let Some(there) = self.identity(name).await? else {
             return Ok(Deletion::Yes);
         };
-        if let Err(why) = job::may_delete(&self.job, name, mark(&there).as_ref()) {
+        if let Err(why) = job::may_delete(&self.record, name, mark(&there).as_ref()) {
             return Ok(Deletion::Foreign(format!("{name} is not deleted: {why}")));
         }
         self.drop_collection(name).await?;
@@ -165,20 +114,12 @@ impl Work<'_> {
         Ok(self.site.identities().await?.remove(&name.0))
     }
 
-    /// The last look at the record, and the deletion.
-    async fn drop_collection(&self, name: &CollectionName) -> Done<()> {
-        self.site.still(&self.basis).await?;
-        let client = self.site.client.with_timeout(COMMIT_TIMEOUT);
-        let deleted = client.delete_collection(&name.0).await;
-        deleted.map(drop).map_err(|error| named(name, &error))
-    }
-
     /// A last look before anybody is led to what was made.
     async fn check(&self) -> Done<()> {
         let there = self.site.identities().await?;
-        let foreign = self.job.pieces.keys().find(|name| {
+        let foreign = self.record.pieces.keys().find(|name| {
             let there = there.get(&name.0);
-            there.is_some_and(|there| mark(there).as_ref() != Some(&self.job.token))
+            there.is_some_and(|there| mark(there).as_ref() != Some(&self.record.token))
         });
         if let Some(name) = foreign {
             return self
@@ -187,10 +128,10 @@ impl Work<'_> {
         }
         let lost = self.lost().await?;
         let after = match lost.is_empty() {
-            true => job::in_state(&self.job, RestoreJobState::Naming),
+            true => job::in_state(&self.record, RestoreJobState::Naming),
             // Who held it died meanwhile, or a controller that was late made it anew. The backup
             // has it still.
-            false => lost.iter().fold(self.job.clone(), |job, name| {
+            false => lost.iter().fold(self.record.clone(), |job, name| {
                 job::moved(&job, name, JobCollectionState::Making)
             }),
         };
@@ -200,7 +141,7 @@ impl Work<'_> {
     async fn lost(&self) -> Done<Vec<CollectionName>> {
         let view = self.site.survey(&self.place).await?;
         let there = self.site.uuids().await?;
-        job::lost(&view, &there, &self.job).map_err(Failed::Wait)
+        Ok(job::lost(&view, &there, &self.record)?)
     }
 
     /// Takes the marks off and gives names. Each part may be done twice. The marks go first: from then on
@@ -210,8 +151,8 @@ impl Work<'_> {
             let why = format!("{name} is not complete any more, so nobody is led to it");
             return Err(Failed::Wait(why));
         }
-        for name in self.job.pieces.keys() {
-            self.site.still(&self.basis).await?;
+        for name in self.record.pieces.keys() {
+            self.still().await?;
             let client = &self.site.client;
             let unmarked = client.unmark_collection(&name.0, MARK, APPLY_SECS).await;
             match unmarked {
@@ -220,20 +161,20 @@ impl Work<'_> {
                 other => other.map_err(|error| named(name, &error))?,
             }
         }
-        for (name, piece) in &self.job.pieces {
+        for (name, piece) in &self.record.pieces {
             if let NameChange::Replace { .. } = piece.then {
                 self.replace(name, &piece.from).await?;
             }
             self.alias(name, piece).await?;
         }
-        self.write(&job::in_state(&self.job, RestoreJobState::Finished))
+        self.write(&job::in_state(&self.record, RestoreJobState::Finished))
             .await?;
         tracing::warn!(
             event = events::RESTORE_DONE,
-            by = self.job.by,
+            by = self.record.by,
             "{} collections of backup {} are restored",
-            self.job.pieces.len(),
-            self.job.backup
+            self.record.pieces.len(),
+            self.record.backup
         );
         Ok(())
     }
@@ -264,7 +205,7 @@ impl Work<'_> {
             return Ok(false);
         };
         let uuid = there.uuid.clone().unwrap_or_default();
-        let may = job::may_replace(&self.job, name, old, &uuid, mark(&there).as_ref());
+        let may = job::may_replace(&self.record, name, old, &uuid, mark(&there).as_ref());
         may.map(|()| true).map_err(|why| {
             Failed::Wait(format!(
                 "{old} is not replaced by {name}: {why}; delete it, or call the job off and give {name} its names by hand"
@@ -304,7 +245,7 @@ impl Work<'_> {
         let free = |alias: &String| {
             !there.contains(alias) && !aliases.iter().any(|other| other.alias_name == *alias)
         };
-        let manifest = self.site.manifest(self.job.backup).await?;
+        let manifest = self.site.manifest(self.record.backup).await?;
         let all = manifest.collections.iter();
         let entry = all.filter(|there| there.name == *from);
         let described = entry.filter_map(|there| there.description.as_ref());
@@ -316,7 +257,7 @@ impl Work<'_> {
         if aliases.is_empty() {
             return Ok(());
         }
-        self.site.still(&self.basis).await?;
+        self.still().await?;
         let change = |alias: &String| {
             AliasChange::Create(Alias {
                 alias_name: alias.clone(),
@@ -331,13 +272,13 @@ impl Work<'_> {
     /// Deletes what was made, and says that nothing came of the job.
     async fn undo(&self, names: &[CollectionName], why: &str) -> Done<()> {
         for name in names {
-            if let Deletion::Foreign(kept) = self.delete(name).await? {
+            if let Deletion::Foreign(kept) = self.delete_own(name).await? {
                 tracing::warn!(event = events::RESTORE_WAITS, "{kept}");
             }
         }
-        let failed = job::in_state(&self.job, RestoreJobState::Failed(why.to_owned()));
+        let failed = job::in_state(&self.record, RestoreJobState::Failed(why.to_owned()));
         self.write(&failed).await?;
-        tracing::warn!(event = events::RESTORE_UNDONE, by = self.job.by, "{why}");
+        tracing::warn!(event = events::RESTORE_UNDONE, by = self.record.by, "{why}");
         Ok(())
     }
 }

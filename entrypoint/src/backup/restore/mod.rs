@@ -3,6 +3,7 @@
 //!
 //! | module | owns |
 //! |---|---|
+//! | [`driver`] | one step of either, and what they share |
 //! | [`everything`] | the steps of the restore of everything |
 //! | [`job`] | the steps of one by hand |
 //! | [`collection`], [`fill`] | one collection, from nothing to copies that are the same |
@@ -14,6 +15,7 @@
 mod aliases_and_quotas;
 mod collection;
 mod context;
+mod driver;
 mod everything;
 mod fill;
 mod job;
@@ -23,16 +25,19 @@ mod outcome;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use planner::records::JOB_KEY;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use self::context::RestoreContext;
+use self::context::{Basis, RestoreContext};
+use self::driver::Restore;
 use self::lapse::LAPSE;
 use super::BackupStore;
 use super::announced_wait::AnnouncedWait;
 use super::idle::Idle;
 use crate::config::{RepairMode, Secret};
 use crate::events;
+use crate::qdrant::metadata;
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 use crate::runtime::pause;
 use crate::runtime::status::Board;
@@ -46,7 +51,7 @@ const APPLY_SECS: u64 = 30;
 const STALLED: Duration = Duration::from_secs(120);
 
 /// The restorer of one term.
-pub struct Restorer {
+pub(crate) struct Restorer {
     site: RestoreContext,
     mode: RepairMode,
     said: AnnouncedWait,
@@ -68,7 +73,7 @@ enum Step {
 impl Restorer {
     /// One that has done nothing yet. `client` asks our own Qdrant; on `port` every task lends files to
     /// who has `key`. With dry-run it only says that it waits.
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         backup_store: BackupStore,
         board: channel::Sender<Board>,
@@ -103,7 +108,7 @@ impl Restorer {
             Some(false) if self.idle.lasts(&self.site.board) => return Ok(Step::Over),
             Some(false) => {
                 let finished = everything::keep_finished(&self.site).await;
-                let basis = match finished.and(job::on_record(&self.site).await) {
+                let basis = match finished.and(Basis::read(&self.site.client, JOB_KEY).await) {
                     Ok(basis) => basis,
                     // Nobody is known to wait for anything.
                     Err(why) if !self.at_hand => {
@@ -112,7 +117,8 @@ impl Restorer {
                     }
                     Err(why) => return Err(why),
                 };
-                let job = job::wanted(basis)?;
+                let job = metadata::RESTORE_JOB.parse(basis.value.clone())?;
+                let job = job.filter(|job| !job.is_over()).map(|job| (basis, job));
                 self.at_hand = job.is_some();
                 if job.is_none() {
                     self.idle.found_nothing();
@@ -125,10 +131,36 @@ impl Restorer {
             bail!("nothing is changed with dry-run: the restore waits");
         }
         pause::ensure_none(&self.site.client).await?;
+        let (site, place, stalled) = (&self.site, self.site.place()?, self.stalled.elapsed());
         match job {
-            None => everything::step(&self.site, self.stalled.elapsed()).await,
-            Some(job) => job::step(&self.site, job).await,
+            Some((basis, record)) => {
+                Restore {
+                    site,
+                    place,
+                    basis,
+                    record,
+                    stalled,
+                }
+                .step()
+                .await?
+            }
+            None => match everything::on_record(site, &place).await? {
+                Some((_, record)) if record.finished => return Ok(Step::Over),
+                Some((basis, record)) => {
+                    Restore {
+                        site,
+                        place,
+                        basis,
+                        record,
+                        stalled,
+                    }
+                    .step()
+                    .await?
+                }
+                None => {}
+            },
         }
+        Ok(Step::On)
     }
 
     /// Nothing is restored now.

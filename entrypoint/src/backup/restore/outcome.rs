@@ -1,6 +1,7 @@
 //! How a step of a restore ended.
 
 use planner::names::CollectionName;
+use planner::obstacle::Obstacle;
 use planner::records::backup::ids::BackupId;
 
 use crate::log::chain;
@@ -32,6 +33,12 @@ impl Failed {
 impl From<anyhow::Error> for Failed {
     fn from(error: anyhow::Error) -> Self {
         Self::Wait(format!("{error:#}"))
+    }
+}
+
+impl From<Obstacle> for Failed {
+    fn from(obstacle: Obstacle) -> Self {
+        Self::Wait(obstacle.into())
     }
 }
 

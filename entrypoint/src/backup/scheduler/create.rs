@@ -1,33 +1,26 @@
-//! Makes one backup: plans it, waits for its files, and writes the manifest or a tombstone.
+//! Takes a scheduled or requested backup through its run, one step at a time, or gives it up with a tombstone.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use planner::backup::create::manifest::{ClusterAtEnd, NoManifest, awaited, create_manifest};
-use planner::backup::create::plan::{CollectionDescriptions, NoPlan, plan_backup};
+use planner::backup::create::manifest::awaited;
+use planner::backup::create::plan::{CollectionDescriptions, NoPlan};
 use planner::backup::create::resume::{
     FINISH_WITHIN, ResumeDecision, UnfinishedBackup, finish_or_give_up,
 };
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
-use planner::ids::PeerId;
-use planner::names::ShardRef;
 use planner::observed::Observed;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{
-    BackupManifest, BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionEntry,
-    PartOutcome, PartRecord, REPOSITORY_FORMAT,
-};
+use planner::records::backup::{BackupPlan, BackupScope, PartRecord};
 use planner::repair::cluster_view::ClusterView;
 use planner::shutdown::final_backup;
 use planner::time::Utc;
 
 use super::{BackupScheduler, Place};
 use crate::backup::catalog::BackupCatalog;
-use crate::backup::cluster_settings::ClusterSettings;
 use crate::backup::describe_collection::describe;
-use crate::backup::order::OrderSources;
+use crate::backup::run::{self, BackupRun, NotFinished, Observation, Trigger};
 use crate::backup::{cluster_view, tombstone};
 use crate::events;
 use crate::log::chain;
@@ -55,13 +48,19 @@ pub(super) struct Wanted {
 }
 
 impl BackupScheduler {
-    fn source(&self, place: &Place) -> BackupSource {
-        BackupSource {
-            cluster: place.store.clone(),
-            generation: place.generation.clone(),
-            qdrant: place.qdrant.clone(),
-            image: env!("CARGO_PKG_VERSION").to_owned(),
-            controller: self.settings.task.clone(),
+    fn run(&self, place: &Place) -> BackupRun<'_> {
+        BackupRun {
+            client: &self.client,
+            backup_store: &self.backup_store,
+            source: run::source(
+                &place.store,
+                &place.generation,
+                &place.qdrant,
+                &self.settings.task,
+            ),
+            storage: &self.settings.storage,
+            repository: self.settings.repository,
+            must_be_complete: false,
         }
     }
 
@@ -74,41 +73,34 @@ impl BackupScheduler {
         there: &BackupCatalog,
     ) -> Result<bool> {
         let Wanted { backup, request } = wanted;
-        let mut view = self.survey(place).await?;
-        let mut described = describe(&self.client, &view).await;
-        let sources = OrderSources {
-            client: &self.client,
-            backup_store: &self.backup_store,
-            catalog: there,
+        let view = self.survey(place).await?;
+        let described = describe(&self.client, &view).await;
+        let trigger = request.clone().map_or(Trigger::Schedule, Trigger::Request);
+        let seen = Observation {
+            view,
+            described,
+            now,
         };
-        let mut order = sources
-            .order(backup, self.source(place), now, &mut view, &mut described)
-            .await;
-        order.repository = self.settings.repository;
-        order.failed_before.clone_from(&self.failed);
-        if let Some(request) = &request {
-            order.origin = BackupOrigin::Hand;
-            order.asked = Some(request.asked.clone());
-            order.scope.clone_from(&request.scope);
-        }
-        let record = match (plan_backup(&order, &view, &described), &request) {
-            (Ok(record), _) => record,
-            // What was asked for has been deleted since.
-            (Err(why @ (NoPlan::Empty | NoPlan::NoSuchCollection(_))), Some(request)) => {
-                self.drop_request(request, &why.to_string()).await?;
-                return Ok(false);
-            }
-            (Err(why), _) => bail!("backup {backup}: {why:#}"),
-        };
-        if record.format == REPOSITORY_FORMAT
-            && let Err(error) = self.backup_store.mend(MEND).await
+        let record = match self
+            .run(place)
+            .plan(backup, &trigger, there, &self.failed, seen)
+            .await
         {
+            Ok(record) => record,
+            Err(error) => match (error.downcast_ref(), &request) {
+                // What was asked for has been deleted since.
+                (Some(why @ (NoPlan::Empty | NoPlan::NoSuchCollection(_))), Some(request)) => {
+                    self.drop_request(request, &why.to_string()).await?;
+                    return Ok(false);
+                }
+                _ => return Err(error),
+            },
+        };
+        if let Err(error) = self.run(place).prepare(&record, MEND).await {
             self.failures.refused(&chain(&error));
         }
-        match self.backup_store.create(&record).await {
+        match self.run(place).begin(&record).await {
             Ok(Created::Ours) => {
-                let by = request.as_ref().map(|request| request.asked.by.as_str());
-                tracing::info!(event = events::BACKUP_BEGUN, by, "backup {backup}");
                 self.making = Some(RunningBackup {
                     plan: record,
                     since: Instant::now(),
@@ -195,38 +187,21 @@ impl BackupScheduler {
         {
             bail!("waits for what {what}");
         }
-        let source = self.source(place);
-        let end = ClusterAtEnd {
-            view: &view,
-            described: &described,
-            source: &source,
+        let only = view.peers.len() == 1 && plan.scope == BackupScope::All;
+        let seen = Observation {
+            view,
+            described,
             now,
         };
-        let manifest = match create_manifest(plan, &making.parts, end) {
-            Ok(manifest) => manifest,
-            Err(NoManifest::Unread(why)) => bail!("cannot be finished: {why:#}"),
-            Err(why) => return self.give_up(plan, now, &why.to_string()).await,
+        let manifest = match self.run(place).finish(plan, &making.parts, &seen).await {
+            Ok((manifest, _)) => manifest,
+            Err(NotFinished::Never(why)) => return self.give_up(plan, now, &why).await,
+            Err(why) => return Err(why.into()),
         };
-        let settings = ClusterSettings::of(&self.settings.storage, &view);
-        match self.backup_store.keep(&manifest, &settings).await {
-            Ok(()) => {}
-            // Something of it is gone since it was written. The next backup writes that again.
-            Err(error) if error.is_damage() => {
-                return self.give_up(plan, now, &chain(&error)).await;
-            }
-            Err(error) => bail!("cannot be finished: {}", chain(&error)),
-        }
-        let created = self.backup_store.create(&manifest).await;
-        // One that is there already is another controller's, from the same plan and the same parts.
-        let created = created?;
-        self.failed = failed(plan, &making.parts);
+        self.failed = run::failed(plan, &making.parts);
         self.failures.made(&manifest);
         let took = manifest.ended.since(manifest.started);
-        let only = view.peers.len() == 1 && plan.scope == BackupScope::All;
         self.tight = only && final_backup::is_tight(took, self.settings.stop_leaves);
-        if created == Created::Ours {
-            tell(&manifest);
-        }
         Ok(true)
     }
 
@@ -262,66 +237,4 @@ fn undescribed(plan: &BackupPlan, described: &CollectionDescriptions) -> Option<
         Observed::Unknown(why) => Some(format!("{} is: {why}", planned.name)),
         Observed::Known(_) => None,
     })
-}
-
-/// The copies that could not be taken.
-pub(in crate::backup) fn failed(
-    plan: &BackupPlan,
-    parts: &[PartRecord],
-) -> BTreeSet<(ShardRef, PeerId)> {
-    let failed = parts
-        .iter()
-        .filter(|part| matches!(part.outcome, PartOutcome::Failed(_)));
-    let ours = failed.filter(|part| part.backup == plan.backup);
-    ours.map(|part| {
-        let shard = ShardRef {
-            collection: part.collection.clone(),
-            shard: part.shard,
-        };
-        (shard, part.holder.peer)
-    })
-    .collect()
-}
-
-/// Says that a backup is made, and what it lacks.
-pub(in crate::backup) fn tell(manifest: &BackupManifest) {
-    let backup = manifest.backup;
-    let complete = manifest
-        .collections
-        .iter()
-        .filter(|there| there.complete)
-        .count();
-    let all = manifest.collections.len();
-    let files = manifest.collections.iter().flat_map(|there| &there.files);
-    let bytes: u64 = files.map(|file| file.bytes).sum();
-    let seconds = manifest.ended.since(manifest.started).as_secs();
-    if complete == all {
-        tracing::info!(
-            event = events::BACKUP_MADE,
-            bytes,
-            seconds,
-            "backup {backup}: {all} collections"
-        );
-        return;
-    }
-    tracing::warn!(
-        event = events::BACKUP_INCOMPLETE,
-        bytes,
-        seconds,
-        "backup {backup}: {complete} of {all} collections; {}",
-        lacks(manifest).join("; ")
-    );
-}
-
-/// The collections that are not complete in a backup, each with a reason.
-pub fn lacks(manifest: &BackupManifest) -> Vec<String> {
-    let lacking = manifest.collections.iter().filter(|there| !there.complete);
-    lacking.map(lack).collect()
-}
-
-pub(super) fn lack(there: &CollectionEntry) -> String {
-    match there.missing.first() {
-        Some(missing) => format!("{}: {missing}", there.name),
-        None => there.name.to_string(),
-    }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use planner::names::CollectionName;
 use planner::records::backup::{BackupManifest, BackupScope};
 
-use super::create::lack;
+use crate::backup::run::lack;
 
 /// What the backups of this lead came to.
 #[derive(Debug, Default)]

@@ -8,7 +8,6 @@
 mod create;
 mod failures;
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
@@ -20,25 +19,22 @@ use planner::backup::restore::choose::unexplained_losses;
 use planner::backup::schedule::{
     BackupSchedule, DueBackup, HoldReason, ScheduleInput, Synchronised,
 };
-use planner::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
-use planner::names::ShardRef;
+use planner::ids::{GenerationId, StoreId, TaskId, Token};
 use planner::observed::Observed;
 use planner::time::Utc;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-pub use self::create::lacks;
 use self::create::{RunningBackup, Wanted};
-pub(super) use self::create::{failed, tell};
 use self::failures::Failures;
 use super::announced_wait::AnnouncedWait;
-use super::cached_catalog::CachedCatalog;
-use super::catalog::{Known, look};
+use super::catalog::{BackupCatalog, Reader};
 use super::idle::Idle;
 use super::left_out;
 use super::prune::Pruner;
 use super::prune_repository::RepositoryPruning;
 use super::request::{self, OnRecord};
+use super::run::FailedReplicas;
 use super::{BackupStore, cluster_view, now, restore_request};
 use crate::config::RepairMode;
 use crate::events;
@@ -61,7 +57,7 @@ const TIGHT: &str = "the newest backup took longer than a stop leaves for the fi
 
 /// What a backup scheduler is told once.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// When backups are made, and for how long they are kept.
     pub kept: retention::RetentionSettings,
     /// Whether anything may be changed.
@@ -77,7 +73,7 @@ pub struct Settings {
 }
 
 /// The backup scheduler of one term. The next one finds in the store what this one knew.
-pub struct BackupScheduler {
+pub(crate) struct BackupScheduler {
     settings: Settings,
     client: Client,
     backup_store: BackupStore,
@@ -88,9 +84,8 @@ pub struct BackupScheduler {
     pruner: Pruner,
     repository_pruning: RepositoryPruning,
     making: Option<RunningBackup>,
-    known: Known,
     /// Copies that could not be taken for the last backup.
-    failed: BTreeSet<(ShardRef, PeerId)>,
+    failed: FailedReplicas,
     /// What was last said, and when.
     said: AnnouncedWait,
     /// How the backups stood when the store was last looked at; `None`: it was not yet, in this
@@ -118,7 +113,7 @@ struct Watch {
     clock: BackupSchedule,
     idle: Idle,
     /// What the store holds; looked at anew after every change of ours.
-    catalog: CachedCatalog,
+    catalog: BackupCatalog,
     /// Asked once: a Qdrant of another version is another task's.
     qdrant: Option<String>,
     /// The request for which the store was looked at anew.
@@ -129,7 +124,7 @@ struct Watch {
 
 impl BackupScheduler {
     /// One that has seen nothing yet. `client` asks our own Qdrant.
-    pub fn new(
+    pub(crate) fn new(
         settings: Settings,
         client: Client,
         backup_store: BackupStore,
@@ -152,8 +147,7 @@ impl BackupScheduler {
             watch: None,
             pruner,
             making: None,
-            known: Known::new(),
-            failed: BTreeSet::new(),
+            failed: FailedReplicas::new(),
             said: AnnouncedWait::default(),
             stood: None,
             missed,
@@ -183,7 +177,7 @@ impl BackupScheduler {
             bail!("the cluster is being restored: no backups are made or deleted");
         }
         // Before anything is deleted a pause is always asked for.
-        let prunes = self.pruner.is_behind() || !watch.catalog.counts(Instant::now());
+        let prunes = self.pruner.is_behind() || !watch.catalog.is_fresh(Instant::now());
         let (mut paused, mut on_record) = (None, OnRecord::Nothing);
         if !watch.idle.lasts(&self.board) || prunes {
             paused = pause::read(&self.client).await?;
@@ -209,7 +203,7 @@ impl BackupScheduler {
         if let Some(making) = self.making.take() {
             let (making, over) = self.progress(&place, making, now).await;
             match over {
-                Ok(true) => watch.catalog.forget(),
+                Ok(true) => watch.catalog.invalidate(),
                 Ok(false) => self.making = Some(making),
                 Err(why) => {
                     self.making = Some(making);
@@ -219,42 +213,13 @@ impl BackupScheduler {
             return Ok(());
         }
         if prunes {
-            let (ours, running) = (&place.store, place.qdrant.as_str());
-            let mut there = look(&self.backup_store, ours, running, &mut self.known).await?;
-            let reading = restore_request::reading(&self.client).await;
-            if let Ok(Some(backup)) = reading {
-                there.lend(backup);
-            }
-            // Which backup a restore reads that is of a newer version is not known.
-            if paused.is_none() && reading.is_ok() {
-                let prune = self.pruner.prune(&there, &self.known, ours, running, now);
-                // What cannot be deleted now holds up no backup.
-                let mut troubles = prune.await;
-                let (every, requested) = (
-                    self.settings.kept.interval,
-                    !matches!(on_record, OnRecord::Nothing),
-                );
-                let near = |waited| is_backup_near(every, now, requested, waited);
-                troubles.extend(
-                    self.repository_pruning
-                        .look(there.seen(), near)
-                        .await
-                        .err()
-                        .map(|error| format!("{error:#}")),
-                );
-                for why in troubles {
-                    tracing::warn!(event = events::BACKUP_KEPT, "{why}");
-                }
-            }
-            watch.left_out =
-                left_out::alarm(&self.backup_store, there.seen(), watch.left_out.take()).await;
-            watch.catalog.saw(there, Instant::now());
+            let requested = !matches!(on_record, OnRecord::Nothing);
+            self.reload_and_prune(watch, &place, now, paused.is_some(), requested)
+                .await?;
         }
-        let Some(there) = watch.catalog.last() else {
-            return Ok(());
-        };
+        let there = &watch.catalog;
         // What a former controller began, the oldest first.
-        if let Some(plan) = there.unfinished().first() {
+        if let Some(plan) = there.unfinished() {
             self.making = Some(RunningBackup {
                 plan: plan.clone(),
                 since: Instant::now(),
@@ -333,7 +298,7 @@ impl BackupScheduler {
         };
         let Some(token) = wanted.request.as_ref().map(|r| r.asked.token.clone()) else {
             if self.begin_backup(wanted, now, &place, there).await? {
-                watch.catalog.forget();
+                watch.catalog.invalidate();
             }
             return Ok(());
         };
@@ -341,7 +306,7 @@ impl BackupScheduler {
         // does that for it.
         if watch.looked_for.as_ref() != Some(&token) {
             watch.looked_for = Some(token);
-            watch.catalog.forget();
+            watch.catalog.invalidate();
             return Ok(());
         }
         if let Some((at, why)) = &watch.tried
@@ -352,13 +317,51 @@ impl BackupScheduler {
         let begun = self.begin_backup(wanted, now, &place, there).await;
         (watch.looked_for, watch.tried) = (None, None);
         match begun {
-            Ok(true) => watch.catalog.forget(),
+            Ok(true) => watch.catalog.invalidate(),
             Ok(false) => {}
             Err(why) => {
                 watch.tried = Some((Instant::now(), format!("{why:#}")));
                 return Err(why);
             }
         }
+        Ok(())
+    }
+
+    /// Reads the store again and, unless automation is `paused`, deletes what retention gives up.
+    async fn reload_and_prune(
+        &mut self,
+        watch: &mut Watch,
+        place: &Place,
+        now: Utc,
+        paused: bool,
+        requested: bool,
+    ) -> Result<()> {
+        let (ours, running, there) = (&place.store, place.qdrant.as_str(), &mut watch.catalog);
+        there
+            .reload(Reader {
+                backup_store: &self.backup_store,
+                ours,
+                running,
+            })
+            .await?;
+        let reading = restore_request::reading(&self.client).await;
+        if let Ok(Some(backup)) = reading {
+            there.lend(backup);
+        }
+        // Which backup a restore reads that is of a newer version is not known.
+        if !paused && reading.is_ok() {
+            // What cannot be deleted now holds up no backup.
+            let mut troubles = self.pruner.prune(there, ours, running, now).await;
+            let every = self.settings.kept.interval;
+            let near = |waited| is_backup_near(every, now, requested, waited);
+            let pruned = self.repository_pruning.look(there.seen(), near).await;
+            troubles.extend(pruned.err().map(|error| format!("{error:#}")));
+            for why in troubles {
+                tracing::warn!(event = events::BACKUP_KEPT, "{why}");
+            }
+        }
+        watch.left_out =
+            left_out::alarm(&self.backup_store, there.seen(), watch.left_out.take()).await;
         Ok(())
     }
 
@@ -469,7 +472,7 @@ impl LeaderJob for BackupScheduler {
             Some(now) => {
                 let mut watch = self.watch.take().unwrap_or_else(|| Watch {
                     clock: BackupSchedule::new(self.settings.kept.interval, now),
-                    catalog: CachedCatalog::default(),
+                    catalog: BackupCatalog::default(),
                     idle: Idle::default(),
                     qdrant: None,
                     looked_for: None,

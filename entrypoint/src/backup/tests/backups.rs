@@ -14,7 +14,7 @@ use planner::records::backup::{PartOutcome, VerificationLevel};
 
 use super::sample::{self, PEER, SET, at, backup};
 use super::{Bench, LONG, SHORT, bench};
-use crate::backup::BackupFiles;
+use crate::backup::store::BackupFiles;
 use crate::store::testing::{Fault, Gate};
 use crate::store::{Created, Op};
 

@@ -14,9 +14,10 @@ use super::sample::{PEER, SET, backup};
 use super::{Bench, LONG, SHORT, bench};
 use crate::backup::archive::Fault as Broken;
 use crate::backup::archive::tests::small;
-use crate::backup::{BackupStore, FileError, FileWriter};
+use crate::backup::file::FileWriter;
+use crate::backup::{BackupStore, FileError};
 use crate::store::testing::{Fault, Gate, key};
-use crate::store::{BlobStore as _, Op, StoreError, Stored, sha256};
+use crate::store::{Op, Store as _, StoreError, Stored, sha256};
 
 const INDEX: CollectionIndex = CollectionIndex(0);
 

@@ -58,7 +58,7 @@ impl Port {
         let asking = BackupRequests::new(&config(&[]), qdrant.clone());
         // Nobody asks for a restore.
         let nothing = Arc::new(DirectoryStore::new("/nonexistent"));
-        let backup_store = BackupStore::start(nothing, SHORT).unwrap();
+        let backup_store = BackupStore::new(nothing, SHORT, crate::backup::OPEN);
         let restoring = Restoring::new(&config(&[]), qdrant.clone(), backup_store);
         let backups = control_port::BackupHandles {
             file_server,

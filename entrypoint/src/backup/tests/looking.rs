@@ -7,8 +7,7 @@ use planner::records::backup::BackupPlan;
 
 use super::sample::{self, backup};
 use super::{LONG, bench};
-use crate::backup::cached_catalog::CachedCatalog;
-use crate::backup::catalog::{BackupCatalog, Known, look};
+use crate::backup::catalog::{BackupCatalog, Reader};
 use crate::store::testing::Fault;
 use crate::store::{Created, Op};
 
@@ -26,40 +25,34 @@ async fn a_look_with_a_gap_is_taken_anew_and_any_other_counts_until_something_ch
         bench.backup_store.create(&plan).await.unwrap(),
         Created::Ours
     );
-    let looked = async || -> BackupCatalog {
-        let ours = "store".into();
-        let mut known = Known::new();
-        let there = look(&bench.backup_store, &ours, "1.19.0", &mut known).await;
-        there.unwrap()
+    let reader = Reader {
+        backup_store: &bench.backup_store,
+        ours: &"store".into(),
+        running: "1.19.0",
     };
     let begun = Instant::now();
-    let mut catalog = CachedCatalog::default();
-    assert!(!catalog.counts(begun));
+    let mut catalog = BackupCatalog::default();
+    assert!(!catalog.is_fresh(begun));
 
     // One read that fails, and no scheduled time would be taken for ever.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
-    catalog.saw(looked().await, begun);
-    assert!(matches!(
-        catalog.last().unwrap().taken(),
-        Observed::Unknown(_)
-    ));
-    assert_eq!(catalog.unread_since(), Some(begun));
-    assert!(catalog.counts(begun));
-    assert!(!catalog.counts(begun + LATER));
+    catalog.reload(reader).await.unwrap();
+    assert!(matches!(catalog.taken(), Observed::Unknown(_)));
+    let first = catalog.unread_since().unwrap();
+    assert!(first >= begun);
+    assert!(catalog.is_fresh(first));
+    assert!(!catalog.is_fresh(first + LATER));
 
     // Again: it has been so since the first time.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
-    catalog.saw(looked().await, begun + LATER);
-    assert_eq!(catalog.unread_since(), Some(begun));
+    catalog.reload(reader).await.unwrap();
+    assert_eq!(catalog.unread_since(), Some(first));
 
-    catalog.saw(looked().await, begun + LATER);
-    assert!(matches!(
-        catalog.last().unwrap().taken(),
-        Observed::Known(_)
-    ));
+    catalog.reload(reader).await.unwrap();
+    assert!(matches!(catalog.taken(), Observed::Known(_)));
+    assert_eq!(catalog.seen().len(), 1);
     assert_eq!(catalog.unread_since(), None);
-    assert!(catalog.counts(begun + 100 * LATER));
-    catalog.forget();
-    assert!(!catalog.counts(begun + LATER));
-    assert!(catalog.last().is_none());
+    assert!(catalog.is_fresh(first + 100 * LATER));
+    catalog.invalidate();
+    assert!(!catalog.is_fresh(first));
 }

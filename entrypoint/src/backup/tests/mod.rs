@@ -27,7 +27,7 @@ use tempfile::TempDir;
 
 use super::BackupStore;
 use crate::store::testing::FaultyStore;
-use crate::store::{BlobStore, DirectoryStore};
+use crate::store::{DirectoryStore, Store};
 
 /// For calls that hang; long enough for every other one, also where the disk is busy.
 const SHORT: Duration = Duration::from_secs(1);
@@ -43,8 +43,11 @@ pub(super) struct Bench {
 pub(super) fn bench(patience: Duration) -> Bench {
     let dir = TempDir::new().unwrap();
     let store = FaultyStore::new(Arc::new(DirectoryStore::new(dir.path())));
-    let backup_store =
-        BackupStore::start(Arc::clone(&store) as Arc<dyn BlobStore>, patience).unwrap();
+    let backup_store = BackupStore::new(
+        Arc::clone(&store) as Arc<dyn Store>,
+        patience,
+        crate::backup::OPEN,
+    );
     Bench {
         dir,
         store,
@@ -55,7 +58,11 @@ pub(super) fn bench(patience: Duration) -> Bench {
 impl Bench {
     /// Another task's.
     fn other(&self) -> BackupStore {
-        BackupStore::start(Arc::new(DirectoryStore::new(self.dir.path())), LONG).unwrap()
+        BackupStore::new(
+            Arc::new(DirectoryStore::new(self.dir.path())),
+            LONG,
+            crate::backup::OPEN,
+        )
     }
 
     /// A path in the sample's backup.

@@ -1,6 +1,6 @@
 //! What goes, what stays although it was to go, and what is left of a backup in between.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use planner::backup::prune::retention::RetentionSettings;
 use planner::backup::schedule::Interval;
@@ -9,7 +9,7 @@ use planner::records::backup::{BackupManifest, BackupPlan};
 
 use super::sample::{self, backup, now};
 use super::{Bench, LONG, bench};
-use crate::backup::catalog::{BackupCatalog, Kind, Known, look};
+use crate::backup::catalog::{BackupCatalog, Reader};
 use crate::backup::prune::Pruner;
 use crate::store::testing::Fault;
 use crate::store::{Created, Op};
@@ -63,17 +63,18 @@ async fn made(bench: &Bench, id: &str) {
     finished(bench, id).await;
 }
 
-async fn looked(bench: &Bench, known: &mut Known) -> BackupCatalog {
-    let ours = "store".into();
-    look(&bench.backup_store, &ours, "1.19.0", known)
-        .await
-        .unwrap()
+async fn reload(bench: &Bench, there: &mut BackupCatalog) {
+    let reader = Reader {
+        backup_store: &bench.backup_store,
+        ours: &"store".into(),
+        running: "1.19.0",
+    };
+    there.reload(reader).await.unwrap();
 }
 
-async fn prune(bench: &Bench, there: &BackupCatalog, known: &Known) -> Vec<String> {
+async fn prune(bench: &Bench, there: &BackupCatalog) -> Vec<String> {
     let mut pruner = Pruner::new(bench.backup_store.clone(), "task-1".into(), settings());
-    let ours = "store".into();
-    pruner.prune(there, known, &ours, "1.19.0", now()).await
+    pruner.prune(there, &"store".into(), "1.19.0", now()).await
 }
 
 /// The names of the files of a backup.
@@ -90,25 +91,22 @@ async fn what_is_outlived_goes_but_for_its_tombstone_and_that_later() {
     made(&bench, OLD).await;
     made(&bench, NEW).await;
     let before = of(&bench, NEW);
-    let mut known = Known::new();
-    let there = looked(&bench, &mut known).await;
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    let mut there = BackupCatalog::default();
+    reload(&bench, &mut there).await;
+    assert!(prune(&bench, &there).await.is_empty());
     assert_eq!(of(&bench, OLD), ["tombstone.json"]);
     assert_eq!(of(&bench, NEW), before);
 
-    let there = looked(&bench, &mut known).await;
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    reload(&bench, &mut there).await;
+    assert!(prune(&bench, &there).await.is_empty());
     assert_eq!(
         of(&bench, OLD),
         ["tombstone.json"],
         "it has not stood for long"
     );
 
-    let long_ago = Instant::now()
-        .checked_sub(Duration::from_secs(3600))
-        .unwrap();
-    known.insert(backup(OLD), (Kind::Tombstoned, long_ago));
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    there.backdate(Duration::from_secs(3600));
+    assert!(prune(&bench, &there).await.is_empty());
     assert!(of(&bench, OLD).is_empty());
     let left: Vec<BackupId> = bench
         .backup_store
@@ -137,16 +135,14 @@ async fn a_scheduled_time_that_was_given_up_stays_taken() {
         bench.backup_store.create(&tombstone).await.unwrap(),
         Created::Ours
     );
-    let mut known = Known::new();
-    looked(&bench, &mut known).await;
-    let long_ago = Instant::now()
-        .checked_sub(Duration::from_secs(7200))
-        .unwrap();
-    known.insert(backup(NEW), (Kind::Tombstoned, long_ago));
-    let there = looked(&bench, &mut known).await;
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    let mut there = BackupCatalog::default();
+    reload(&bench, &mut there).await;
+    there.backdate(Duration::from_secs(7200));
+    reload(&bench, &mut there).await;
+    assert!(prune(&bench, &there).await.is_empty());
     assert_eq!(of(&bench, NEW), ["tombstone.json"]);
-    let taken = looked(&bench, &mut known).await.taken();
+    reload(&bench, &mut there).await;
+    let taken = there.taken();
     assert!(taken.known().unwrap().given_up.contains(&backup(NEW)));
     assert!(!of(&bench, OLD).is_empty());
 }
@@ -160,8 +156,8 @@ async fn what_has_changed_since_it_was_judged_stays() {
             "manifest" => planned(&bench, OLD).await,
             _ => made(&bench, OLD).await,
         }
-        let mut known = Known::new();
-        let there = looked(&bench, &mut known).await;
+        let mut there = BackupCatalog::default();
+        reload(&bench, &mut there).await;
         match change {
             "pin" => {
                 let pin = bench.dir.path().join("sets").join(OLD).join("pin.json");
@@ -183,7 +179,7 @@ async fn what_has_changed_since_it_was_judged_stays() {
             _ => bench.store.inject(Op::Read, Fault::ErrorBefore),
         }
         let before = of(&bench, OLD);
-        let troubles = prune(&bench, &there, &known).await;
+        let troubles = prune(&bench, &there).await;
         assert_eq!(troubles.len(), 1, "{change}: {troubles:?}");
         assert_eq!(of(&bench, OLD), before, "{change}");
     }
@@ -195,10 +191,10 @@ async fn one_that_cannot_be_deleted_holds_up_no_other() {
     for id in ["20260228T083000Z", OLD, NEW] {
         made(&bench, id).await;
     }
-    let mut known = Known::new();
-    let there = looked(&bench, &mut known).await;
+    let mut there = BackupCatalog::default();
+    reload(&bench, &mut there).await;
     bench.store.inject(Op::Remove, Fault::ErrorBefore);
-    let troubles = prune(&bench, &there, &known).await;
+    let troubles = prune(&bench, &there).await;
     assert_eq!(troubles.len(), 1, "{troubles:?}");
     assert!(of(&bench, "20260228T083000Z").contains(&"tombstone.json".to_owned()));
     assert_eq!(of(&bench, OLD), ["tombstone.json"]);
@@ -222,13 +218,6 @@ fn leave(bench: &Bench, id: &str, within: &str) -> std::path::PathBuf {
     path
 }
 
-fn long_known(known: &mut Known) {
-    let long_ago = Instant::now().checked_sub(Duration::from_secs(3600));
-    for (_, since) in known.values_mut() {
-        *since = long_ago.unwrap();
-    }
-}
-
 #[tokio::test]
 async fn what_the_killed_left_in_a_backup_that_stays_goes_in_the_end() {
     let bench = bench(LONG);
@@ -246,16 +235,16 @@ async fn what_the_killed_left_in_a_backup_that_stays_goes_in_the_end() {
     let before = bench.files();
     let left = leave(&bench, OLD, "c000");
     let newest = leave(&bench, NEW, "c000");
-    let mut known = Known::new();
-    let there = looked(&bench, &mut known).await;
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    let mut there = BackupCatalog::default();
+    reload(&bench, &mut there).await;
+    assert!(prune(&bench, &there).await.is_empty());
     assert!(left.exists(), "the backup is not known for long");
-    long_known(&mut known);
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    there.backdate(Duration::from_secs(3600));
+    assert!(prune(&bench, &there).await.is_empty());
     assert!(left.exists(), "it was written to just now");
     age(&left);
     age(&newest);
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    assert!(prune(&bench, &there).await.is_empty());
     assert!(!left.exists());
     assert!(newest.exists(), "the newest may still be written to");
     std::fs::remove_file(newest).unwrap();
@@ -283,13 +272,13 @@ async fn a_folder_in_which_nothing_is_goes_and_one_with_anything_stays() {
     for path in [&left, &also] {
         age(path);
     }
-    let mut known = Known::new();
-    let there = looked(&bench, &mut known).await;
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    let mut there = BackupCatalog::default();
+    reload(&bench, &mut there).await;
+    assert!(prune(&bench, &there).await.is_empty());
     assert!(left.exists());
-    let there = looked(&bench, &mut known).await;
-    long_known(&mut known);
-    assert!(prune(&bench, &there, &known).await.is_empty());
+    reload(&bench, &mut there).await;
+    there.backdate(Duration::from_secs(3600));
+    assert!(prune(&bench, &there).await.is_empty());
     let there = bench.backup_store.backups().await.unwrap();
     assert!(!there.contains(&backup(bare)), "{there:?}");
     assert!(theirs.exists() && also.exists());
@@ -306,20 +295,17 @@ async fn the_plan_of_a_large_backup_goes_after_its_files() {
     for shard in 0..520 {
         std::fs::write(folder.join(format!("s{shard}-7.shard")), b"x").unwrap();
     }
-    let mut known = Known::new();
-    let there = looked(&bench, &mut known).await;
+    let mut there = BackupCatalog::default();
+    reload(&bench, &mut there).await;
     bench.store.inject(Op::Remove, Fault::ErrorBefore);
-    assert_eq!(prune(&bench, &there, &known).await.len(), 1);
+    assert_eq!(prune(&bench, &there).await.len(), 1);
     let left = of(&bench, OLD);
     assert!(
         left.contains(&"plan.json".to_owned()) && left.len() > 520,
         "{}",
         left.len()
     );
-    assert!(
-        prune(&bench, &looked(&bench, &mut known).await, &known)
-            .await
-            .is_empty()
-    );
+    reload(&bench, &mut there).await;
+    assert!(prune(&bench, &there).await.is_empty());
     assert_eq!(of(&bench, OLD), ["tombstone.json"]);
 }

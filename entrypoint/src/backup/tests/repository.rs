@@ -127,7 +127,7 @@ async fn another_password_is_told_and_changes_nothing() {
     let before = bench.files();
     let env = BTreeMap::from([("ENTRYPOINT_BACKUP_PASSWORD", "another")]);
     let store = Arc::new(DirectoryStore::new(bench.dir.path()));
-    let other = BackupStore::of(&Config::from_env(&env).unwrap(), store).unwrap();
+    let other = BackupStore::of(&Config::from_env(&env).unwrap(), store);
     let why = chain(&other.mend(LONG).await.unwrap_err());
     assert!(why.contains("give the one that it was made with"), "{why}");
     assert!(take(&other, &small(10)).await.is_err());

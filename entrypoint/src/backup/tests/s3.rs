@@ -22,7 +22,7 @@ async fn a_backup_in_a_bucket() {
     let backup_store = {
         let root = Prefix::new("cluster").unwrap();
         let store = S3Store::new(&moto.bucket().unwrap(), root, moto.variables()).unwrap();
-        BackupStore::start(Arc::new(store), LONG).unwrap()
+        BackupStore::new(Arc::new(store), LONG, crate::backup::OPEN)
     };
     assert!(backup_store.backups().await.unwrap().is_empty());
     let plan = sample::plan(600);

@@ -8,7 +8,7 @@ use planner::records::backup::ids::BackupId;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use crate::backup::catalog::{Known, look};
+use crate::backup::catalog::BackupCatalog;
 use crate::backup::{BackupStore, cluster_view};
 use crate::qdrant::metadata;
 use crate::runtime::status::Board;
@@ -31,13 +31,12 @@ pub(super) async fn awaited(
     board: &channel::Sender<Board>,
 ) -> Result<Option<Awaited>> {
     let (store, generation) = cluster_view::place(board)?;
-    let record =
-        ours(metadata::RESTORE.read(client).await?, &generation).map_err(anyhow::Error::msg)?;
+    let record = ours(metadata::RESTORE.read(client).await?, &generation)?;
     let oldest = board.borrow().status.oldest_qdrant.clone();
     let (RestoreStep::Choose, Some(running)) = (next_restore_step(&record), oldest.known()) else {
         return Ok(None);
     };
-    let there = look(backup_store, &store, running, &mut Known::new()).await?;
+    let there = BackupCatalog::read(backup_store, &store, running).await?;
     let choice = choose_backup_to_restore(there.seen(), &WantedCollections::All, &record.given_up);
     let mut skipped = choice.skipped.into_iter();
     let first = skipped.find(|(_, why)| !why.is_settled());

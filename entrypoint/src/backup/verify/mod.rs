@@ -8,7 +8,6 @@
 //! |---|---|
 //! | [`scheduler`] | beside the controller: orders one verification after the other, and follows it |
 //! | [`before_restore`] | which backup the restore of everything waits for |
-//! | [`backups`] | what the scheduler knows of the backups in the store |
 //! | [`worker`] | a task's own part: does what it is told, and says how far it is |
 //! | [`read`] | levels 0 and 1: all files of a backup are read |
 //! | [`restore`] | level 2: one file is restored and compared |
@@ -17,16 +16,15 @@
 //! | [`room`] | how much disk and memory there is for it |
 //! | [`throttle`] | how fast files are read |
 
-mod backups;
 mod before_restore;
 pub(super) mod read;
 mod restore;
 mod room;
-pub mod scheduler;
+pub(crate) mod scheduler;
 mod scratch;
-pub mod scratch_folder;
-pub mod throttle;
-pub mod worker;
+pub(crate) mod scratch_folder;
+pub(crate) mod throttle;
+pub(crate) mod worker;
 
 use planner::backup::verify::plan::{VerificationOrder, VerificationPace};
 use planner::ids::TaskId;
@@ -47,13 +45,13 @@ use crate::runtime::leader::{self, Leadership};
 use crate::runtime::status::Board;
 
 /// What verifies backups in a running task.
-pub struct Verification {
+pub(crate) struct Verification {
     _scheduler: AbortOnDropHandle<()>,
     _verifier: AbortOnDropHandle<()>,
 }
 
 /// What it needs of the task.
-pub struct Parts {
+pub(crate) struct Parts {
     /// The backups.
     pub backup_store: BackupStore,
     /// Asks our own Qdrant.
@@ -67,7 +65,7 @@ pub struct Parts {
 }
 
 /// Starts both sides; `None` where nothing is to be verified, or no scratch Qdrant could ever be.
-pub fn start(
+pub(crate) fn start(
     config: &Config,
     parts: Parts,
     posts: Leadership,

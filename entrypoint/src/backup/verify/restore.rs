@@ -43,7 +43,7 @@ const COUNT: Duration = Duration::from_secs(300);
 
 /// What came of it.
 #[derive(Debug)]
-pub enum Restored {
+pub(crate) enum Restored {
     /// It was compared.
     Judged(Comparison),
     /// The bytes that were read are not those of the manifest: to be read again.
@@ -54,7 +54,7 @@ pub enum Restored {
 ///
 /// # Errors
 /// It could not be looked at, which is no finding; for people.
-pub async fn restore(
+pub(crate) async fn restore(
     backup_store: &BackupStore,
     scratch: &Scratch,
     manifest: &BackupManifest,

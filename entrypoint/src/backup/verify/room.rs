@@ -12,7 +12,7 @@ use super::scratch_folder::ScratchFolder;
 ///
 /// # Errors
 /// What could not be found out; for people.
-pub fn here(site: &ScratchFolder) -> Result<u64> {
+pub(crate) fn here(site: &ScratchFolder) -> Result<u64> {
     let disk = site.free()?;
     let memory = memory(Path::new("/")).context("how much memory is free cannot be read")?;
     Ok(room(disk, memory))

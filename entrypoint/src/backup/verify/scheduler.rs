@@ -18,9 +18,9 @@ use planner::repair::cluster_view::Peer;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use super::backups::{VerifiableBackups, Whose};
 use super::before_restore::{Awaited, awaited};
 use crate::backup::announced_wait::AnnouncedWait;
+use crate::backup::catalog::{BackupCatalog, Reader};
 use crate::backup::{BackupStore, cluster_view, now, restore_request};
 use crate::config::RepairMode;
 use crate::events;
@@ -40,20 +40,36 @@ const LONGEST: Duration = Duration::from_secs(30 * 60);
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// Orders verifications while this task's Qdrant leads.
-pub struct VerificationScheduler {
+pub(crate) struct VerificationScheduler {
     pace: VerificationPace,
     mode: RepairMode,
     client: Client,
     backup_store: BackupStore,
     board: channel::Sender<Board>,
     leadership: Leadership,
-    backups: VerifiableBackups,
+    backups: BackupCatalog,
     /// What could not be looked at, since when.
     tried: BTreeMap<Verification, Instant>,
     out: Option<Out>,
     /// When the last verification ended, or none was due.
     rested: Instant,
     said: AnnouncedWait,
+}
+
+/// Whose backups these are, and the version of Qdrant.
+struct Whose {
+    store: planner::ids::StoreId,
+    running: String,
+}
+
+impl Whose {
+    fn reader<'a>(&'a self, backup_store: &'a BackupStore) -> Reader<'a> {
+        Reader {
+            backup_store,
+            ours: &self.store,
+            running: &self.running,
+        }
+    }
 }
 
 /// An order that is out.
@@ -66,7 +82,7 @@ struct Out {
 
 impl VerificationScheduler {
     /// One that has seen nothing yet. `client` asks our own Qdrant.
-    pub fn new(
+    pub(crate) fn new(
         pace: VerificationPace,
         mode: RepairMode,
         client: Client,
@@ -81,7 +97,7 @@ impl VerificationScheduler {
             backup_store,
             board,
             leadership,
-            backups: VerifiableBackups::default(),
+            backups: BackupCatalog::with_files(),
             tried: BTreeMap::new(),
             out: None,
             rested: Instant::now(),
@@ -128,8 +144,10 @@ impl VerificationScheduler {
             return Ok(());
         }
         let whose = self.whose().await?;
-        self.backups.look(&self.backup_store, &whose, there).await;
-        let backups = self.backups.provable();
+        self.backups
+            .read_new(whose.reader(&self.backup_store), there)
+            .await;
+        let backups = self.backups.verifiable();
         self.show(&backups, &whose.running);
         let now = now().context("the wall clock says nothing that can be written down")?;
         let again = match awaited {
@@ -154,14 +172,10 @@ impl VerificationScheduler {
         };
         pause::ensure_none(&self.client).await?;
         // It may have been deleted, or verified by the word of an earlier leader.
-        if !self
-            .backups
-            .refresh(&self.backup_store, &whose, work.backup())
-            .await
-        {
-            return Ok(());
-        }
-        let backups = self.backups.provable();
+        self.backups
+            .reload_one(whose.reader(&self.backup_store), work.backup())
+            .await;
+        let backups = self.backups.verifiable();
         if next(&backups).as_ref() != Some(&work) {
             return Ok(());
         }
@@ -224,9 +238,9 @@ impl VerificationScheduler {
                 self.rested = Instant::now();
                 let whose = self.whose().await?;
                 self.backups
-                    .refresh(&self.backup_store, &whose, backup)
+                    .reload_one(whose.reader(&self.backup_store), backup)
                     .await;
-                let backups = self.backups.provable();
+                let backups = self.backups.verifiable();
                 self.show(&backups, &whose.running);
                 Ok(())
             }
@@ -258,7 +272,7 @@ impl VerificationScheduler {
         // Some of its files may have been looked at.
         let whose = self.whose().await?;
         self.backups
-            .refresh(&self.backup_store, &whose, work.backup())
+            .reload_one(whose.reader(&self.backup_store), work.backup())
             .await;
         Err(anyhow!("{work}: {why:#}"))
     }

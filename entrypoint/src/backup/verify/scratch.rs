@@ -27,7 +27,7 @@ const LOG: &str = "log";
 
 /// Why there is no scratch Qdrant. It says nothing about any backup.
 #[derive(Debug, thiserror::Error)]
-pub enum NoScratch {
+pub(crate) enum NoScratch {
     /// Its folder.
     #[error(transparent)]
     Site(#[from] SiteError),
@@ -41,14 +41,14 @@ pub enum NoScratch {
 
 /// What every start has in common.
 #[derive(Clone, Debug)]
-pub struct Program {
+pub(crate) struct Program {
     path: PathBuf,
     env: Vec<(OsString, OsString)>,
 }
 
 impl Program {
     /// The program that serves. Of our environment it gets what is no setting of anybody's.
-    pub fn new(
+    pub(crate) fn new(
         path: &Path,
         env: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, NoScratch> {
@@ -77,7 +77,7 @@ fn is_nobodys(name: &OsString) -> bool {
 
 /// A running one. Dropped it is killed; its folder then stays until the next one is started.
 #[derive(Debug)]
-pub struct Scratch {
+pub(crate) struct Scratch {
     child: Child,
     client: Client,
     site: ScratchFolder,
@@ -86,7 +86,7 @@ pub struct Scratch {
 
 impl Scratch {
     /// Starts one and waits until it answers as the one that was started.
-    pub async fn start(site: &ScratchFolder, program: &Program) -> Result<Self, NoScratch> {
+    pub(crate) async fn start(site: &ScratchFolder, program: &Program) -> Result<Self, NoScratch> {
         let folder = {
             let site = site.clone();
             blocking(move || site.make()).await?
@@ -158,17 +158,17 @@ impl Scratch {
     }
 
     /// Talks to it.
-    pub fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &Client {
         &self.client
     }
 
     /// It runs.
-    pub fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         self.child.exited().is_none()
     }
 
     /// Where it looks for the snapshots of a shard that are named.
-    pub fn snapshots_of(&self, collection: &str, shard: u32) -> PathBuf {
+    pub(crate) fn snapshots_of(&self, collection: &str, shard: u32) -> PathBuf {
         let snapshots = self.folder.join("snapshots").join(collection);
         snapshots.join(format!("shards/{shard}"))
     }
@@ -177,12 +177,12 @@ impl Scratch {
     ///
     /// # Errors
     /// [`SiteError`].
-    pub fn free(&self) -> Result<u64, SiteError> {
+    pub(crate) fn free(&self) -> Result<u64, SiteError> {
         self.site.free()
     }
 
     /// The end of its output, for people.
-    pub fn last_lines(&self) -> String {
+    pub(crate) fn last_lines(&self) -> String {
         let read = || -> std::io::Result<String> {
             let mut file = File::open(self.folder.join(LOG))?;
             let length = file.metadata()?.len();
@@ -202,7 +202,7 @@ impl Scratch {
     ///
     /// # Errors
     /// The folder stays.
-    pub async fn end(self) -> Result<(), SiteError> {
+    pub(crate) async fn end(self) -> Result<(), SiteError> {
         self.child.kill();
         self.child.wait().await;
         let site = self.site.clone();

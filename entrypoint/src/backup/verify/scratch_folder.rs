@@ -14,7 +14,7 @@ use planner::backup::verify::scratch::{
 
 /// What went wrong with the folder.
 #[derive(Debug, thiserror::Error)]
-pub enum SiteError {
+pub(crate) enum SiteError {
     /// A system call failed.
     #[error("{doing} {path}")]
     Io {
@@ -55,7 +55,7 @@ impl<T> At<T> for io::Result<T> {
 
 /// Where the folder is, or would be.
 #[derive(Clone, Debug)]
-pub struct ScratchFolder {
+pub(crate) struct ScratchFolder {
     storage: PathBuf,
     place: PathBuf,
 }
@@ -65,7 +65,7 @@ impl ScratchFolder {
     ///
     /// # Errors
     /// [`SiteError::NoPlace`] for a path that has no name, or cannot be made absolute.
-    pub fn beside(storage: &Path) -> Result<Self, SiteError> {
+    pub(crate) fn beside(storage: &Path) -> Result<Self, SiteError> {
         let none = || SiteError::NoPlace(storage.to_owned());
         let storage = std::path::absolute(storage).map_err(|_| none())?;
         let mut name = OsString::from(storage.file_name().ok_or_else(none)?);
@@ -78,7 +78,7 @@ impl ScratchFolder {
 
     /// The folder.
     #[must_use]
-    pub fn folder(&self) -> PathBuf {
+    pub(crate) fn folder(&self) -> PathBuf {
         self.place.join(FOLDER)
     }
 
@@ -86,7 +86,7 @@ impl ScratchFolder {
     ///
     /// # Errors
     /// [`SiteError::Io`]
-    pub fn free(&self) -> Result<u64, SiteError> {
+    pub(crate) fn free(&self) -> Result<u64, SiteError> {
         self.make_place()?;
         let look = || -> io::Result<u64> {
             let there = statvfs(&self.place)?;
@@ -101,7 +101,7 @@ impl ScratchFolder {
     ///
     /// # Errors
     /// Those of [`ScratchFolder::clear`].
-    pub fn make(&self) -> Result<PathBuf, SiteError> {
+    pub(crate) fn make(&self) -> Result<PathBuf, SiteError> {
         self.clear()?;
         self.make_place()?;
         let folder = self.folder();
@@ -127,7 +127,7 @@ impl ScratchFolder {
     ///
     /// # Errors
     /// [`SiteError::NotOurs`]; [`SiteError::Io`].
-    pub fn clear(&self) -> Result<bool, SiteError> {
+    pub(crate) fn clear(&self) -> Result<bool, SiteError> {
         let folder = self.folder();
         let Some(seen) = self.look(&folder)? else {
             return Ok(false);

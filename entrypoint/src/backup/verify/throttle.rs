@@ -14,7 +14,7 @@ const BURST: Duration = Duration::from_millis(100);
 
 /// Holds up who reads.
 #[derive(Debug)]
-pub struct ReadThrottle {
+pub(crate) struct ReadThrottle {
     /// Whether a backup is being made; `None`: nothing holds anybody up.
     calls: Option<channel::Receiver<Option<BackupCall>>>,
     /// When the next piece may pass.
@@ -24,7 +24,7 @@ pub struct ReadThrottle {
 impl ReadThrottle {
     /// One that lets everything pass.
     #[must_use]
-    pub fn open() -> Self {
+    pub(crate) fn open() -> Self {
         Self {
             calls: None,
             next: Instant::now(),
@@ -33,7 +33,7 @@ impl ReadThrottle {
 
     /// One that waits while there is a call.
     #[must_use]
-    pub fn slow(calls: channel::Receiver<Option<BackupCall>>) -> Self {
+    pub(crate) fn slow(calls: channel::Receiver<Option<BackupCall>>) -> Self {
         Self {
             calls: Some(calls),
             next: Instant::now(),
@@ -41,7 +41,7 @@ impl ReadThrottle {
     }
 
     /// Waits until so many bytes more may have been read.
-    pub async fn pass(&mut self, bytes: usize) {
+    pub(crate) async fn pass(&mut self, bytes: usize) {
         let Some(calls) = &mut self.calls else { return };
         // When the rounds have ended nobody makes a backup here.
         let _ = calls.wait_for(Option::is_none).await;

@@ -23,6 +23,7 @@ use super::room;
 use super::scratch::{Program, Scratch};
 use super::scratch_folder::ScratchFolder;
 use super::throttle::ReadThrottle;
+use crate::backup::check_files::ListedFile;
 use crate::backup::worker::BackupCall;
 use crate::backup::{BackupStore, now};
 use crate::events;
@@ -40,7 +41,7 @@ const NAME: Duration = Duration::from_secs(1);
 const NAMES: usize = 5;
 
 /// Does what is ordered.
-pub struct Verifier {
+pub(crate) struct Verifier {
     backup_store: BackupStore,
     /// Asks our own Qdrant.
     client: Client,
@@ -56,7 +57,12 @@ pub struct Verifier {
 
 impl Verifier {
     /// One that has done nothing yet; `site` is where its scratch Qdrants live.
-    pub fn new(parts: Parts, site: ScratchFolder, program: Program, chunk_again: Duration) -> Self {
+    pub(crate) fn new(
+        parts: Parts,
+        site: ScratchFolder,
+        program: Program,
+        chunk_again: Duration,
+    ) -> Self {
         let Parts {
             backup_store,
             client,
@@ -77,7 +83,7 @@ impl Verifier {
     }
 
     /// Does one order after the other, until the rounds end.
-    pub async fn run(self, orders: channel::Receiver<Option<VerificationOrder>>) {
+    pub(crate) async fn run(self, orders: channel::Receiver<Option<VerificationOrder>>) {
         self.clear().await;
         tokio::select! {
             () = self.obey(orders) => {}
@@ -192,7 +198,16 @@ impl Verifier {
             Restored::Judged(Comparison::Bad(why)) => (VerificationLevel::L2, Some(why)),
             Restored::Judged(Comparison::Unclear(why)) => bail!(why),
             Restored::OtherBytes => {
-                judged(&self.backup_store, &manifest, there, file, &mut gate).await?
+                judged(
+                    &self.backup_store,
+                    ListedFile {
+                        backup: manifest.backup,
+                        collection: there,
+                        file,
+                    },
+                    &mut gate,
+                )
+                .await?
             }
         };
         let checked = vec![CheckedFile {

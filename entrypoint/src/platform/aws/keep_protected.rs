@@ -31,7 +31,7 @@ const MARGIN: Duration = Duration::from_secs(10);
 
 /// The handle of the rounds.
 #[derive(Debug)]
-pub struct ProtectionKeeper {
+pub(crate) struct ProtectionKeeper {
     wishes: watch::Sender<Option<WantedProtection>>,
     standing: watch::Receiver<ProtectionState>,
     _work: AbortOnDropHandle<()>,
@@ -86,7 +86,7 @@ impl ProtectionState {
 
 impl ProtectionKeeper {
     /// Begins to keep protection for `minutes` at a time. Needs a tokio runtime.
-    pub fn start(endpoint: impl Asks, minutes: u32) -> Self {
+    pub(crate) fn start(endpoint: impl Asks, minutes: u32) -> Self {
         let (wishes, wished) = watch::channel(None);
         let (stands, standing) = watch::channel(ProtectionState::default());
         let work = Work {
@@ -105,7 +105,7 @@ impl ProtectionKeeper {
     }
 
     /// What a round wishes.
-    pub fn wish(&self, wish: WantedProtection) {
+    pub(crate) fn wish(&self, wish: WantedProtection) {
         self.wishes.send_if_modified(|old| {
             let new = Some(wish);
             std::mem::replace(old, new) != new
@@ -113,13 +113,13 @@ impl ProtectionKeeper {
     }
 
     /// How protection stands now.
-    pub fn protection(&self) -> Protection {
+    pub(crate) fn protection(&self) -> Protection {
         self.standing.borrow().protection(Instant::now())
     }
 
     /// What a person must know: this task is not protected though it should be. That a deployment is
     /// in the way is no fault: every newcomer waits until an old task gives its protection back.
-    pub fn alarm(&self) -> Option<String> {
+    pub(crate) fn alarm(&self) -> Option<String> {
         let standing = self.standing.borrow();
         let unprotected = standing.protection(Instant::now()) == Protection::Refused;
         (unprotected && standing.refusals >= IN_A_ROW).then(|| {

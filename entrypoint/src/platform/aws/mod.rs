@@ -1,6 +1,6 @@
 //! AWS: task protection, and what ECS wants of the service.
 
-pub mod keep_protected;
-pub mod protection;
-pub mod service_api;
-pub mod wanted_service;
+pub(crate) mod keep_protected;
+pub(crate) mod protection;
+pub(crate) mod service_api;
+pub(crate) mod wanted_service;

@@ -25,14 +25,14 @@ const BLOCKED: &str = "DEPLOYMENT_BLOCKED";
 
 /// The endpoint of this task.
 #[derive(Clone, Debug)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     http: Wire,
     url: String,
 }
 
 /// Why ECS has not done what was asked. Every variant prints as one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProtectionError {
+pub(crate) enum ProtectionError {
     /// No answer, or a part of one.
     #[error("the agent's endpoint does not answer: {0}")]
     Unreachable(String),
@@ -56,7 +56,7 @@ pub enum ProtectionError {
 
 impl ProtectionError {
     /// ECS says that protected tasks hold up a deployment.
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if code == BLOCKED)
     }
 }
@@ -91,7 +91,7 @@ struct CallError {
 }
 
 /// Whom the protection keeper asks: the endpoint, or a script in tests.
-pub trait Asks: Send + Sync + 'static {
+pub(crate) trait Asks: Send + Sync + 'static {
     /// Asks for protection for so many minutes from now on.
     fn protect(&self, minutes: u32) -> impl Future<Output = Result<(), ProtectionError>> + Send;
 
@@ -111,7 +111,7 @@ impl Asks for Endpoint {
 
 impl Endpoint {
     /// The endpoint under `$ECS_AGENT_URI`.
-    pub fn new(agent: &Url, http: Wire) -> Self {
+    pub(crate) fn new(agent: &Url, http: Wire) -> Self {
         let base = agent.as_str().trim_end_matches('/');
         let url = format!("{base}/task-protection/v1/state");
         Self { http, url }

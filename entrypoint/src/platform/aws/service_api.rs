@@ -1,7 +1,6 @@
 //! Asks the ECS API what it wants of our service, and has it stop a task.
 //!
-//! `DescribeServices`, `DescribeTasks` and `StopTask`, signed with the credentials of the task role. The calls
-//! block; whoever makes one does so on a thread for that.
+//! `DescribeServices`, `DescribeTasks` and `StopTask`, signed with the credentials of the task role.
 //! <https://docs.aws.amazon.com/AmazonECS/latest/APIReference/API_DescribeServices.html>
 
 use std::sync::{Arc, OnceLock};
@@ -10,20 +9,24 @@ use std::time::{Duration, SystemTime};
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings, sign};
 use aws_sigv4::sign::v4;
+use axum::http::Request;
+use axum::http::request::Builder;
 use planner::ids::TaskId;
 use planner::records::{Deployments, WantedService};
+use qdrant_api::wire::{Broken, Connections, Wire};
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::config::partition::endpoint;
 use crate::config::{Auto, Config, Printable, Secret, Word};
 use crate::events;
+use crate::log::chain;
 use crate::platform::identity::Identity;
 
 /// One question, also with a slow name server before it.
 const LIMIT: Duration = Duration::from_secs(5);
 /// A service is described in some ten kilobytes, its last hundred events included.
-const LONGEST: u64 = 1024 * 1024;
+const LONGEST: usize = 1024 * 1024;
 const TARGET: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
 const DESCRIBE_TASKS: &str = "AmazonEC2ContainerServiceV20141113.DescribeTasks";
 const STOP_TASK: &str = "AmazonEC2ContainerServiceV20141113.StopTask";
@@ -33,8 +36,8 @@ const CREDENTIALS_HOST: &str = "http://169.254.170.2";
 
 /// Asks for one service.
 #[derive(Clone, Debug)]
-pub struct Api {
-    agent: ureq::Agent,
+pub(crate) struct Api {
+    wire: Wire,
     source: Source,
     endpoint: String,
     region: String,
@@ -63,7 +66,7 @@ struct Keys {
 
 /// Why there is no answer. Every variant prints as one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ApiError {
+pub(crate) enum ApiError {
     /// The task role's credentials cannot be had.
     #[error("the credentials of the task role: {0}")]
     Credentials(String),
@@ -145,7 +148,7 @@ struct Refusal {
 impl Api {
     /// The API for our own service, where configuration and metadata name all that it takes; else
     /// what is missing.
-    pub fn new(config: &Config, identity: &Identity) -> Result<Self, &'static str> {
+    pub(crate) fn new(config: &Config, identity: &Identity) -> Result<Self, &'static str> {
         if config.ecs_api == Auto::Off {
             return Err("it is switched off");
         }
@@ -162,15 +165,10 @@ impl Api {
             Some(endpoint) => endpoint.as_str().trim_end_matches('/').to_owned(),
             None => endpoint("ecs", region),
         };
-        let agent = ureq::Agent::config_builder()
-            .timeout_global(Some(LIMIT))
-            .http_status_as_error(false)
-            .max_redirects(0)
-            // Credentials are served on this machine, and a proxy must not see them.
-            .proxy(None)
-            .build();
+        // It uses no proxy, which must not see the credentials that this machine serves.
+        let wire = Wire::public(Connections::single()).map_err(|_| "TLS cannot be set up")?;
         Ok(Self {
-            agent: agent.into(),
+            wire,
             source: source(config).ok_or("no credentials of a task role are in the environment")?,
             endpoint,
             region: region.to_owned(),
@@ -187,17 +185,17 @@ impl Api {
         })
     }
 
-    /// What ECS wants of the service. Blocks, for some seconds at most.
-    pub fn wanted(&self) -> Result<WantedService, ApiError> {
+    /// What ECS wants of the service. Takes some seconds at most.
+    pub(crate) async fn wanted(&self) -> Result<WantedService, ApiError> {
         let request = json!({"cluster": self.cluster, "services": [self.service]});
-        let (status, text) = self.call(TARGET, &request.to_string())?;
-        read(status, &text, &self.service, self.own_deployment())
+        let (status, text) = self.call(TARGET, &request.to_string()).await?;
+        read(status, &text, &self.service, self.own_deployment().await)
     }
 
     /// Without it revisions alone tell deployments apart, so a failure only means that it is asked again.
-    fn own_deployment(&self) -> Option<String> {
+    async fn own_deployment(&self) -> Option<String> {
         if self.deployment.get().is_none() {
-            match self.describe_own_task() {
+            match self.describe_own_task().await {
                 Ok(id) => _ = self.deployment.set(Some(id)),
                 Err(ApiError::Refused(why)) if why.starts_with("AccessDenied") => {
                     tracing::info!(
@@ -212,9 +210,9 @@ impl Api {
         self.deployment.get()?.clone()
     }
 
-    fn describe_own_task(&self) -> Result<String, ApiError> {
+    async fn describe_own_task(&self) -> Result<String, ApiError> {
         let request = json!({"cluster": self.cluster, "tasks": [self.task]});
-        let (status, text) = self.call(DESCRIBE_TASKS, &request.to_string())?;
+        let (status, text) = self.call(DESCRIBE_TASKS, &request.to_string()).await?;
         if status != 200 {
             return Err(refusal(status, &text));
         }
@@ -228,10 +226,10 @@ impl Api {
             .ok_or_else(|| strange("it does not list this task".to_owned()))
     }
 
-    /// Stops a task of our ECS cluster, which loses its disk. One that has ended is no error. Blocks.
-    pub fn stop_task(&self, task: &TaskId, reason: &str) -> Result<(), ApiError> {
+    /// Stops a task of our ECS cluster, which loses its disk. One that has ended is no error.
+    pub(crate) async fn stop_task(&self, task: &TaskId, reason: &str) -> Result<(), ApiError> {
         let request = json!({"cluster": self.cluster, "task": task, "reason": reason});
-        match self.call(STOP_TASK, &request.to_string())? {
+        match self.call(STOP_TASK, &request.to_string()).await? {
             (200, _) => Ok(()),
             // ECS forgets a task about an hour after its end.
             (400, text) if text.contains("task was not found") => Ok(()),
@@ -239,30 +237,28 @@ impl Api {
         }
     }
 
-    fn call(&self, target: &str, body: &str) -> Result<(u16, String), ApiError> {
-        let keys = self.keys()?;
+    async fn call(&self, target: &str, body: &str) -> Result<(u16, String), ApiError> {
+        let keys = self.keys().await?;
         let url = format!("{}/", self.endpoint);
-        let mut request = self
-            .agent
-            .post(&url)
+        let mut request = Request::post(&url)
             .header("content-type", CONTENT_TYPE)
             .header("x-amz-target", target);
         for (name, value) in self.signature(&keys, &url, target, body, SystemTime::now())? {
             request = request.header(name, value);
         }
-        answer(request.send(body), ApiError::Unreachable)
+        self.send(request, body, ApiError::Unreachable).await
     }
 
-    fn keys(&self) -> Result<Keys, ApiError> {
+    async fn keys(&self) -> Result<Keys, ApiError> {
         let (url, token) = match &self.source {
             Source::Fixed(keys) => return Ok(keys.clone()),
             Source::Url(url, token) => (url, token),
         };
-        let mut request = self.agent.get(url);
+        let mut request = Request::get(url);
         if let Some(token) = token {
             request = request.header("authorization", token.expose());
         }
-        let (status, text) = answer(request.call(), ApiError::Credentials)?;
+        let (status, text) = self.send(request, "", ApiError::Credentials).await?;
         if status != 200 {
             return Err(ApiError::Credentials(format!(
                 "an answer with status {status}"
@@ -276,6 +272,25 @@ impl Api {
             secret: Secret::new(role.secret_access_key),
             token: role.token.map(Secret::new),
         })
+    }
+
+    /// The status and the body of the answer.
+    async fn send(
+        &self,
+        request: Builder,
+        body: &str,
+        failure: fn(String) -> ApiError,
+    ) -> Result<(u16, String), ApiError> {
+        let failed = |why: &str| failure(Printable::new(why).as_str().to_owned());
+        let broken = |error: Broken| failed(&chain(&error));
+        let request = request
+            .body(body.to_owned().into())
+            .map_err(|error| failed(&chain(&error)))?;
+        let answer = self.wire.send(request, LIMIT).await.map_err(broken)?;
+        let status = answer.code();
+        let body = answer.whole(LONGEST).await.map_err(broken)?;
+        let body = body.ok_or_else(|| failed("the answer is too long"))?;
+        Ok((status, String::from_utf8_lossy(&body).into_owned()))
     }
 
     /// The headers that sign a request.
@@ -330,17 +345,6 @@ fn source(config: &Config) -> Option<Source> {
         secret: aws.secret_key.clone()?,
         token: aws.session_token.clone(),
     }))
-}
-
-fn answer(
-    sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-    failure: fn(String) -> ApiError,
-) -> Result<(u16, String), ApiError> {
-    let line = |error: ureq::Error| failure(Printable::new(&error.to_string()).as_str().to_owned());
-    let mut answer = sent.map_err(line)?;
-    let body = answer.body_mut().with_config().limit(LONGEST);
-    let text = body.read_to_string().map_err(line)?;
-    Ok((answer.status().as_u16(), text))
 }
 
 fn strange(what: String) -> ApiError {

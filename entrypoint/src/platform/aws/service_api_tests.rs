@@ -72,12 +72,6 @@ async fn api(status: u16, body: &'static str, keys: (u16, &'static str)) -> (Api
     (api.unwrap(), seen)
 }
 
-async fn ask(api: Api) -> Result<WantedService, ApiError> {
-    tokio::task::spawn_blocking(move || api.wanted())
-        .await
-        .unwrap()
-}
-
 #[tokio::test]
 async fn it_asks_once_which_deployment_has_launched_this_task() {
     // One body serves as the answer to both calls.
@@ -85,7 +79,7 @@ async fn it_asks_once_which_deployment_has_launched_this_task() {
         "desiredCount":6,"deployments":[{"id":"ecs-svc/2","status":"PRIMARY","taskDefinition":"a:task-definition/q:1"}]}]}"#;
     let (api, seen) = api(200, body, (200, KEYS)).await;
     for _ in 0..2 {
-        let ids = ask(api.clone()).await.unwrap().deployments.unwrap();
+        let ids = api.wanted().await.unwrap().deployments.unwrap();
         assert_eq!(
             (ids.own.as_str(), ids.primary.as_str()),
             ("ecs-svc/1", "ecs-svc/2")
@@ -110,8 +104,8 @@ async fn stopping_a_task_that_ecs_has_forgotten_is_no_error() {
         (400, denied, false),
     ] {
         let (api, seen) = api(status, body, (200, KEYS)).await;
-        let stop = tokio::task::spawn_blocking(move || api.stop_task(&"a1".into(), "why"));
-        assert_eq!(stop.await.unwrap().is_ok(), stopped, "{body}");
+        let stop = api.stop_task(&"a1".into(), "why").await;
+        assert_eq!(stop.is_ok(), stopped, "{body}");
         let (headers, request) = seen.lock().unwrap().pop().unwrap();
         assert_eq!(headers["x-amz-target"], STOP_TASK);
         assert!(request.contains(r#""task":"a1""#), "{request}");
@@ -121,7 +115,7 @@ async fn stopping_a_task_that_ecs_has_forgotten_is_no_error() {
 #[tokio::test]
 async fn it_asks_for_our_service_signed_and_reads_the_primary_deployment() {
     let (api, seen) = api(200, SERVICE, (200, KEYS)).await;
-    let wanted = ask(api).await.unwrap();
+    let wanted = api.wanted().await.unwrap();
     assert_eq!((wanted.revision.as_str(), wanted.tasks), ("qdrant:17", 6));
     let seen = seen.lock().unwrap();
     let [(headers, body), _own_task] = seen.as_slice() else {
@@ -156,7 +150,7 @@ async fn what_it_refuses_has_its_reason() {
         r#"{"__type":"com.amazon.coral.service#AccessDeniedException","Message":"not authorized"}"#;
     let (api, _) = api(400, denied, (200, KEYS)).await;
     assert_eq!(
-        ask(api).await.unwrap_err().to_string(),
+        api.wanted().await.unwrap_err().to_string(),
         "the API of ECS refuses: AccessDeniedException: not authorized"
     );
 }
@@ -169,7 +163,7 @@ async fn credentials_that_cannot_be_had_are_said_without_them() {
         (200, r#"{"AccessKeyId":"a","SecretAccessKey":7}"#),
     ] {
         let (api, seen) = api(200, SERVICE, keys).await;
-        let error = ask(api).await.unwrap_err();
+        let error = api.wanted().await.unwrap_err();
         assert!(matches!(error, ApiError::Credentials(_)), "{error}");
         assert!(seen.lock().unwrap().is_empty());
     }
@@ -183,7 +177,7 @@ async fn nobody_there_is_unreachable() {
         ("AWS_SECRET_ACCESS_KEY", "b"),
     ];
     let api = Api::new(&config(&entries), &identity()).unwrap();
-    assert!(matches!(ask(api).await, Err(ApiError::Unreachable(_))));
+    assert!(matches!(api.wanted().await, Err(ApiError::Unreachable(_))));
 }
 
 #[test]
@@ -317,11 +311,11 @@ fn it_is_off_where_something_is_missing() {
 }
 
 /// The same request at the same time is signed the same way, and every part of it counts.
-#[test]
-fn the_signature_covers_the_body_and_the_time() {
+#[tokio::test]
+async fn the_signature_covers_the_body_and_the_time() {
     let entries = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
     let api = Api::new(&config(&entries), &identity()).unwrap();
-    let keys = api.keys().unwrap();
+    let keys = api.keys().await.unwrap();
     let at = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let sign = |body, at| {
         api.signature(&keys, "https://ecs/", TARGET, body, at)

@@ -20,20 +20,20 @@ const SELDOM: u32 = 4;
 const STALE: u32 = 3;
 
 /// Who can be asked: the API, or a script in tests.
-pub trait Describes: Clone + Send + Sync + 'static {
-    /// What ECS wants; blocks.
-    fn wanted(&self) -> Result<WantedService, ApiError>;
+pub(crate) trait Describes: Send + Sync + 'static {
+    /// What ECS wants.
+    fn wanted(&self) -> impl Future<Output = Result<WantedService, ApiError>> + Send;
 }
 
 impl Describes for Api {
-    fn wanted(&self) -> Result<WantedService, ApiError> {
-        Self::wanted(self)
+    async fn wanted(&self) -> Result<WantedService, ApiError> {
+        Self::wanted(self).await
     }
 }
 
 /// The handle of the rounds.
 #[derive(Debug)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     leads: watch::Sender<bool>,
     heard: watch::Receiver<Option<Heard>>,
     poll: Duration,
@@ -51,7 +51,7 @@ struct Heard {
 
 impl Wanted {
     /// Begins to ask every `poll`. Needs a tokio runtime.
-    pub fn start(api: impl Describes, poll: Duration) -> Self {
+    pub(crate) fn start(api: impl Describes, poll: Duration) -> Self {
         let (leads, leading) = watch::channel(false);
         let (hears, heard) = watch::channel(None);
         let work = Work {
@@ -70,7 +70,7 @@ impl Wanted {
     }
 
     /// Whether our Qdrant leads, as a round saw it.
-    pub fn leads(&self, leads: bool) {
+    pub(crate) fn leads(&self, leads: bool) {
         self.leads.send_if_modified(|old| {
             let changed = *old != leads;
             *old = leads;
@@ -79,12 +79,12 @@ impl Wanted {
     }
 
     /// What ECS wants, as it said lately.
-    pub fn now(&self) -> Option<WantedService> {
+    pub(crate) fn now(&self) -> Option<WantedService> {
         self.heard()?.ok()
     }
 
     /// How many tasks it wants, while it does not say of which revision.
-    pub fn undecided(&self) -> Option<u32> {
+    pub(crate) fn undecided(&self) -> Option<u32> {
         self.heard()?.err()
     }
 
@@ -114,13 +114,7 @@ impl<A: Describes> Work<A> {
                 false => self.poll * SELDOM,
             };
             let at = Instant::now();
-            let api = self.api.clone();
-            let answer = tokio::task::spawn_blocking(move || api.wanted()).await;
-            let answer = answer.unwrap_or_else(|error| {
-                Err(ApiError::Unreachable(format!(
-                    "the call has failed: {error}"
-                )))
-            });
+            let answer = self.api.wanted().await;
             self.say(&answer);
             let wanted = match answer {
                 Ok(wanted) => Some(Ok(wanted)),

@@ -16,7 +16,7 @@ struct Script {
 }
 
 impl Describes for Script {
-    fn wanted(&self) -> Result<WantedService, ApiError> {
+    async fn wanted(&self) -> Result<WantedService, ApiError> {
         self.asked.fetch_add(1, Ordering::SeqCst);
         self.answer
             .lock()

@@ -11,13 +11,13 @@ mod answer;
 mod node_report;
 mod probe;
 mod resolver;
-pub mod waiting_tasks;
+pub(crate) mod waiting_tasks;
 
 pub use answer::Answer;
 use planner::observation::Probe as Seen;
 use std::net::{IpAddr, SocketAddr};
 
-pub use probe::{CONCURRENT_PROBES, MAX_REPORT_BYTES, Ports, Probe, Prober, Silence};
+pub(crate) use probe::{Ports, Probe, Prober};
 pub use resolver::{RecordKind, Resolver, ResolverConfig};
 
 /// Why discovery could not be set up. Running look-ups and probes never fail: their failures are

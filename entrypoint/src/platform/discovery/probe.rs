@@ -24,17 +24,17 @@ use planner::records::NodeReport;
 use super::node_report;
 
 /// Addresses probed at the same time by [`Prober::probe_all`].
-pub const CONCURRENT_PROBES: usize = 16;
+pub(crate) const CONCURRENT_PROBES: usize = 16;
 
 /// Longest node report that is read; a longer one is malformed.
-pub const MAX_REPORT_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_REPORT_BYTES: usize = 64 * 1024;
 
 /// Longest text of foreign origin that is repeated in a reason.
 const MAX_REASON_CHARS: usize = 200;
 
 /// The ports of every task; the same everywhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ports {
+pub(crate) struct Ports {
     /// The entrypoint's control port.
     pub control: u16,
     /// Qdrant's HTTP port.
@@ -102,7 +102,7 @@ impl Probe {
 
 /// Probes addresses, all with the same ports, key and time-out.
 #[derive(Debug, Clone)]
-pub struct Prober {
+pub(crate) struct Prober {
     wire: Wire,
     /// `https` where tasks speak TLS.
     scheme: &'static str,
@@ -135,7 +135,7 @@ impl Prober {
     ///
     /// # Errors
     /// A key that no HTTP header can hold.
-    pub fn new(
+    pub(crate) fn new(
         ports: Ports,
         key: Option<&str>,
         timeout: Duration,
@@ -172,7 +172,7 @@ impl Prober {
 
     /// Probes these addresses, at most [`CONCURRENT_PROBES`] at a time. A task that waits for the
     /// controller names its own address in `waits`.
-    pub async fn probe_all(
+    pub(crate) async fn probe_all(
         &self,
         addresses: impl IntoIterator<Item = IpAddr>,
         waits: Option<IpAddr>,
@@ -187,7 +187,7 @@ impl Prober {
     /// Probes one address. Takes at most 1¼ time-outs: the ports are knocked at beside the question
     /// for a node report, but only after a quarter of the time-out or its failure, so that healthy
     /// peers, asked every round, see one connection.
-    pub async fn probe(&self, address: IpAddr) -> Probe {
+    pub(crate) async fn probe(&self, address: IpAddr) -> Probe {
         self.ask(address, None).await
     }
 

@@ -15,7 +15,7 @@ const MEMORY: Duration = Duration::from_secs(10);
 
 /// The waiting tasks that asked at one control port.
 #[derive(Clone, Debug, Default)]
-pub struct WaitingTasks {
+pub(crate) struct WaitingTasks {
     inner: Arc<Inner>,
 }
 
@@ -27,7 +27,7 @@ struct Inner {
 
 impl WaitingTasks {
     /// Somebody at this address waits.
-    pub fn ask_port(&self, address: IpAddr) {
+    pub(crate) fn ask_port(&self, address: IpAddr) {
         let now = Instant::now();
         let mut heard = self.heard();
         heard.retain(|_, at| now.duration_since(*at) < MEMORY);
@@ -38,7 +38,7 @@ impl WaitingTasks {
     }
 
     /// Who knocked lately.
-    pub fn waiting(&self) -> Vec<IpAddr> {
+    pub(crate) fn waiting(&self) -> Vec<IpAddr> {
         let now = Instant::now();
         let heard = self.heard();
         let lately = heard.iter();
@@ -47,7 +47,7 @@ impl WaitingTasks {
     }
 
     /// Waits until a waiting task asks; one that came since the last wait ends it at once.
-    pub async fn next(&self) {
+    pub(crate) async fn next(&self) {
         self.inner.news.notified().await;
     }
 

@@ -16,7 +16,7 @@ const AGAIN: Duration = Duration::from_millis(500);
 
 /// The lock; it ends with this value, and with the process.
 #[derive(Debug)]
-pub struct Held {
+pub(crate) struct Held {
     /// Nothing where the file system has no locks.
     _lock: Option<File>,
 }

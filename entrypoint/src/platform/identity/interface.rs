@@ -7,7 +7,7 @@ use crate::config::Name;
 
 /// One address of one network interface that is up.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Interface {
+pub(crate) struct Interface {
     /// Name, such as `eth0`.
     pub name: String,
     /// The address.
@@ -20,7 +20,7 @@ pub struct Interface {
 
 /// Why the interfaces do not tell our address.
 #[derive(Debug, thiserror::Error)]
-pub enum InterfaceError {
+pub(crate) enum InterfaceError {
     /// The operating system refused to list them.
     #[error("cannot list the network interfaces of this machine; set ENTRYPOINT_ADDRESS")]
     List(#[source] nix::Error),

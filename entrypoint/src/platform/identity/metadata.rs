@@ -11,7 +11,7 @@ use crate::platform::identity::interface::InterfaceError;
 
 /// The part of a task's metadata that we use. Absent parts are `None`: early answers are incomplete.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TaskMetadata {
+pub(crate) struct TaskMetadata {
     /// ARN of the task.
     pub task_arn: Option<String>,
     /// ARN (on Fargate) or name of the ECS cluster.
@@ -34,7 +34,7 @@ pub struct TaskMetadata {
 
 /// One container of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ContainerMetadata {
+pub(crate) struct ContainerMetadata {
     /// Id, unique within the task.
     pub docker_id: Option<String>,
     /// Whether it is one of the task definition's own (`Type` is `NORMAL`).
@@ -47,7 +47,7 @@ pub struct ContainerMetadata {
 
 /// Why an answer of the metadata endpoint cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum MetadataError {
+pub(crate) enum MetadataError {
     /// No answer arrived.
     #[error("the request failed ({0})")]
     Request(String),
@@ -126,7 +126,7 @@ fn list(addresses: &[IpAddr]) -> String {
 
 impl TaskMetadata {
     /// The task id: what follows the last slash of the task's ARN.
-    pub fn task_id(&self) -> Result<Name, MetadataError> {
+    pub(crate) fn task_id(&self) -> Result<Name, MetadataError> {
         let arn = self
             .task_arn
             .as_deref()
@@ -140,14 +140,14 @@ impl TaskMetadata {
     }
 
     /// The task definition as `family:revision`, when both are known.
-    pub fn revision(&self) -> Option<String> {
+    pub(crate) fn revision(&self) -> Option<String> {
         let (family, number) = (self.family.as_ref()?, self.revision_number.as_ref()?);
         Some(format!("{}:{}", family.as_str(), number.as_str()))
     }
 
     /// Whether the containers of the task definition have different addresses, so that it matters
     /// which of them is ours.
-    pub fn is_ambiguous(&self) -> bool {
+    pub(crate) fn is_ambiguous(&self) -> bool {
         let mut addressed = self.addressed();
         let first = addressed.next();
         addressed.any(|other| Some(&other.addresses) != first.map(|first| &first.addresses))
@@ -155,7 +155,7 @@ impl TaskMetadata {
 
     /// When our container was created, else when the task began to pull images, in milliseconds since
     /// 1970: by this tasks are told older from younger. Both times are of the clock of ECS.
-    pub fn created(&self) -> Option<u64> {
+    pub(crate) fn created(&self) -> Option<u64> {
         let own = self.own().and_then(|own| own.created);
         let created = own.or(self.pull_started)?;
         u64::try_from(created.as_millisecond()).ok()
@@ -163,7 +163,7 @@ impl TaskMetadata {
 
     /// The addresses of the container that we run in; any of the task's own containers when all have
     /// the same ones, as in network mode `awsvpc`.
-    pub fn own_addresses(&self) -> Result<Vec<IpAddr>, MetadataError> {
+    pub(crate) fn own_addresses(&self) -> Result<Vec<IpAddr>, MetadataError> {
         let own = self.own().ok_or(MetadataError::Incomplete {
             what: "address of this container",
         })?;
@@ -190,7 +190,7 @@ impl TaskMetadata {
 }
 
 /// Reads the answer of `/task`.
-pub fn parse_task_metadata(body: &[u8]) -> Result<TaskMetadata, MetadataError> {
+pub(crate) fn parse_task_metadata(body: &[u8]) -> Result<TaskMetadata, MetadataError> {
     let raw: RawTask = parse(body)?;
     let containers: Result<_, _> = raw
         .containers
@@ -212,7 +212,7 @@ pub fn parse_task_metadata(body: &[u8]) -> Result<TaskMetadata, MetadataError> {
 }
 
 /// Reads the `DockerId` from the answer of the bare URI, which describes the container that asks.
-pub fn parse_own_docker_id(body: &[u8]) -> Result<String, MetadataError> {
+pub(crate) fn parse_own_docker_id(body: &[u8]) -> Result<String, MetadataError> {
     let raw: RawContainer = parse(body)?;
     present(raw.docker_id).ok_or(MetadataError::Incomplete { what: "DockerId" })
 }

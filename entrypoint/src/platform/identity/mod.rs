@@ -16,8 +16,8 @@ use qdrant_api::wire::Wire;
 use crate::config::{Config, Name};
 use crate::platform::discovery::Resolver;
 
-pub use self::interface::{Interface, InterfaceError};
-pub use crate::platform::identity::metadata::{MetadataError, TaskMetadata};
+pub(crate) use self::interface::{Interface, InterfaceError};
+pub(crate) use crate::platform::identity::metadata::{MetadataError, TaskMetadata};
 
 /// The name of the service when neither configuration nor metadata gives one.
 const DEFAULT_SERVICE: &str = "qdrant";
@@ -27,7 +27,7 @@ const DNS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Who this task is. Fixed for the life of the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// Task id: the last part of the task's ARN, or the host name. Safe as a file name.
     pub task: String,
     /// The address at which other tasks reach this one.
@@ -52,7 +52,7 @@ pub struct Identity {
 
 /// Where the address comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IdentitySource {
+pub(crate) enum IdentitySource {
     /// ECS task metadata.
     Metadata,
     /// `ENTRYPOINT_ADDRESS`.
@@ -65,7 +65,7 @@ pub enum IdentitySource {
 
 /// Why we do not know who we are. Every variant prints as one line that says what to do.
 #[derive(Debug, thiserror::Error)]
-pub enum IdentityError {
+pub(crate) enum IdentityError {
     /// Task metadata gave no usable answer within the limit.
     #[error(
         "no usable task metadata from {url} after {tries} tries: {last}; let ECS replace the task, \
@@ -86,7 +86,7 @@ pub enum IdentityError {
 
 /// What the machine itself says: an input, so that tests need no particular machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Machine {
+pub(crate) struct Machine {
     /// Every network interface that is up, once for each of its addresses.
     pub interfaces: Vec<Interface>,
     /// The host name, if it can be a task id.
@@ -95,7 +95,7 @@ pub struct Machine {
 
 impl Machine {
     /// Asks the operating system.
-    pub fn observe() -> Result<Self, InterfaceError> {
+    pub(crate) fn observe() -> Result<Self, InterfaceError> {
         Ok(Self {
             interfaces: interface::list()?,
             hostname: interface::hostname(),
@@ -106,7 +106,7 @@ impl Machine {
 /// Finds out who this task is, asking metadata again until `limit` has passed while it is incomplete.
 ///
 /// Metadata is served on a link-local address, and `http` never asks a proxy for it.
-pub async fn discover(
+pub(crate) async fn discover(
     config: &Config,
     http: &Wire,
     limit: Duration,
@@ -149,7 +149,7 @@ async fn listed_address(config: &Config, machine: &Machine, limit: Duration) -> 
 }
 
 /// The identity that a metadata answer gives on this machine.
-pub fn from_metadata(
+pub(crate) fn from_metadata(
     config: &Config,
     metadata: &TaskMetadata,
     machine: &Machine,
@@ -185,7 +185,7 @@ pub fn from_metadata(
 }
 
 /// The identity of a process that runs outside ECS.
-pub fn from_machine(config: &Config, machine: &Machine) -> Result<Identity, IdentityError> {
+pub(crate) fn from_machine(config: &Config, machine: &Machine) -> Result<Identity, IdentityError> {
     let (address, source) = match config.address {
         Some(address) => (address, IdentitySource::Environment),
         None => (

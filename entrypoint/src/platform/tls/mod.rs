@@ -21,7 +21,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-pub use self::port::Port;
+pub(crate) use self::port::Port;
 use crate::config::{Certificates, Config};
 use crate::events;
 use crate::log::chain;
@@ -38,7 +38,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 
 /// Why this task cannot speak TLS.
 #[derive(Debug, thiserror::Error)]
-pub enum TlsError {
+pub(crate) enum TlsError {
     /// A file of certificates cannot be read.
     #[error("read {path}, which TLS needs")]
     File {
@@ -99,7 +99,7 @@ struct Files {
 
 /// How this task speaks TLS.
 #[derive(Debug, Clone)]
-pub struct Tls {
+pub(crate) struct Tls {
     files: Files,
     client: wire::Tls,
     server: Arc<ServerConfig>,
@@ -112,7 +112,7 @@ impl Tls {
     ///
     /// # Errors
     /// [`TlsError`], one line with what to do.
-    pub async fn prepare(
+    pub(crate) async fn prepare(
         config: &Config,
         address: IpAddr,
         ledger: &mut StoreRecords,
@@ -141,22 +141,22 @@ impl Tls {
     }
 
     /// With what Qdrants are asked.
-    pub fn client(&self) -> &wire::Tls {
+    pub(crate) fn client(&self) -> &wire::Tls {
         &self.client
     }
 
     /// With what other tasks are asked, where that is over TLS.
-    pub fn between_tasks(&self) -> Option<&wire::Tls> {
+    pub(crate) fn between_tasks(&self) -> Option<&wire::Tls> {
         self.everywhere.then_some(&self.client)
     }
 
     /// With what the control port answers, where it does over TLS.
-    pub fn server(&self) -> Option<Arc<ServerConfig>> {
+    pub(crate) fn server(&self) -> Option<Arc<ServerConfig>> {
         self.everywhere.then(|| Arc::clone(&self.server))
     }
 
     /// What Qdrant is told.
-    pub fn env(&self) -> impl Iterator<Item = (OsString, OsString)> {
+    pub(crate) fn env(&self) -> impl Iterator<Item = (OsString, OsString)> {
         let Files { cert, key, ca } = self.files.clone();
         [
             ("QDRANT__TLS__CERT", cert),

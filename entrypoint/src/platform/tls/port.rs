@@ -23,11 +23,11 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const WAITING: usize = 64;
 
 /// A connection of either kind.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// The port.
-pub struct Port {
+pub(crate) struct Port {
     ready: mpsc::Receiver<(Box<dyn Stream>, SocketAddr)>,
     at: SocketAddr,
 }
@@ -37,7 +37,7 @@ impl Port {
     ///
     /// # Errors
     /// The system does not say where it listens.
-    pub fn new(mut listener: TcpListener, tls: Arc<ServerConfig>) -> io::Result<Self> {
+    pub(crate) fn new(mut listener: TcpListener, tls: Arc<ServerConfig>) -> io::Result<Self> {
         let at = TcpListener::local_addr(&listener)?;
         let (sender, ready) = mpsc::channel(WAITING);
         let tls = TlsAcceptor::from(tls);

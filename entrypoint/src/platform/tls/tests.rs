@@ -25,7 +25,7 @@ impl Service {
 
     fn ledger(&self) -> StoreRecords {
         let store = Arc::new(DirectoryStore::new(self.0.path().join("store")));
-        StoreRecords::new(StoreHandle::start(store, LONG).unwrap(), "us".into())
+        StoreRecords::new(StoreHandle::new(store, LONG), "us".into())
     }
 
     fn config(&self, task: &str, more: &[(&str, &str)]) -> Config {

@@ -46,7 +46,7 @@ pub struct Cpu {
 
 /// Where the files of our cgroups may be, the likeliest first.
 #[derive(Debug)]
-pub struct Cgroup {
+pub(crate) struct Cgroup {
     memory: Vec<PathBuf>,
     cpu: Vec<PathBuf>,
     proc: PathBuf,
@@ -54,7 +54,7 @@ pub struct Cgroup {
 
 impl Cgroup {
     /// Our own. `root` is `/` but in tests.
-    pub fn find(root: &Path) -> Self {
+    pub(crate) fn find(root: &Path) -> Self {
         let mount = root.join("sys/fs/cgroup");
         let membership = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
         let below = |controller: &str| membership.lines().find_map(|line| path(line, controller));
@@ -74,7 +74,7 @@ impl Cgroup {
     }
 
     /// Our memory now.
-    pub fn memory(&self) -> Option<Memory> {
+    pub(crate) fn memory(&self) -> Option<Memory> {
         let used = number(&self.memory, &["memory.current", "memory.usage_in_bytes"])?;
         let stat = table(&self.memory, "memory.stat");
         let of = |names: &[&str]| names.iter().find_map(|name| stat.get(*name).copied());
@@ -91,7 +91,7 @@ impl Cgroup {
     }
 
     /// Our processor time so far.
-    pub fn cpu(&self) -> Option<Cpu> {
+    pub(crate) fn cpu(&self) -> Option<Cpu> {
         let stat = table(&self.cpu, "cpu.stat");
         let micros = |name: &str| stat.get(name).map(|count| *count as f64 / 1e6);
         let nanos = |count: u64| count as f64 / 1e9;

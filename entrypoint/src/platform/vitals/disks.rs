@@ -61,7 +61,7 @@ impl Disk {
 
 /// The directories that are looked at.
 #[derive(Debug)]
-pub struct Disks {
+pub(crate) struct Disks {
     all: Vec<(Place, PathBuf, Asked)>,
 }
 
@@ -70,13 +70,13 @@ type Asked = Option<JoinHandle<Option<Disk>>>;
 
 impl Disks {
     /// These.
-    pub fn new(all: impl IntoIterator<Item = (Place, PathBuf)>) -> Self {
+    pub(crate) fn new(all: impl IntoIterator<Item = (Place, PathBuf)>) -> Self {
         let all = all.into_iter().map(|(place, path)| (place, path, None));
         Self { all: all.collect() }
     }
 
     /// Those that answer now.
-    pub async fn look(&mut self) -> BTreeMap<Place, Disk> {
+    pub(crate) async fn look(&mut self) -> BTreeMap<Place, Disk> {
         let mut found = BTreeMap::new();
         for (place, path, asked) in &mut self.all {
             let asking = asked.get_or_insert_with(|| {

@@ -13,10 +13,10 @@ use planner::capacity::{Capacity, Level};
 use serde::{Deserialize, Serialize};
 
 use self::cgroup::Cgroup;
-pub use self::cgroup::{Cpu, Memory};
+pub(crate) use self::cgroup::{Cpu, Memory};
 use self::disks::Disks;
-pub use self::disks::{Disk, Place};
-pub use self::process::{Network, Process};
+pub(crate) use self::disks::{Disk, Place};
+pub(crate) use self::process::{Network, Process};
 use crate::config::{Config, StoreUrl};
 use crate::platform::oom::CgroupPaths;
 
@@ -47,7 +47,7 @@ pub struct Vitals {
 }
 
 /// Looks at this task until the process ends.
-pub struct Sampler {
+pub(crate) struct Sampler {
     cgroup: Cgroup,
     kills: CgroupPaths,
     disks: Disks,
@@ -61,7 +61,7 @@ pub struct Sampler {
 
 impl Sampler {
     /// One that has seen nothing yet.
-    pub fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         let storage = config.qdrant.storage_path.clone();
         let repository = match &config.store {
             StoreUrl::Directory(path) => Some(path.clone()),
@@ -88,7 +88,7 @@ impl Sampler {
     }
 
     /// The current values and the alarms that they raise. `pid` is Qdrant's.
-    pub async fn sample(&mut self, pid: Option<u64>) -> (Vitals, Vec<Raised>) {
+    pub(crate) async fn sample(&mut self, pid: Option<u64>) -> (Vitals, Vec<Raised>) {
         let vitals = Vitals {
             memory: self.cgroup.memory(),
             cpu: self.cgroup.cpu(),

@@ -43,7 +43,7 @@ impl Process {
 }
 
 /// The memory mappings of a process, and `vm.max_map_count`, which Fargate fixes at 65,530.
-pub fn mappings(pid: u64) -> Option<Level> {
+pub(crate) fn mappings(pid: u64) -> Option<Level> {
     let maps = BufReader::new(fs::File::open(format!("/proc/{pid}/maps")).ok()?);
     let mut lines = maps.split(b'\n');
     let limit = fs::read_to_string("/proc/sys/vm/max_map_count").ok()?;

@@ -7,10 +7,10 @@ use thiserror::Error;
 
 /// What Qdrant needs to end after SIGTERM while clients keep their connections busy: its HTTP
 /// server serves them for up to 30 s more, then its shards are closed (measured: 30.4 s).
-pub const DRAIN: Duration = Duration::from_secs(32);
+pub(crate) const DRAIN: Duration = Duration::from_secs(32);
 
 /// What Qdrant gets at least to close its shards after SIGINT (0.3 s measured, on small ones).
-pub const END: Duration = Duration::from_secs(10);
+pub(crate) const END: Duration = Duration::from_secs(10);
 
 /// The time from SIGTERM to the orchestrator's SIGKILL, divided into three: first we keep serving
 /// (*linger*, so that clients which still hold our address are answered), then Qdrant has its grace,

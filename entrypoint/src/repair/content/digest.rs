@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
 /// The route on the control port.
-pub const ROUTE: &str = "/v1/digests";
+pub(crate) const ROUTE: &str = "/v1/digests";
 /// The timeout for one page.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most points in one page.
@@ -26,7 +26,7 @@ pub(super) type Tolerances = BTreeMap<String, f64>;
 
 /// The body of a request to [`ROUTE`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PageRequest {
+pub(crate) struct PageRequest {
     /// The peer that must answer; another task may have taken over its address.
     pub peer: PeerId,
     #[serde(flatten)]
@@ -40,7 +40,7 @@ pub struct PageRequest {
 
 /// The response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PageDigest {
+pub(crate) struct PageDigest {
     /// A hash of all digests of the page.
     pub(super) hash: u64,
     pub(super) count: usize,
@@ -54,7 +54,7 @@ pub struct PageDigest {
 ///
 /// # Errors
 /// Qdrant refused or failed.
-pub async fn page(client: &Client, request: &PageRequest) -> Result<PageDigest, Error> {
+pub(crate) async fn page(client: &Client, request: &PageRequest) -> Result<PageDigest, Error> {
     let client = client.with_timeout(TIMEOUT);
     let (collection, shard) = (&request.shard.collection.0, request.shard.shard.0);
     let mut limit = NonZeroU32::new(request.limit.get().min(MAX_POINTS)).unwrap_or(NonZeroU32::MIN);

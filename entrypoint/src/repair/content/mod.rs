@@ -3,7 +3,8 @@
 //! Each shard has its own loop ([`shard`]); all loops share one [`throttle`]. `planner::repair::content` makes
 //! the decisions.
 
-pub mod digest;
+pub(crate) mod digest;
+mod marks;
 mod ranges;
 mod reader;
 mod rewrite;
@@ -40,7 +41,7 @@ const RETRY: Duration = Duration::from_secs(5);
 type Replicas = BTreeMap<PeerId, String>;
 
 /// What the loops of all shards share.
-pub struct ContentVerifier {
+pub(crate) struct ContentVerifier {
     /// Asks our own Qdrant.
     client: Client,
     prober: Prober,
@@ -54,7 +55,7 @@ pub struct ContentVerifier {
 
 impl ContentVerifier {
     /// `interval` is the pause between two full comparisons of a shard.
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         prober: Prober,
         interval: Duration,
@@ -75,7 +76,7 @@ impl ContentVerifier {
     }
 
     /// The job of one term.
-    pub fn job(self: &Arc<Self>) -> impl LeaderJob + use<> {
+    pub(crate) fn job(self: &Arc<Self>) -> impl LeaderJob + use<> {
         ShardLoops {
             verifier: Arc::clone(self),
             loops: BTreeMap::new(),

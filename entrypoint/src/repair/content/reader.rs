@@ -42,7 +42,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub fn new(verifier: Arc<ContentVerifier>, shard: ShardRef) -> Self {
+    pub(crate) fn new(verifier: Arc<ContentVerifier>, shard: ShardRef) -> Self {
         Self {
             verifier,
             shard,
@@ -53,7 +53,7 @@ impl Reader {
     }
 
     /// Whether the page from `offset` on is identical on all replicas, and where the next page starts.
-    pub async fn is_identical(
+    pub(crate) async fn is_identical(
         &mut self,
         replicas: &Replicas,
         offset: Option<&PointId>,
@@ -69,7 +69,7 @@ impl Reader {
 
     /// Finds the points that differ in the first page of `range`. Returns them with the part of the range that
     /// the page covers, and the rest.
-    pub async fn confirm(
+    pub(crate) async fn confirm(
         &mut self,
         replicas: &Replicas,
         range: &IdRange,
@@ -105,7 +105,7 @@ impl Reader {
     }
 
     /// A client for the internal port of a replica's peer.
-    pub fn internal(&self, replicas: &Replicas, peer: PeerId) -> Result<Client> {
+    pub(crate) fn internal(&self, replicas: &Replicas, peer: PeerId) -> Result<Client> {
         let uri = replicas.get(&peer).context("the peer holds no replica")?;
         Ok(self.verifier.client.at(uri.parse()?))
     }

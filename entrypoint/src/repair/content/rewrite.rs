@@ -15,9 +15,9 @@ use planner::repair::{content, guard};
 use qdrant_api::PointId;
 
 use super::Replicas;
+use super::marks::{marks_of, shown_marks};
 use super::ranges::IdRange;
 use super::reader::Reader;
-use super::shard::{marks_of, shown_marks};
 use crate::events;
 use crate::qdrant::probe_commit;
 use crate::runtime::status::Board;

@@ -25,7 +25,7 @@ pub(super) struct Rules {
 
 impl Rules {
     /// `config` is as `GET /collections/{name}` returns it.
-    pub fn of(config: &Value) -> Self {
+    pub(crate) fn of(config: &Value) -> Self {
         let vectors = config.pointer("/params/vectors");
         let unnamed = vectors.filter(|vectors| vectors.get("size").is_some_and(Value::is_number));
         let named = vectors

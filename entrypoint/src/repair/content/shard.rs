@@ -8,17 +8,16 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use planner::names::ShardRef;
-use planner::repair::cluster_view::ClusterView;
 use planner::repair::content::{Confirmed, Replaced, Tally, Verdict};
 use planner::repair::missing_writes::IncompleteCopies;
 use qdrant_api::PointId;
 
+use super::marks::{marks_of, shown_marks};
 use super::ranges::{self, IdRange};
 use super::reader::Reader;
 use super::{ContentVerifier, Replicas, active_replicas, rewrite, throttle};
 use crate::config::RepairMode;
 use crate::events;
-use crate::runtime::status::Board;
 
 pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
     let mut reader = Reader::new(Arc::clone(&verifier), shard.clone());
@@ -177,24 +176,6 @@ async fn confirm(
 async fn postpone(reader: &Reader, error: &anyhow::Error) {
     tracing::debug!("Comparison of shard {} postponed: {error:#}", reader.shard);
     reader.verifier.retry_pause().await;
-}
-
-/// The marks as of the controller's last iteration.
-pub(super) fn shown_marks(board: &Board, shard: &ShardRef) -> Option<IncompleteCopies> {
-    Some(marks_of(
-        &board.status.controller.cluster.as_ref()?.view,
-        shard,
-    ))
-}
-
-pub(super) fn marks_of(view: &ClusterView, shard: &ShardRef) -> IncompleteCopies {
-    let replicas = view
-        .shard(shard)
-        .into_iter()
-        .flat_map(|shard| &shard.copies);
-    replicas
-        .filter_map(|(peer, replica)| Some((*peer, replica.lacks?)))
-        .collect()
 }
 
 fn name(id: &PointId) -> String {

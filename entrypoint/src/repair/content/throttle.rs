@@ -22,7 +22,7 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    pub async fn run<T>(&self, period: u32, read: impl Future<Output = T>) -> T {
+    pub(crate) async fn run<T>(&self, period: u32, read: impl Future<Output = T>) -> T {
         let mut next = self.next.lock().await;
         if let Some(next) = *next {
             tokio::time::sleep_until(next).await;

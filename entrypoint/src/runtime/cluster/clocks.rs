@@ -15,7 +15,7 @@ type TransferKey = (CollectionName, ShardId, PeerId, PeerId);
 
 /// The clocks as they stood after one survey; at first all at zero.
 #[derive(Clone, Debug, Default)]
-pub struct Clocks {
+pub(crate) struct Clocks {
     unwell: BTreeMap<CopyKey, Duration>,
     stalled: BTreeMap<TransferKey, (String, Duration)>,
     unlisted: BTreeMap<PeerId, Duration>,
@@ -27,7 +27,7 @@ pub struct Clocks {
 /// The clocks while a survey goes on, `step` after the one before. What it does not name is
 /// forgotten; a survey that fails leaves the old ones as they were.
 #[derive(Debug)]
-pub struct Running<'a> {
+pub(crate) struct Running<'a> {
     before: &'a Clocks,
     step: Duration,
     now: Clocks,
@@ -37,7 +37,7 @@ pub struct Running<'a> {
 
 impl Clocks {
     /// Lets them run for one survey.
-    pub fn run(&self, step: Duration) -> Running<'_> {
+    pub(crate) fn run(&self, step: Duration) -> Running<'_> {
         Running {
             before: self,
             step,
@@ -49,7 +49,7 @@ impl Clocks {
 
 impl Running<'_> {
     /// For how long this copy has not been Active.
-    pub fn unwell(&mut self, key: CopyKey, active: bool) -> Duration {
+    pub(crate) fn unwell(&mut self, key: CopyKey, active: bool) -> Duration {
         if active {
             return Duration::ZERO;
         }
@@ -61,7 +61,7 @@ impl Running<'_> {
 
     /// For how long this transfer has made no progress. Qdrant tells it to source and target only;
     /// where it says nothing, nothing is known, and nothing counts as stalled.
-    pub fn stalled(&mut self, key: TransferKey, comment: Option<&str>) -> Duration {
+    pub(crate) fn stalled(&mut self, key: TransferKey, comment: Option<&str>) -> Duration {
         let Some(done) = comment.and_then(progress) else {
             return Duration::ZERO;
         };
@@ -74,7 +74,7 @@ impl Running<'_> {
     }
 
     /// For how long this peer has been named without being in the address book.
-    pub fn unlisted(&mut self, peer: PeerId) -> Duration {
+    pub(crate) fn unlisted(&mut self, peer: PeerId) -> Duration {
         let before = self.before.unlisted.get(&peer);
         let lasted = before.map_or(Duration::ZERO, |before| before.saturating_add(self.step));
         self.now.unlisted.insert(peer, lasted);
@@ -84,7 +84,7 @@ impl Running<'_> {
     /// The parameters of a collection, as they are now or, where Qdrant does not say, as they were
     /// when it last did. It answers one question of this kind at a time, and one for metrics can take
     /// long while segments are being optimized.
-    pub fn params<E>(
+    pub(crate) fn params<E>(
         &mut self,
         name: &CollectionName,
         now: Result<CollectionParams, E>,
@@ -94,16 +94,16 @@ impl Running<'_> {
         Ok(params)
     }
 
-    pub fn told(&mut self, name: &CollectionName, params: CollectionParams) {
+    pub(crate) fn told(&mut self, name: &CollectionName, params: CollectionParams) {
         self.now.params.insert(name.clone(), params);
     }
 
-    pub fn knows(&self, name: &CollectionName) -> bool {
+    pub(crate) fn knows(&self, name: &CollectionName) -> bool {
         self.before.params.contains_key(name)
     }
 
     /// Goes on with the parameters that a collection had, and notes that they are not fresh.
-    pub fn remember(&mut self, name: &CollectionName) -> Option<CollectionParams> {
+    pub(crate) fn remember(&mut self, name: &CollectionName) -> Option<CollectionParams> {
         let before = *self.before.params.get(name)?;
         self.remembered.insert(name.clone());
         self.now.params.insert(name.clone(), before);
@@ -111,7 +111,7 @@ impl Running<'_> {
     }
 
     /// Nothing was asked, since nothing has changed: what lasted goes on.
-    pub fn go_on(&mut self) {
+    pub(crate) fn go_on(&mut self) {
         self.now.clone_from(self.before);
         let unwell = self.now.unwell.values_mut();
         let stalled = self.now.stalled.values_mut().map(|(_, lasted)| lasted);
@@ -122,7 +122,7 @@ impl Running<'_> {
     }
 
     /// The clocks after this survey.
-    pub fn end(self) -> Clocks {
+    pub(crate) fn end(self) -> Clocks {
         self.now
     }
 }

@@ -16,7 +16,7 @@ pub struct Copies {
 }
 
 /// Counts them. A service that is meant to have two tasks has no shard with three copies.
-pub fn count(view: &ClusterView) -> Copies {
+pub(crate) fn count(view: &ClusterView) -> Copies {
     let tasks = view.wanted_tasks.unwrap_or(view.peers.len()).max(1);
     let mut all = Copies::default();
     for (_, collection) in view.known() {

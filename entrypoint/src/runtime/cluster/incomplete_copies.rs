@@ -19,7 +19,7 @@ const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.incomplete")
 
 /// What is known of them.
 #[derive(Debug, Default)]
-pub struct Incomplete {
+pub(crate) struct Incomplete {
     copies: BTreeMap<ShardRef, missing_writes::IncompleteCopies>,
     recorded: Vec<Entry>,
     /// The copies that we are having made.
@@ -49,7 +49,7 @@ impl Incomplete {
     ///
     /// # Errors
     /// Our Qdrant does not answer, or the record is not ours to read.
-    pub async fn read(client: &Client) -> Result<Self, MetadataError> {
+    pub(crate) async fn read(client: &Client) -> Result<Self, MetadataError> {
         let recorded: Vec<Entry> = KEY.read_or_default(client).await?;
         let mut copies: BTreeMap<_, missing_writes::IncompleteCopies> = BTreeMap::new();
         for entry in &recorded {
@@ -64,12 +64,16 @@ impl Incomplete {
     }
 
     /// No copy is known to lack anything.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.copies.is_empty()
     }
 
     /// Takes in what the comparison found, and what has become of the copies.
-    pub fn observe(&mut self, found: &BTreeMap<ShardRef, ComparedCopies>, view: &ClusterView) {
+    pub(crate) fn observe(
+        &mut self,
+        found: &BTreeMap<ShardRef, ComparedCopies>,
+        view: &ClusterView,
+    ) {
         for (shard, found) in found {
             let known = self.copies.entry(shard.clone()).or_default();
             *known = missing_writes::remember(known, found);
@@ -127,7 +131,7 @@ impl Incomplete {
 
     /// Qdrant was asked for this, whatever it answered. A copy lacks what its source lacks from now on, and not
     /// only when it has arrived: another controller may lead by then.
-    pub fn asked(&mut self, action: &RepairAction) {
+    pub(crate) fn asked(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer()
             && let Some(copies) = self.copies.get_mut(shard)
         {
@@ -136,7 +140,7 @@ impl Incomplete {
     }
 
     /// Qdrant has agreed to this.
-    pub fn begun(&mut self, action: &RepairAction) {
+    pub(crate) fn begun(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer() {
             let copies = self.copies.get(shard);
             self.making.push(Making {
@@ -148,7 +152,7 @@ impl Incomplete {
     }
 
     /// Shows them to whoever plans.
-    pub fn mark(&self, view: &mut ClusterView) {
+    pub(crate) fn mark(&self, view: &mut ClusterView) {
         let Observed::Known(all) = &mut view.collections else {
             return;
         };
@@ -168,7 +172,7 @@ impl Incomplete {
     ///
     /// # Errors
     /// Our Qdrant did not write it, or not in time.
-    pub async fn write(&mut self, client: &Client) -> Result<(), MetadataError> {
+    pub(crate) async fn write(&mut self, client: &Client) -> Result<(), MetadataError> {
         let all = self.copies.iter().flat_map(|(shard, copies)| {
             copies.iter().map(move |(peer, lacks)| Entry {
                 shard: shard.clone(),

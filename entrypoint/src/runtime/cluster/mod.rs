@@ -1,10 +1,11 @@
 //! The leader's view of the cluster, which the controller, backups and restores all plan upon.
 
-pub mod clocks;
-pub mod count_copies;
-pub mod incomplete_copies;
-pub mod observe_cluster;
-pub mod settled_collections;
+pub(crate) mod agreed;
+pub(crate) mod clocks;
+pub(crate) mod count_copies;
+pub(crate) mod incomplete_copies;
+pub(crate) mod observe_cluster;
+pub(crate) mod settled_collections;
 mod transfer_progress;
 mod unchanged_cluster;
 
@@ -15,7 +16,12 @@ use planner::repair::cluster_view::Peer;
 use planner::repair::liveness::Liveness;
 
 /// Ourselves, in the same form.
-pub fn ourselves(task: &TaskId, zone: Option<&str>, uri: &str, details: NodeDetails) -> Peer {
+pub(crate) fn ourselves(
+    task: &TaskId,
+    zone: Option<&str>,
+    uri: &str,
+    details: NodeDetails,
+) -> Peer {
     Peer {
         task: Some(task.clone()),
         details,

@@ -9,15 +9,16 @@ use futures::StreamExt;
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId, ShardRef};
 use planner::observed::Observed;
-use planner::records::{ClusterIdentity, ControllerOrders, NodeDetails};
+use planner::records::NodeDetails;
 use planner::repair::cluster_view::{
-    ClusterView, Collection, Copy, CopyState, Pause, Peer, ServiceView, Shard, Transfer,
+    ClusterView, Collection, Copy, CopyState, Peer, ServiceView, Shard, Transfer,
 };
 use planner::repair::liveness::{Liveness, UnsureReason};
 use qdrant_api::{
     Client, Cluster, ClusterInfo, CollectionCluster, CollectionParams, PeerUri, ReplicaState,
 };
 
+use super::agreed::{Agreed, Collections};
 use super::clocks::{Clocks, Running};
 use super::settled_collections;
 use super::transfer_progress::Sources;
@@ -29,12 +30,9 @@ use crate::runtime::pause;
 /// So many collections are asked for at a time.
 const AT_ONCE: usize = 8;
 
-/// Collections by their names.
-pub type Collections = BTreeMap<CollectionName, Observed<Collection>>;
-
 /// Why there is nothing to plan upon.
 #[derive(Debug, thiserror::Error)]
-pub enum SurveyError {
+pub(crate) enum SurveyError {
     /// Our Qdrant did not answer.
     #[error("our Qdrant does not say what it sees")]
     Qdrant(#[from] Box<qdrant_api::Error>),
@@ -49,26 +47,9 @@ pub enum SurveyError {
     NotLeader,
 }
 
-/// What Qdrant's consensus has agreed upon, as our own node has applied it.
-#[derive(Clone, Debug)]
-pub struct Agreed {
-    /// Every collection.
-    pub collections: Observed<Collections>,
-    /// What is on record as lost.
-    pub losses: BTreeSet<ShardRef>,
-    /// Somebody has asked for no changes.
-    pub paused: Option<Pause>,
-    /// The orders in force.
-    pub orders: Observed<ControllerOrders>,
-    /// The cluster identity of our generation.
-    pub cluster_identity: Option<ClusterIdentity>,
-    /// The collections whose parameters Qdrant did not tell this time.
-    pub remembered: BTreeSet<CollectionName>,
-}
-
 /// Looks at everything once, `step` after the survey that left `clocks`; gives the view and the
 /// clocks after it. Whether consensus commits is left open.
-pub async fn survey(
+pub(crate) async fn survey(
     client: &Client,
     post: &LeaderContext,
     clocks: &Clocks,
@@ -78,7 +59,7 @@ pub async fn survey(
 }
 
 /// The same; with a `focus`, other collections that were quiet at the last look are taken to be as they were.
-pub async fn survey_of(
+pub(crate) async fn survey_of(
     client: &Client,
     post: &LeaderContext,
     clocks: &Clocks,
@@ -186,7 +167,7 @@ async fn ask(
 
 /// Puts into the view what the rounds saw of the peers and of the tasks beside them. Whom they have
 /// not seen stays as it is.
-pub fn people(view: &mut ClusterView, post: &LeaderContext) {
+pub(crate) fn people(view: &mut ClusterView, post: &LeaderContext) {
     for (id, peer) in &mut view.peers {
         if let Some(seen) = post.peers.get(id) {
             *peer = seen.clone();
@@ -204,7 +185,7 @@ pub fn people(view: &mut ClusterView, post: &LeaderContext) {
 }
 
 /// What our own Qdrant says of the copies of all collections, for one who only looks.
-pub async fn copies(client: &Client) -> Observed<Collections> {
+pub(crate) async fn copies(client: &Client) -> Observed<Collections> {
     let clocks = Clocks::default();
     match client.collections().await {
         Ok(names) => {
@@ -397,4 +378,4 @@ fn collection(
 }
 
 #[cfg(test)]
-pub mod tests;
+pub(crate) mod tests;

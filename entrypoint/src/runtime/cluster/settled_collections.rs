@@ -8,15 +8,15 @@ use planner::observed::Observed;
 use planner::repair::cluster_view::{Collection, Copy, CopyState, Shard};
 use qdrant_api::{Client, SettledCollection};
 
+use super::agreed::Collections;
 use super::clocks::Running;
-use super::observe_cluster::Collections;
 use crate::log::chain;
 
 /// Up to so many collections each is asked for, always.
-pub const FEW: usize = 20;
+pub(crate) const FEW: usize = 20;
 
 /// Reads the settled ones among these collections, and leaves the names of the others.
-pub async fn take(
+pub(crate) async fn take(
     client: &Client,
     names: &mut Vec<String>,
     clocks: &mut Running<'_>,

@@ -11,7 +11,7 @@ use crate::qdrant::other_qdrant::qdrant_of;
 use crate::runtime::leader::LeaderContext;
 
 /// Whom to ask.
-pub struct Sources<'a> {
+pub(crate) struct Sources<'a> {
     client: &'a Client,
     info: &'a ClusterInfo,
     alive: BTreeSet<PeerId>,
@@ -19,7 +19,7 @@ pub struct Sources<'a> {
 
 impl<'a> Sources<'a> {
     /// The peers that the address book lists and the last round heard.
-    pub fn of(client: &'a Client, info: &'a ClusterInfo, post: &LeaderContext) -> Self {
+    pub(crate) fn of(client: &'a Client, info: &'a ClusterInfo, post: &LeaderContext) -> Self {
         let alive = post.peers.iter();
         let alive = alive.filter(|(_, peer)| peer.liveness == Liveness::Alive);
         Self {
@@ -30,7 +30,7 @@ impl<'a> Sources<'a> {
     }
 
     /// Fills in what is known elsewhere. A source that does not say leaves it unknown.
-    pub async fn ask(&self, name: &str, seen: &mut CollectionCluster) {
+    pub(crate) async fn ask(&self, name: &str, seen: &mut CollectionCluster) {
         let us = self.info.peer_id;
         let silent = seen.transfers.iter().filter(|transfer| {
             transfer.comment.is_none() && transfer.from != us && transfer.to != us

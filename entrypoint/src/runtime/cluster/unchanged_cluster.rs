@@ -12,7 +12,7 @@ use planner::observed::Observed;
 use planner::repair::cluster_view::{Collection, Copy};
 use qdrant_api::ClusterInfo;
 
-use super::observe_cluster::{Agreed, Collections};
+use super::agreed::{Agreed, Collections};
 
 /// At rest everything is asked again after so long, for whatever is not in consensus and was not thought of.
 const LONGEST: Duration = Duration::from_secs(600);
@@ -24,7 +24,7 @@ type Index = (u64, u64, u64);
 
 /// What holds until consensus has applied something more.
 #[derive(Clone, Debug, Default)]
-pub struct UnchangedCluster {
+pub(crate) struct UnchangedCluster {
     index: Option<Index>,
     agreed: Option<Arc<Agreed>>,
     age: Duration,
@@ -34,7 +34,7 @@ pub struct UnchangedCluster {
 impl UnchangedCluster {
     /// What was agreed upon, when that cannot have changed in the `step` since the last look. Just before a
     /// change, when no time has passed, everything is asked again.
-    pub fn holds(&self, info: &ClusterInfo, step: Duration) -> Option<Arc<Agreed>> {
+    pub(crate) fn holds(&self, info: &ClusterInfo, step: Duration) -> Option<Arc<Agreed>> {
         let limit = if self.rests { LONGEST } else { MOMENT };
         let young = !step.is_zero() && self.age.saturating_add(step) < limit;
         let same = self.index.is_some() && self.index == index(info);
@@ -42,7 +42,7 @@ impl UnchangedCluster {
     }
 
     /// The collections in which nothing was under way at the last look, but for these.
-    pub fn quiet_beside(&self, focus: &BTreeSet<CollectionName>) -> Collections {
+    pub(crate) fn quiet_beside(&self, focus: &BTreeSet<CollectionName>) -> Collections {
         let all = self
             .agreed
             .iter()
@@ -55,7 +55,7 @@ impl UnchangedCluster {
 
     /// What holds after a look that found this. Qdrant tells an index for a moment before it counts the
     /// operation as pending, so only the second look at the same one is believed for long.
-    pub fn next(&self, info: &ClusterInfo, step: Duration, agreed: Arc<Agreed>) -> Self {
+    pub(crate) fn next(&self, info: &ClusterInfo, step: Duration, agreed: Arc<Agreed>) -> Self {
         let before = self.agreed.as_ref();
         if before.is_some_and(|before| Arc::ptr_eq(before, &agreed)) {
             let age = self.age.saturating_add(step);

@@ -45,7 +45,7 @@ pub struct Backup {
 }
 
 /// All of them, in order.
-pub fn summary(backups: &[KnownBackup]) -> Vec<Backup> {
+pub(crate) fn summary(backups: &[KnownBackup]) -> Vec<Backup> {
     let backup = |backup: &KnownBackup| {
         let contents = match &backup.state {
             BackupState::Made(contents) => Some(contents),

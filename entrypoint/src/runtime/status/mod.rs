@@ -18,9 +18,10 @@ use planner::records::{FORMAT, NodeDetails, NodeReport, NodeState};
 use planner::repair::cluster_view::Peer as PeerSeen;
 use serde::{Deserialize, Serialize};
 
-pub use self::backups::{Backup, BackupBytes, summary};
-pub use self::canary::{Outcome, Step, StepName};
-pub use self::jobs::{
+pub(crate) use self::backups::{Backup, BackupBytes, summary};
+pub use self::canary::Outcome;
+pub(crate) use self::canary::{Step, StepName};
+pub(crate) use self::jobs::{
     BackupStatus, BackupSummary, CanaryStatus, Cluster, ComparisonStatus, ControllerStatus,
     RestoreStatus, VerificationStatus,
 };
@@ -221,7 +222,7 @@ pub struct Peer {
 
 /// The status, and when the loop of PID 1 last turned.
 #[derive(Clone, Debug)]
-pub struct Board {
+pub(crate) struct Board {
     /// What is said.
     pub status: Status,
     /// When a round last began or ended its look.
@@ -231,12 +232,12 @@ pub struct Board {
 impl Board {
     /// PID 1's loop is alive. A round waits for DNS, store and peers, each with its deadline, and
     /// says so at its beginning and after its look: only a loop that hangs for good is red.
-    pub fn is_alive(&self, patience: Duration) -> bool {
+    pub(crate) fn is_alive(&self, patience: Duration) -> bool {
         self.turned.elapsed() < patience
     }
 
     /// The body of `/v1/hello`.
-    pub fn report(&self) -> NodeReport {
+    pub(crate) fn report(&self) -> NodeReport {
         let status = &self.status;
         let peers = match status.state {
             NodeState::Member => status.peers.iter().map(|peer| peer.id).collect(),

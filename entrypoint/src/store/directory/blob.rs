@@ -8,7 +8,6 @@
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::ops::ControlFlow;
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -18,11 +17,10 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
 use nix::unistd::{UnlinkatFlags, linkat, unlinkat};
 
 use super::temporary::{FILE_MODE, Partial, Temporary};
-use super::{DirectoryStore, link_error, sync, unclear, walk};
+use super::{DirectoryStore, link_error, sync, walk};
 use crate::store::blob::Sum;
 use crate::store::{
-    BlobReader, BlobStore, BlobWriter, Key, Leftover, Listed, Op, Prefix, Store as _, StoreError,
-    Stored,
+    BlobReader, BlobWriter, Key, Leftover, Op, Prefix, StoreError, Stored, read_back,
 };
 
 /// After so many bytes the kernel is told to write them out and then to forget them. That keeps the
@@ -30,12 +28,8 @@ use crate::store::{
 /// final fsync short.
 const WINDOW: u64 = 8 * 1024 * 1024;
 
-impl BlobStore for DirectoryStore {
-    fn reserve(&self) -> Result<(), StoreError> {
-        self.make_reserve()
-    }
-
-    fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
+impl DirectoryStore {
+    pub(super) fn writer(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
         const OP: Op = Op::Write;
         let place = self.place(key);
         if let Some(dir) = walk::open(&self.root, &key.parent(), OP)?
@@ -62,79 +56,7 @@ impl BlobStore for DirectoryStore {
         }))
     }
 
-    fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
-        const OP: Op = Op::Read;
-        let place = self.place(key);
-        let Some(dir) = walk::open(&self.root, &key.parent(), OP)? else {
-            return Ok(None);
-        };
-        let Some((file, about)) = super::open_file(&dir, key.name(), OP, &place)? else {
-            return Ok(None);
-        };
-        forget(&file, 0, 0);
-        Ok(Some(Box::new(Reader {
-            file,
-            place,
-            size: about.len(),
-            read: 0,
-            told: 0,
-        })))
-    }
-
-    fn piece(&self, key: &Key, offset: u64, length: usize) -> Result<Option<Vec<u8>>, StoreError> {
-        const OP: Op = Op::Read;
-        let place = self.place(key);
-        let Some(dir) = walk::open(&self.root, &key.parent(), OP)? else {
-            return Ok(None);
-        };
-        let Some((file, _)) = super::open_file(&dir, key.name(), OP, &place)? else {
-            return Ok(None);
-        };
-        let mut piece = vec![0; length];
-        match file.read_exact_at(&mut piece, offset) {
-            Ok(()) => Ok(Some(piece)),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-            Err(error) => Err(StoreError::of(OP, &place, error)),
-        }
-    }
-
-    fn blobs(
-        &self,
-        prefix: &Prefix,
-        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        walk::visit(&self.root, prefix, |_| false, &mut |found| {
-            match Key::new(found.path()) {
-                Ok(key) => each(Listed {
-                    key,
-                    size: size_of(&found.about),
-                }),
-                // Below the deepest level there can be no keys of ours.
-                Err(_) => ControlFlow::Continue(()),
-            }
-        })
-    }
-
-    fn settle(&self, key: &Key) -> Result<(), StoreError> {
-        const OP: Op = Op::Publish;
-        // The bytes were durable before they had this name; only the name may not be.
-        match walk::open(&self.root, &key.parent(), OP)? {
-            Some(dir) => sync(&dir, OP, &self.place(key)),
-            None => Ok(()),
-        }
-    }
-
-    fn prune(&self, prefix: &Prefix) {
-        walk::prune(&self.root, prefix);
-    }
-
-    fn remove_blob(&self, key: &Key) -> Result<bool, StoreError> {
-        let removed = self.remove(key)?;
-        walk::prune(&self.root, &key.parent());
-        Ok(removed)
-    }
-
-    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError> {
+    pub(super) fn partial_files(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError> {
         let mut found = Vec::new();
         walk::visit(
             &self.root,
@@ -164,7 +86,11 @@ impl BlobStore for DirectoryStore {
             .collect())
     }
 
-    fn remove_leftover(&self, leftover: &Leftover, older: Duration) -> Result<bool, StoreError> {
+    pub(super) fn remove_partial_file(
+        &self,
+        leftover: &Leftover,
+        older: Duration,
+    ) -> Result<bool, StoreError> {
         const OP: Op = Op::Remove;
         let parent = leftover.key.parent();
         let place = self
@@ -194,9 +120,7 @@ impl BlobStore for DirectoryStore {
         walk::prune(&self.root, &parent);
         Ok(true)
     }
-}
 
-impl DirectoryStore {
     /// The time by the clock of the file server, in seconds since 1970, as it marks a file that is
     /// made now. Clocks of different machines are never compared.
     fn server_time(&self, parent: &Prefix) -> Result<i64, StoreError> {
@@ -289,7 +213,7 @@ impl BlobWriter for Writer {
         verdict(&self.place, &ours, linked, seen)?;
         // Without this name the link count tells an operator that the file is whole.
         let _ = unlinkat(&self.dir, self.name.as_str(), UnlinkatFlags::NoRemoveDir);
-        sync(&self.dir, OP, &self.place).map_err(|e| unclear(OP, &self.place, e))?;
+        sync(&self.dir, OP, &self.place).map_err(|e| e.unclear(OP, &self.place))?;
         Ok(std::mem::take(&mut self.sum).done())
     }
 }
@@ -310,18 +234,23 @@ fn verdict(
     linked: Result<(), StoreError>,
     seen: Result<Option<FileStat>, StoreError>,
 ) -> Result<(), StoreError> {
-    match seen {
-        Ok(Some(seen)) if (seen.st_dev, seen.st_ino) == (ours.st_dev, ours.st_ino) => Ok(()),
-        Ok(Some(_)) => Err(StoreError::AlreadyThere { path: place.into() }),
-        Ok(None) => {
-            let error = match linked {
-                Ok(()) => StoreError::Vanished { path: place.into() },
-                Err(error) => error,
-            };
-            Err(error.after_sending(Op::Publish))
-        }
-        Err(error) => Err(unclear(Op::Publish, place, error)),
+    let seen = read_back::decide(Op::Publish, place, linked, seen)?;
+    match (seen.st_dev, seen.st_ino) == (ours.st_dev, ours.st_ino) {
+        true => Ok(()),
+        false => Err(StoreError::AlreadyThere { path: place.into() }),
     }
+}
+
+/// Reads `file` from the server, not from what this task has cached of it.
+pub(super) fn reader(file: File, place: String, size: u64) -> Box<dyn BlobReader> {
+    forget(&file, 0, 0);
+    Box::new(Reader {
+        file,
+        place,
+        size,
+        read: 0,
+        told: 0,
+    })
 }
 
 /// A file that is being read.
@@ -370,7 +299,7 @@ fn forget(file: &File, from: u64, length: u64) {
     }
 }
 
-fn size_of(about: &FileStat) -> u64 {
+pub(super) fn size_of(about: &FileStat) -> u64 {
     u64::try_from(about.st_size).unwrap_or(0)
 }
 

@@ -7,9 +7,9 @@ use std::time::SystemTime;
 use tempfile::TempDir;
 
 use super::*;
-use crate::store::MAX_LISTED;
 use crate::store::read_through;
 use crate::store::testing::key;
+use crate::store::{MAX_LISTED, Store as _};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

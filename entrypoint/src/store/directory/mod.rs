@@ -14,9 +14,12 @@ mod walk;
 
 use std::collections::BTreeSet;
 use std::fs::{File, Metadata};
-use std::io::Read as _;
+use std::io::{self, Read as _};
+use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
@@ -24,7 +27,11 @@ use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, linkat, unlinkat};
 
 use self::temporary::Temporary;
-use super::{Created, Key, MAX_LISTED, MAX_VALUE, Op, Prefix, Store, StoreError};
+use super::read_back::{self, fits};
+use super::{
+    BlobReader, BlobWriter, Created, Key, Leftover, Listed, MAX_LISTED, MAX_VALUE, Op, Prefix,
+    Store, StoreError,
+};
 
 /// A directory that holds one file for each key. It is made, with mode 0750, by the first write;
 /// records have mode 0640 (both less the umask): readable by the group, for backup and for people; secrets 0600.
@@ -74,6 +81,13 @@ impl DirectoryStore {
         self.root.join(key.as_str()).display().to_string()
     }
 
+    fn file(&self, op: Op, key: &Key) -> Result<Option<(File, Metadata)>, StoreError> {
+        match walk::open(&self.root, &key.parent(), op)? {
+            Some(dir) => open_file(&dir, key.name(), op, &self.place(key)),
+            None => Ok(None),
+        }
+    }
+
     fn load(&self, op: Op, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         afresh(|| match walk::open(&self.root, &key.parent(), op)? {
             Some(dir) => load_from(&dir, key.name(), op, &self.place(key)),
@@ -116,7 +130,7 @@ impl Store for DirectoryStore {
     fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError> {
         const OP: Op = Op::Create;
         let place = self.place(key);
-        fits(&place, value)?;
+        fits(&place, value.len() as u64, MAX_VALUE)?;
         // Before anything is written, so that an existing record is found on a full or read-only
         // volume too.
         if let Some(dir) = walk::open(&self.root, &key.parent(), OP)? {
@@ -141,7 +155,7 @@ impl Store for DirectoryStore {
     fn put(&self, key: &Key, value: &[u8]) -> Result<(), StoreError> {
         const OP: Op = Op::Put;
         let place = self.place(key);
-        fits(&place, value)?;
+        fits(&place, value.len() as u64, MAX_VALUE)?;
         let (dir, temporary) = self.using_reserve(|| self.prepare(OP, key, value))?;
         match renameat(&dir, temporary.name(), &dir, key.name()) {
             Ok(()) => temporary.given_away(),
@@ -158,7 +172,7 @@ impl Store for DirectoryStore {
                 }
             }
         }
-        sync(&dir, OP, &place).map_err(|e| unclear(OP, &place, e))
+        sync(&dir, OP, &place).map_err(|e| e.unclear(OP, &place))
     }
 
     fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
@@ -210,8 +224,79 @@ impl Store for DirectoryStore {
             Err(Errno::EISDIR) => return Err(StoreError::NotAFile { path: place }),
             Err(errno) => return Err(StoreError::of(OP, &place, errno).after_sending(OP)),
         }
-        sync(&dir, OP, &place).map_err(|e| unclear(OP, &place, e))?;
+        sync(&dir, OP, &place).map_err(|e| e.unclear(OP, &place))?;
         Ok(true)
+    }
+
+    fn reserve(&self) -> Result<(), StoreError> {
+        self.make_reserve()
+    }
+
+    fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
+        self.writer(key)
+    }
+
+    fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
+        let reader =
+            |(file, about): (File, Metadata)| blob::reader(file, self.place(key), about.len());
+        Ok(self.file(Op::Read, key)?.map(reader))
+    }
+
+    fn piece(&self, key: &Key, offset: u64, length: usize) -> Result<Option<Vec<u8>>, StoreError> {
+        const OP: Op = Op::Read;
+        let Some((file, _)) = self.file(OP, key)? else {
+            return Ok(None);
+        };
+        let mut piece = vec![0; length];
+        match file.read_exact_at(&mut piece, offset) {
+            Ok(()) => Ok(Some(piece)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+            Err(error) => Err(StoreError::of(OP, self.place(key), error)),
+        }
+    }
+
+    fn blobs(
+        &self,
+        prefix: &Prefix,
+        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        walk::visit(&self.root, prefix, |_| false, &mut |found| {
+            match Key::new(found.path()) {
+                Ok(key) => each(Listed {
+                    key,
+                    size: blob::size_of(&found.about),
+                }),
+                // Below the deepest level there can be no keys of ours.
+                Err(_) => ControlFlow::Continue(()),
+            }
+        })
+    }
+
+    fn settle(&self, key: &Key) -> Result<(), StoreError> {
+        const OP: Op = Op::Publish;
+        // The bytes were durable before they had this name; only the name may not be.
+        match walk::open(&self.root, &key.parent(), OP)? {
+            Some(dir) => sync(&dir, OP, &self.place(key)),
+            None => Ok(()),
+        }
+    }
+
+    fn prune(&self, prefix: &Prefix) {
+        walk::prune(&self.root, prefix);
+    }
+
+    fn remove_blob(&self, key: &Key) -> Result<bool, StoreError> {
+        let removed = self.remove(key)?;
+        walk::prune(&self.root, &key.parent());
+        Ok(removed)
+    }
+
+    fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError> {
+        self.partial_files(prefix)
+    }
+
+    fn remove_leftover(&self, leftover: &Leftover, older: Duration) -> Result<bool, StoreError> {
+        self.remove_partial_file(leftover, older)
     }
 }
 
@@ -235,19 +320,12 @@ fn load_from(dir: &File, name: &str, op: Op, place: &str) -> Result<Option<Vec<u
     let Some((file, about)) = open_file(dir, name, op, place)? else {
         return Ok(None);
     };
-    let limit = MAX_VALUE as u64;
-    if about.len() > limit {
-        return Err(StoreError::TooLarge {
-            path: place.into(),
-            size: about.len(),
-            limit,
-        });
-    }
+    fits(place, about.len(), MAX_VALUE)?;
     let mut value = Vec::new();
-    file.take(limit + 1)
+    file.take(MAX_VALUE as u64 + 1)
         .read_to_end(&mut value)
         .map_err(|e| StoreError::of(op, place, e))?;
-    fits(place, &value)?;
+    fits(place, value.len() as u64, MAX_VALUE)?;
     Ok(Some(value))
 }
 
@@ -284,22 +362,13 @@ fn verdict(
     sync: impl FnOnce() -> Result<(), StoreError>,
     seen: Result<Option<Vec<u8>>, StoreError>,
 ) -> Result<Created, StoreError> {
-    match seen {
-        // Durable before it is called ours, also when an earlier attempt of ours made it.
-        Ok(Some(seen)) if seen == value => {
-            sync().map_err(|e| unclear(Op::Create, place, e))?;
-            Ok(Created::Ours)
-        }
-        Ok(Some(seen)) => Ok(Created::Exists(seen)),
-        Ok(None) => {
-            let error = match linked {
-                Ok(()) => StoreError::Vanished { path: place.into() },
-                Err(error) => error,
-            };
-            Err(error.after_sending(Op::Create))
-        }
-        Err(error) => Err(unclear(Op::Create, place, error)),
+    let seen = read_back::decide(Op::Create, place, linked, seen)?;
+    if seen != value {
+        return Ok(Created::Exists(seen));
     }
+    // Durable before it is called ours, also when an earlier attempt of ours made it.
+    sync().map_err(|e| e.unclear(Op::Create, place))?;
+    Ok(Created::Ours)
 }
 
 fn link_error(op: Op, place: &str, errno: Errno) -> StoreError {
@@ -316,25 +385,6 @@ fn link_error(op: Op, place: &str, errno: Errno) -> StoreError {
     }
 }
 
-fn unclear(op: Op, place: &str, source: StoreError) -> StoreError {
-    StoreError::Unclear {
-        op,
-        path: place.into(),
-        source: Box::new(source),
-    }
-}
-
 fn sync(dir: &File, op: Op, place: &str) -> Result<(), StoreError> {
     dir.sync_all().map_err(|e| StoreError::of(op, place, e))
-}
-
-fn fits(place: &str, value: &[u8]) -> Result<(), StoreError> {
-    if value.len() > MAX_VALUE {
-        return Err(StoreError::TooLarge {
-            path: place.into(),
-            size: value.len() as u64,
-            limit: MAX_VALUE as u64,
-        });
-    }
-    Ok(())
 }

@@ -49,7 +49,7 @@ mod tests {
     use std::process::Command;
 
     use super::*;
-    use crate::store::{BlobStore as _, Key, Store as _};
+    use crate::store::{Key, Store};
 
     #[test]
     fn a_full_store_takes_records_and_no_backups() {

@@ -6,9 +6,6 @@
 //! Uploads that a killed writer left are invisible and cost money until a lifecycle rule ends them
 //! (`AbortIncompleteMultipartUpload`): the bucket needs one. This client cannot list them.
 
-use std::ops::ControlFlow;
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -18,16 +15,13 @@ use object_store::{
     Attribute, Attributes, GetOptions, MultipartId, ObjectStore as _, ObjectStoreExt as _, PutMode,
     PutMultipartOptions, PutOptions, PutPayload,
 };
-use tokio::runtime::Runtime;
 use uuid::Uuid;
 
-use super::error::{is_absent, is_beyond, translate};
-use super::{S3Store, runtime, wait};
+use super::S3Store;
+use super::error::{is_absent, translate};
+use super::http::Network;
 use crate::store::blob::Sum;
-use crate::store::{
-    BlobReader, BlobStore, BlobWriter, Key, Leftover, Listed, Op, Prefix, Store as _, StoreError,
-    Stored,
-};
+use crate::store::{BlobReader, BlobWriter, Key, Op, StoreError, Stored, read_back};
 
 /// One part is held in memory, and there may be 10,000 of them (S3 User Guide, "Amazon S3 multipart
 /// upload limits"; all but the last of 5 MiB at least). So they begin with the smallest, and each
@@ -39,18 +33,11 @@ const QUARTER: usize = PARTS / 4;
 /// The metadata that names the writer.
 const WRITER: &str = "entrypoint-writer";
 
-/// A part is one request, and so is the end of an upload, which S3 may need minutes for.
-const PATIENCE: Duration = Duration::from_secs(120);
-
-impl BlobStore for S3Store {
-    fn patience(&self) -> Duration {
-        PATIENCE
-    }
-
-    fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
+impl S3Store {
+    pub(super) fn upload(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
         let path = self.path(key.as_str());
         let place = self.place(key.as_str());
-        if let Some(other) = wait(who(self, &path, Op::Write, &place))?? {
+        if let Some(other) = self.network.wait(who(self, &path, Op::Write, &place))? {
             tracing::debug!("{place} is there already, written by {other:?}");
             return Err(StoreError::AlreadyThere { path: place });
         }
@@ -67,10 +54,9 @@ impl BlobStore for S3Store {
         }))
     }
 
-    fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
+    pub(super) fn download(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
         let place = self.place(key.as_str());
-        let runtime = runtime()?;
-        let found = match runtime.block_on(self.s3.get(&self.path(key.as_str()))) {
+        let found = match self.network.wait(self.s3.get(&self.path(key.as_str()))) {
             Ok(found) => found,
             Err(error) if is_absent(&error) => return Ok(None),
             Err(error) => return Err(translate(Op::Read, place, error)),
@@ -81,54 +67,8 @@ impl BlobStore for S3Store {
             read: 0,
             rest: Bytes::new(),
             pieces: found.into_stream(),
-            runtime: Some(runtime),
+            network: self.network.clone(),
         })))
-    }
-
-    fn piece(&self, key: &Key, offset: u64, length: usize) -> Result<Option<Vec<u8>>, StoreError> {
-        let place = self.place(key.as_str());
-        let range = offset..offset.saturating_add(length as u64);
-        match wait(self.s3.get_range(&self.path(key.as_str()), range))? {
-            Ok(piece) if piece.len() == length => Ok(Some(piece.into())),
-            Ok(_) => Ok(None),
-            Err(error) if is_absent(&error) || is_beyond(&error) => Ok(None),
-            Err(error) => Err(translate(Op::Read, place, error)),
-        }
-    }
-
-    fn blobs(
-        &self,
-        prefix: &Prefix,
-        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        wait(self.objects(prefix, &mut |object| {
-            let size = object.size;
-            Ok(match self.key_of(&object) {
-                Some(key) => each(Listed { key, size }),
-                None => ControlFlow::Continue(()),
-            })
-        }))?
-    }
-
-    fn settle(&self, _: &Key) -> Result<(), StoreError> {
-        // What can be seen in S3 is durable.
-        Ok(())
-    }
-
-    fn prune(&self, _: &Prefix) {
-        // S3 has no folders, only names with slashes.
-    }
-
-    fn remove_blob(&self, key: &Key) -> Result<bool, StoreError> {
-        self.remove(key)
-    }
-
-    fn leftovers(&self, _: &Prefix) -> Result<Vec<Leftover>, StoreError> {
-        Ok(Vec::new())
-    }
-
-    fn remove_leftover(&self, _: &Leftover, _: Duration) -> Result<bool, StoreError> {
-        Ok(false)
     }
 }
 
@@ -194,11 +134,19 @@ impl Upload {
             Some(id) => id,
             None => {
                 let options = PutMultipartOptions::from(self.attributes());
-                let id = wait(s3.create_multipart_opts(path, options))?.map_err(fail)?;
+                let id = self
+                    .store
+                    .network
+                    .wait(s3.create_multipart_opts(path, options))
+                    .map_err(fail)?;
                 self.id.insert(id)
             }
         };
-        let part = wait(s3.put_part(path, id, self.parts.len(), payload))?.map_err(fail)?;
+        let part = self
+            .store
+            .network
+            .wait(s3.put_part(path, id, self.parts.len(), payload))
+            .map_err(fail)?;
         self.parts.push(part);
         Ok(())
     }
@@ -232,17 +180,25 @@ impl Upload {
                 ..PutOptions::default()
             };
             let payload = PutPayload::from(std::mem::take(&mut self.buffer));
-            let sent = wait(s3.put_opts(path, payload, options))?;
+            let sent = self.store.network.wait(s3.put_opts(path, payload, options));
             return sent
                 .map(drop)
                 .map_err(|e| translate(OP, self.place.clone(), e));
         };
         // For places that are like S3 and do not know the condition that the wire adds.
-        if wait(who(&self.store, path, OP, &self.place))??.is_some() {
+        if self
+            .store
+            .network
+            .wait(who(&self.store, path, OP, &self.place))?
+            .is_some()
+        {
             return Ok(());
         }
         let parts = std::mem::take(&mut self.parts);
-        let sent = wait(s3.complete_multipart(path, id, parts))?;
+        let sent = self
+            .store
+            .network
+            .wait(s3.complete_multipart(path, id, parts));
         sent.map(drop)
             .map_err(|e| translate(OP, self.place.clone(), e))
     }
@@ -264,31 +220,25 @@ impl BlobWriter for Upload {
         self.usable(OP)?;
         let appeared = self.appear();
         let place = self.place.clone();
-        match wait(who(&self.store, &self.path, OP, &place))? {
-            Ok(Some((writer, size))) if writer == self.token => {
-                // Ended: there is nothing to abort any more.
-                self.id = None;
-                let stored = std::mem::take(&mut self.sum).done();
-                if size != stored.size {
-                    return Err(StoreError::Incomplete {
-                        path: place,
-                        size: stored.size,
-                        found: size,
-                    });
-                }
-                Ok(stored)
-            }
-            Ok(Some(_)) => Err(StoreError::AlreadyThere { path: place }),
-            Ok(None) => {
-                let vanished = || StoreError::Vanished { path: place };
-                Err(appeared.err().unwrap_or_else(vanished).after_sending(OP))
-            }
-            Err(error) => Err(StoreError::Unclear {
-                op: OP,
-                path: place,
-                source: Box::new(error),
-            }),
+        let seen = self
+            .store
+            .network
+            .wait(who(&self.store, &self.path, OP, &place));
+        let (writer, found) = read_back::decide(OP, &place, appeared, seen)?;
+        if writer != self.token {
+            return Err(StoreError::AlreadyThere { path: place });
         }
+        // Ended: there is nothing to abort any more.
+        self.id = None;
+        let stored = std::mem::take(&mut self.sum).done();
+        if found != stored.size {
+            return Err(StoreError::Incomplete {
+                path: place,
+                size: stored.size,
+                found,
+            });
+        }
+        Ok(stored)
     }
 }
 
@@ -304,16 +254,13 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        let Some(id) = &self.id else { return };
-        // On a thread of its own, because a writer may be dropped anywhere, and in the async runtime
-        // a second one must not be waited for. What cannot be aborted now is ended by the bucket's
-        // lifecycle rule.
-        std::thread::scope(|scope| {
-            let abort = || wait(self.store.s3.abort_multipart(&self.path, id));
-            let _ = std::thread::Builder::new()
-                .name("store-abort".to_owned())
-                .spawn_scoped(scope, abort)
-                .map(std::thread::ScopedJoinHandle::join);
+        let Some(id) = self.id.take() else { return };
+        let (s3, path) = (self.store.s3.clone(), self.path.clone());
+        // What cannot be aborted now is ended by the bucket's lifecycle rule.
+        self.store.network.run(async move {
+            if let Err(error) = s3.abort_multipart(&path, &id).await {
+                tracing::debug!("The upload of {path} was not aborted: {error}");
+            }
         });
     }
 }
@@ -325,17 +272,7 @@ struct Download {
     read: u64,
     rest: Bytes,
     pieces: BoxStream<'static, object_store::Result<Bytes>>,
-    /// Gone only when this is dropped.
-    runtime: Option<Runtime>,
-}
-
-impl Drop for Download {
-    fn drop(&mut self) {
-        // It may be dropped anywhere; in the async runtime a plain drop of another one panics.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
+    network: Network,
 }
 
 impl BlobReader for Download {
@@ -346,10 +283,7 @@ impl BlobReader for Download {
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, StoreError> {
         let fail = |e| translate(Op::Read, self.place.clone(), e);
         while self.rest.is_empty() {
-            let Some(runtime) = &self.runtime else {
-                return Err(self.incomplete());
-            };
-            match runtime.block_on(self.pieces.next()) {
+            match self.network.wait(self.pieces.next()) {
                 Some(piece) => self.rest = piece.map_err(fail)?,
                 None if self.read == self.size => return Ok(0),
                 None => return Err(self.incomplete()),

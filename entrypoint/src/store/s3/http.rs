@@ -1,73 +1,122 @@
-//! The wire under the S3 client: the HTTP and TLS code that PID 1 has already (ureq, rustls with
-//! ring), so that no second one comes into the binary, and one thing that the client cannot say.
-//!
-//! Calls block inside their future. They run on threads of their own ([`super::wait`]), never on
-//! the async runtime.
+//! Connects the S3 client to the HTTP stack that the rest of the program uses.
 
-use std::io::{ErrorKind, Read as _};
-use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use http_body::{Body, Frame};
+use axum::http::header::{CONTENT_LENGTH, IF_NONE_MATCH};
+use axum::http::{HeaderValue, Method, Request, Response};
+use futures::stream;
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
-use ureq::http::header::IF_NONE_MATCH;
-use ureq::http::{HeaderValue, Method, Request, Response};
-use ureq::{Agent, BodyReader, Timeout};
+use qdrant_api::wire::{Answer, Broken, Connections, Wire};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
-/// For finding and reaching the other side.
-const CONNECT: Duration = Duration::from_secs(5);
-/// For any part of a request to get through, or of an answer to come.
+const CONNECTIONS: Connections = Connections {
+    connect: Duration::from_secs(5),
+    // A request that finds its connection closed has failed and may not be repeated. S3 closes idle ones, by
+    // observation, after 5 s or more.
+    idle: Duration::from_secs(3),
+    spare: 4,
+    http2: false,
+};
+/// How long an answer, or the next piece of one, may take.
 const SILENCE: Duration = Duration::from_secs(30);
-/// An idle connection is not used again after this, since a request that finds it closed has
-/// failed and may not be repeated. (S3 closes them, by observation, after 5 s or more.)
-const IDLE: Duration = Duration::from_secs(3);
-/// Read from an answer at once.
-const CHUNK: usize = 64 * 1024;
+/// An upload gets a second more for so many bytes.
+const BYTES_PER_SECOND: u64 = 128 * 1024;
 
-/// Makes HTTP clients for the S3 client.
+/// The thread that drives the connections of one store, so that large transfers never delay the main runtime. It
+/// ends with the last clone.
+#[derive(Debug, Clone)]
+pub(super) struct Network {
+    runtime: Handle,
+    _alive: Arc<oneshot::Sender<()>>,
+}
+
+impl Network {
+    pub(super) fn start() -> io::Result<Self> {
+        let (alive, dropped) = oneshot::channel();
+        let (tell, started) = mpsc::channel();
+        std::thread::Builder::new()
+            .name("s3".to_owned())
+            .spawn(move || {
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_io()
+                    .enable_time()
+                    .build();
+                // The receiver waits below.
+                match runtime {
+                    Ok(runtime) => {
+                        let _ = tell.send(Ok(runtime.handle().clone()));
+                        let _ = runtime.block_on(dropped);
+                    }
+                    Err(error) => drop(tell.send(Err(error))),
+                }
+            })?;
+        Ok(Self {
+            runtime: started.recv().map_err(io::Error::other)??,
+            _alive: Arc::new(alive),
+        })
+    }
+
+    /// Runs one call to its end on the calling thread, which must not be that of an async runtime.
+    pub(super) fn wait<T>(&self, call: impl Future<Output = T>) -> T {
+        self.runtime.block_on(call)
+    }
+
+    /// The same from any thread, for destructors.
+    pub(super) fn run(&self, call: impl Future<Output = ()> + Send + 'static) {
+        let (running, ended) = mpsc::channel::<()>();
+        self.runtime.spawn(async move {
+            call.await;
+            drop(running);
+        });
+        // Nothing is sent: it returns when the sender is dropped.
+        let _ = ended.recv();
+    }
+}
+
+/// Makes HTTP clients for the S3 client. They use no proxy: credentials of the task role are served on this machine,
+/// and S3 is reached through the gateway endpoint of the VPC.
 #[derive(Debug)]
 pub(super) struct Connector;
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let http = options.get_config_value(&ClientConfigKey::AllowHttp);
-        let agent = Agent::config_builder()
-            .https_only(http.as_deref() != Some("true"))
-            .http_status_as_error(false)
-            .max_redirects(0)
-            // Credentials of the task role are served on this machine, and a proxy must not see
-            // them; S3 is reached through the gateway endpoint of the VPC.
-            .proxy(None)
-            .timeout_resolve(Some(CONNECT))
-            .timeout_connect(Some(CONNECT))
-            .timeout_per_write(Some(SILENCE))
-            .timeout_per_read(Some(SILENCE))
-            .timeout_recv_response(Some(SILENCE))
-            .max_idle_age(IDLE)
-            .build();
-        Ok(HttpClient::new(Wire {
-            agent: agent.into(),
+        let allow_http = options.get_config_value(&ClientConfigKey::AllowHttp);
+        let wire = Wire::public(CONNECTIONS).map_err(|error| object_store::Error::Generic {
+            store: "S3",
+            source: error.into(),
+        })?;
+        Ok(HttpClient::new(Service {
+            wire,
+            allow_http: allow_http.as_deref() == Some("true"),
         }))
     }
 }
 
 #[derive(Debug)]
-struct Wire {
-    agent: Agent,
+struct Service {
+    wire: Wire,
+    allow_http: bool,
 }
 
 #[async_trait]
-impl HttpService for Wire {
+impl HttpService for Service {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (mut parts, body) = request.into_parts();
+        if !self.allow_http && parts.uri.scheme_str() != Some("https") {
+            let error = io::Error::other("only https is allowed for this store");
+            return Err(HttpError::new(HttpErrorKind::Unknown, error));
+        }
         let uploads = |query: &str| query.split('&').any(|pair| pair.starts_with("uploadId="));
         // The end of a multipart upload. The client ends them so that they replace what is there
         // (object_store 0.14 has the other way only for copies), and a blob is never replaced.
@@ -78,81 +127,41 @@ impl HttpService for Wire {
                 .headers
                 .insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
         }
-        let bodiless = [Method::GET, Method::HEAD, Method::DELETE].contains(&parts.method);
-        let answer = if bodiless {
-            self.agent.run(Request::from_parts(parts, ()))
-        } else {
-            let body = whole(body).await?;
-            self.agent.run(Request::from_parts(parts, body.as_ref()))
-        };
-        let (parts, body) = answer.map_err(named)?.into_parts();
-        let reader = body.into_with_config().limit(u64::MAX).reader();
-        let body = HttpResponseBody::new(Answer(Mutex::new(reader)));
-        Ok(Response::from_parts(parts, body))
-    }
-}
-
-/// A body in one piece; without copying when it is one already, as the parts of uploads are.
-async fn whole(mut body: HttpRequestBody) -> Result<Bytes, HttpError> {
-    let mut first = Bytes::new();
-    let mut rest = Vec::new();
-    while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-        let Ok(piece) = frame?.into_data() else {
-            continue;
-        };
-        if first.is_empty() && rest.is_empty() {
-            first = piece;
-        } else {
-            if rest.is_empty() {
-                rest.extend_from_slice(&first);
-            }
-            rest.extend_from_slice(&piece);
+        // Copies nothing when it is one piece already, as the parts of uploads are.
+        let body = body.collect().await?.to_bytes();
+        if [Method::POST, Method::PUT].contains(&parts.method) {
+            // S3 demands it, and hyper leaves it out for an empty body.
+            parts.headers.insert(CONTENT_LENGTH, body.len().into());
         }
+        let within = SILENCE + Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND);
+        let answer = self
+            .wire
+            .send(Request::from_parts(parts, body), within)
+            .await;
+        let answer = answer.map_err(named)?.without_end();
+        Ok(Response::from_parts(answer.head(), streamed(answer)))
     }
-    Ok(if rest.is_empty() { first } else { rest.into() })
 }
 
-/// A body that is read as it is asked for.
-struct Answer(Mutex<BodyReader<'static>>);
-
-impl Body for Answer {
-    type Data = Bytes;
-    type Error = HttpError;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
-        let mut chunk = vec![0; CHUNK];
-        let mut reader = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        Poll::Ready(match reader.read(&mut chunk) {
-            Ok(0) => None,
-            Ok(length) => {
-                chunk.truncate(length);
-                Some(Ok(Frame::data(chunk.into())))
-            }
-            Err(error) => Some(Err(named(error.into()))),
-        })
-    }
+/// The body of `answer`, read as it is asked for.
+fn streamed(answer: Answer) -> HttpResponseBody {
+    let pieces = stream::try_unfold(answer, |mut answer| async {
+        let piece = timeout(SILENCE, answer.piece()).await;
+        let piece = piece.unwrap_or(Err(Broken::Late)).map_err(named)?;
+        Ok(piece.map(|piece| (Frame::data(piece), answer)))
+    });
+    HttpResponseBody::new(StreamBody::new(pieces))
 }
 
 /// What became of a request, in the words that decide whether the client repeats it.
-fn named(error: ureq::Error) -> HttpError {
+fn named(error: Broken) -> HttpError {
     let kind = match &error {
-        ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect)
-        | ureq::Error::HostNotFound
-        | ureq::Error::ConnectionFailed => HttpErrorKind::Connect,
-        ureq::Error::Timeout(_) => HttpErrorKind::Timeout,
-        ureq::Error::Io(error) => match error.kind() {
-            ErrorKind::ConnectionRefused => HttpErrorKind::Connect,
-            ErrorKind::TimedOut => HttpErrorKind::Timeout,
-            ErrorKind::ConnectionAborted
-            | ErrorKind::ConnectionReset
-            | ErrorKind::BrokenPipe
-            | ErrorKind::UnexpectedEof => HttpErrorKind::Interrupted,
-            _ => HttpErrorKind::Unknown,
-        },
-        _ => HttpErrorKind::Unknown,
+        // A certificate that is refused will be refused again.
+        Broken::Connect(_) if error.is_io(ErrorKind::InvalidData) => HttpErrorKind::Unknown,
+        Broken::Connect(_) => HttpErrorKind::Connect,
+        _ if error.is_timeout() => HttpErrorKind::Timeout,
+        Broken::Exchange(_) | Broken::Body(_) => HttpErrorKind::Interrupted,
+        Broken::Late | Broken::Request(_) => HttpErrorKind::Unknown,
     };
     HttpError::new(kind, error)
 }

@@ -16,7 +16,6 @@ mod http;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -31,8 +30,13 @@ use object_store::{
 };
 use uuid::Uuid;
 
-use self::error::{is_absent, translate};
-use super::{Created, Key, MAX_LISTED, MAX_VALUE, Op, Prefix, Store, StoreError};
+use self::error::{is_absent, is_beyond, translate};
+use self::http::Network;
+use super::read_back::{self, fits};
+use super::{
+    BlobReader, BlobWriter, Created, Key, Leftover, Listed, MAX_LISTED, MAX_VALUE, Op, Prefix,
+    Store, StoreError,
+};
 use crate::config::store_key::is_segment;
 
 /// How often a creation is tried that S3 refuses while nothing is there: 409 means that another
@@ -42,6 +46,9 @@ const TRIES: u32 = 4;
 /// Most objects that one list of records looks at, foreign ones included.
 const MAX_OBJECTS: usize = 4 * MAX_LISTED;
 
+/// A part is one request, and so is the end of an upload, which S3 may need minutes for.
+const PATIENCE: Duration = Duration::from_secs(120);
+
 /// Where it is tried whether the server creates exclusively.
 const PROBES: &str = ".probe";
 
@@ -49,6 +56,7 @@ const PROBES: &str = ".probe";
 #[derive(Debug, Clone)]
 pub struct S3Store {
     s3: AmazonS3,
+    network: Network,
     bucket: String,
     root: Prefix,
     /// Set when the server was seen to refuse a second creation.
@@ -101,6 +109,7 @@ impl S3Store {
                 })?;
         Ok(Self {
             s3,
+            network: Network::start().map_err(|source| StoreError::Thread { source })?,
             bucket: bucket.to_owned(),
             root,
             exclusive: Arc::default(),
@@ -164,9 +173,9 @@ impl S3Store {
             Err(error) if is_absent(&error) => return Ok(None),
             Err(error) => return Err(translate(op, place(), error)),
         };
-        fits(place, found.meta.size)?;
+        fits(&place(), found.meta.size, MAX_VALUE)?;
         let value = found.bytes().await.map_err(|e| translate(op, place(), e))?;
-        fits(place, value.len() as u64)?;
+        fits(&place(), value.len() as u64, MAX_VALUE)?;
         Ok(Some(value.into()))
     }
 
@@ -193,14 +202,14 @@ impl Store for S3Store {
     }
 
     fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
-        wait(self.load(Op::Read, key))?
+        self.network.wait(self.load(Op::Read, key))
     }
 
     fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError> {
         const OP: Op = Op::Create;
         let place = self.place(key.as_str());
-        fits(|| place.clone(), value.len() as u64)?;
-        wait(async {
+        fits(&place, value.len() as u64, MAX_VALUE)?;
+        self.network.wait(async {
             if let Some(seen) = self.load(OP, key).await? {
                 return verdict(&place, value, Ok(()), Ok(Some(seen)));
             }
@@ -222,14 +231,14 @@ impl Store for S3Store {
                 let sent = sent.map(drop).map_err(|e| translate(OP, place.clone(), e));
                 return verdict(&place, value, sent, seen);
             }
-        })?
+        })
     }
 
     fn put(&self, key: &Key, value: &[u8]) -> Result<(), StoreError> {
         const OP: Op = Op::Put;
         let place = self.place(key.as_str());
-        fits(|| place.clone(), value.len() as u64)?;
-        wait(async {
+        fits(&place, value.len() as u64, MAX_VALUE)?;
+        self.network.wait(async {
             let path = self.path(key.as_str());
             match self.s3.put(&path, value.to_vec().into()).await {
                 Ok(_) => Ok(()),
@@ -238,13 +247,13 @@ impl Store for S3Store {
                     _ => Err(translate(OP, place, error).after_sending(OP)),
                 },
             }
-        })?
+        })
     }
 
     fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
         let mut keys = Vec::new();
         let mut seen = 0;
-        wait(self.objects(prefix, &mut |object| {
+        self.network.wait(self.objects(prefix, &mut |object| {
             seen += 1;
             keys.extend(self.key_of(&object));
             if keys.len() > MAX_LISTED || seen > MAX_OBJECTS {
@@ -253,7 +262,7 @@ impl Store for S3Store {
                 });
             }
             Ok(ControlFlow::Continue(()))
-        }))??;
+        }))?;
         keys.sort();
         Ok(keys)
     }
@@ -265,23 +274,25 @@ impl Store for S3Store {
             max_keys: Some(1),
             ..PaginatedListOptions::default()
         };
-        let page = wait(self.s3.list_paginated(Some(path.as_ref()), options))?;
+        let page = self
+            .network
+            .wait(self.s3.list_paginated(Some(path.as_ref()), options));
         let page = page.map_err(|e| translate(Op::List, self.place(key.as_str()), e))?;
         let mut objects = page.result.objects.iter();
         Ok(objects.any(|object| object.location == path))
     }
 
-    /// Two requests, since S3 does not say whether there was anything to delete; of two that
-    /// remove the same key at once, both may hear that it was there.
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {
-        wait(folders(self, prefix))?
+        self.network.wait(folders(self, prefix))
     }
 
+    /// Two requests, since S3 does not say whether there was anything to delete; of two that
+    /// remove the same key at once, both may hear that it was there.
     fn remove(&self, key: &Key) -> Result<bool, StoreError> {
         const OP: Op = Op::Remove;
         let path = self.path(key.as_str());
         let fail = |e| translate(OP, self.place(key.as_str()), e);
-        wait(async {
+        self.network.wait(async {
             match self.s3.head(&path).await {
                 Ok(_) => {}
                 Err(error) if is_absent(&error) => return Ok(false),
@@ -292,22 +303,69 @@ impl Store for S3Store {
                 Err(error) if is_absent(&error) => Ok(false),
                 Err(error) => Err(fail(error).after_sending(OP)),
             }
-        })?
+        })
     }
-}
 
-/// Runs one call to its end on this thread. Each has a runtime of its own (it is little more than a
-/// timer, for the pauses between attempts): calls of several threads then never wait for each
-/// other, and none may come from the async runtime anyway.
-fn wait<T>(work: impl Future<Output = T>) -> Result<T, StoreError> {
-    Ok(runtime()?.block_on(work))
-}
+    fn patience(&self) -> Duration {
+        PATIENCE
+    }
 
-fn runtime() -> Result<tokio::runtime::Runtime, StoreError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build()
-        .map_err(|source| StoreError::Thread { source })
+    fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
+        self.upload(key)
+    }
+
+    fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
+        self.download(key)
+    }
+
+    fn piece(&self, key: &Key, offset: u64, length: usize) -> Result<Option<Vec<u8>>, StoreError> {
+        let place = self.place(key.as_str());
+        let range = offset..offset.saturating_add(length as u64);
+        match self
+            .network
+            .wait(self.s3.get_range(&self.path(key.as_str()), range))
+        {
+            Ok(piece) if piece.len() == length => Ok(Some(piece.into())),
+            Ok(_) => Ok(None),
+            Err(error) if is_absent(&error) || is_beyond(&error) => Ok(None),
+            Err(error) => Err(translate(Op::Read, place, error)),
+        }
+    }
+
+    fn blobs(
+        &self,
+        prefix: &Prefix,
+        each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        self.network.wait(self.objects(prefix, &mut |object| {
+            let size = object.size;
+            Ok(match self.key_of(&object) {
+                Some(key) => each(Listed { key, size }),
+                None => ControlFlow::Continue(()),
+            })
+        }))
+    }
+
+    fn settle(&self, _: &Key) -> Result<(), StoreError> {
+        // What can be seen in S3 is durable.
+        Ok(())
+    }
+
+    fn prune(&self, _: &Prefix) {
+        // S3 has no folders, only names with slashes.
+    }
+
+    fn remove_blob(&self, key: &Key) -> Result<bool, StoreError> {
+        self.remove(key)
+    }
+
+    fn leftovers(&self, _: &Prefix) -> Result<Vec<Leftover>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    fn remove_leftover(&self, _: &Leftover, _: Duration) -> Result<bool, StoreError> {
+        Ok(false)
+    }
 }
 
 /// What an attempt to create came to: the bytes that are there decide.
@@ -317,33 +375,11 @@ fn verdict(
     sent: Result<(), StoreError>,
     seen: Result<Option<Vec<u8>>, StoreError>,
 ) -> Result<Created, StoreError> {
-    match seen {
-        Ok(Some(seen)) if seen == value => Ok(Created::Ours),
-        Ok(Some(seen)) => Ok(Created::Exists(seen)),
-        Ok(None) => {
-            let vanished = || StoreError::Vanished { path: place.into() };
-            Err(sent
-                .err()
-                .unwrap_or_else(vanished)
-                .after_sending(Op::Create))
-        }
-        Err(error) => Err(StoreError::Unclear {
-            op: Op::Create,
-            path: place.into(),
-            source: Box::new(error),
-        }),
-    }
-}
-
-fn fits(place: impl FnOnce() -> String, size: u64) -> Result<(), StoreError> {
-    if size > MAX_VALUE as u64 {
-        return Err(StoreError::TooLarge {
-            path: place(),
-            size,
-            limit: MAX_VALUE as u64,
-        });
-    }
-    Ok(())
+    let seen = read_back::decide(Op::Create, place, sent, seen)?;
+    Ok(match seen == value {
+        true => Created::Ours,
+        false => Created::Exists(seen),
+    })
 }
 
 /// [`Store::folders`], page by page, so that a foreign crowd of objects is never in memory.

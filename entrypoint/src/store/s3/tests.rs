@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 use crate::store::testing::moto::Moto;
 use crate::store::testing::{conformance, key};
-use crate::store::{BlobStore, read_through};
+use crate::store::{Store, read_through};
 
 /// A server, or the word that there is none.
 fn moto() -> Option<Moto> {
@@ -59,8 +59,9 @@ fn what_others_keep_in_the_bucket_is_left_alone() {
     theirs.put(&key("a"), b"theirs").unwrap();
     let whole = S3Store::new(&bucket, Prefix::root(), moto.variables()).unwrap();
     let foreign = Path::from("cluster/.hidden");
-    wait(whole.s3.put(&foreign, "foreign".into()))
-        .unwrap()
+    whole
+        .network
+        .wait(whole.s3.put(&foreign, "foreign".into()))
         .unwrap();
     let ours = store(&moto, &bucket, "cluster");
     ours.put(&key("b"), b"ours").unwrap();
@@ -83,7 +84,7 @@ fn the_end_of_an_upload_is_conditional() {
     let Some(moto) = moto() else { return };
     let store = store(&moto, &moto.bucket().unwrap(), "a");
     let path = store.path("x");
-    let ended = wait(async {
+    let ended = store.network.wait(async {
         let id = store.s3.create_multipart(&path).await.unwrap();
         let part = store
             .s3
@@ -92,8 +93,7 @@ fn the_end_of_an_upload_is_conditional() {
             .unwrap();
         store.s3.put(&path, "first".into()).await.unwrap();
         store.s3.complete_multipart(&path, &id, vec![part]).await
-    })
-    .unwrap();
+    });
     assert!(
         matches!(ended, Err(object_store::Error::Precondition { .. })),
         "{ended:?}"
@@ -129,7 +129,10 @@ fn a_server_that_overlooks_conditions_gets_no_records() {
             objects += 1;
             Ok::<_, StoreError>(ControlFlow::Continue(()))
         };
-        wait(store.objects(&whole, &mut count)).unwrap().unwrap();
+        store
+            .network
+            .wait(store.objects(&whole, &mut count))
+            .unwrap();
         assert!(objects <= 1, "{objects}");
     }
 }
@@ -199,7 +202,7 @@ fn every_record_carries_a_checksum() {
 #[test]
 fn a_large_blob_comes_back() {
     let Some(moto) = moto() else { return };
-    let store: Arc<dyn BlobStore> = Arc::new(store(&moto, &moto.bucket().unwrap(), "a"));
+    let store: Arc<dyn Store> = Arc::new(store(&moto, &moto.bucket().unwrap(), "a"));
     let mut writer = store.begin(&key("big")).unwrap();
     for n in 0..40_u8 {
         writer.write(&vec![n; 1_000_000]).unwrap();

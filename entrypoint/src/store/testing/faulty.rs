@@ -8,8 +8,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use crate::store::{
-    BlobReader, BlobStore, BlobWriter, Created, Key, Leftover, Listed, Op, Prefix, Store,
-    StoreError, Stored,
+    BlobReader, BlobWriter, Created, Key, Leftover, Listed, Op, Prefix, Store, StoreError, Stored,
 };
 
 /// How long a test waits for a gate before it fails with the state it saw.
@@ -95,7 +94,7 @@ impl Gate {
 /// of shards have faults of their own.
 #[derive(Clone)]
 pub(crate) struct FaultyStore {
-    real: Arc<dyn BlobStore>,
+    real: Arc<dyn Store>,
     state: Arc<State>,
 }
 
@@ -103,15 +102,17 @@ struct State {
     faults: Mutex<VecDeque<(Op, Fault)>>,
     pieces: Mutex<VecDeque<Fault>>,
     read_only: AtomicBool,
+    hidden: Mutex<Option<&'static str>>,
     inside: AtomicUsize,
     most_inside: AtomicUsize,
 }
 
 impl FaultyStore {
-    pub(crate) fn new(real: Arc<dyn BlobStore>) -> Arc<Self> {
+    pub(crate) fn new(real: Arc<dyn Store>) -> Arc<Self> {
         let state = State {
             faults: Mutex::default(),
             pieces: Mutex::default(),
+            hidden: Mutex::default(),
             read_only: AtomicBool::new(false),
             inside: AtomicUsize::new(0),
             most_inside: AtomicUsize::new(0),
@@ -132,6 +133,11 @@ impl FaultyStore {
         self.state.pieces.lock().unwrap().push_back(fault);
     }
 
+    /// Records whose key ends like this are listed, and read as absent.
+    pub(crate) fn hide(&self, suffix: &'static str) {
+        *self.state.hidden.lock().unwrap() = Some(suffix);
+    }
+
     /// Refuses all writes, or no longer.
     pub(crate) fn set_read_only(&self, yes: bool) {
         self.state.read_only.store(yes, Ordering::SeqCst);
@@ -140,6 +146,11 @@ impl FaultyStore {
     /// The largest number of calls that were under way at one moment.
     pub(crate) fn most_inside(&self) -> usize {
         self.state.most_inside.load(Ordering::SeqCst)
+    }
+
+    fn hides(&self, key: &Key) -> bool {
+        let hidden = *self.state.hidden.lock().unwrap();
+        hidden.is_some_and(|suffix| key.as_str().ends_with(suffix))
     }
 
     fn fault_for(&self, op: Op) -> Option<Fault> {
@@ -152,7 +163,7 @@ impl FaultyStore {
         &self,
         op: Op,
         path: &str,
-        call: impl FnOnce(&dyn BlobStore) -> Result<T, StoreError> + Send + 'static,
+        call: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         self.run_with(|| self.fault_for(op), op, path, call)
     }
@@ -162,7 +173,7 @@ impl FaultyStore {
         fault: impl FnOnce() -> Option<Fault>,
         op: Op,
         path: &str,
-        call: impl FnOnce(&dyn BlobStore) -> Result<T, StoreError> + Send + 'static,
+        call: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let now = self.state.inside.fetch_add(1, Ordering::SeqCst) + 1;
         self.state.most_inside.fetch_max(now, Ordering::SeqCst);
@@ -232,6 +243,9 @@ impl Store for FaultyStore {
     }
 
     fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
+        if self.hides(key) {
+            return Ok(None);
+        }
         let owned = key.clone();
         self.run(Op::Read, key.as_str(), move |real| real.read(&owned))
     }
@@ -267,9 +281,7 @@ impl Store for FaultyStore {
         let owned = key.clone();
         self.run(Op::Remove, key.as_str(), move |real| real.remove(&owned))
     }
-}
 
-impl BlobStore for FaultyStore {
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
         let owned = key.clone();
         let real = self.run(Op::Write, key.as_str(), move |real| real.begin(&owned))?;

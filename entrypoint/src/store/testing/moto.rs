@@ -2,7 +2,8 @@
 //! started by whoever wants it. Where that cannot be done the test is skipped, and says why.
 
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -89,8 +90,16 @@ impl Moto {
     pub(crate) fn another(&self, before: &str) -> Result<String> {
         let n = self.buckets.fetch_add(1, Ordering::SeqCst);
         let name = format!("{before}-{n}");
-        let url = format!("http://127.0.0.1:{}/{name}", self.port);
-        ureq::put(&url).send_empty()?;
+        let at = format!("127.0.0.1:{}", self.port);
+        let mut server = TcpStream::connect(&at)?;
+        write!(
+            server,
+            "PUT /{name} HTTP/1.0\r\nHost: {at}\r\nContent-Length: 0\r\n\r\n"
+        )?;
+        let answer = std::io::read_to_string(server)?;
+        if answer.split(' ').nth(1) != Some("200") {
+            bail!("moto does not create the bucket {name}: {answer}");
+        }
         Ok(name)
     }
 

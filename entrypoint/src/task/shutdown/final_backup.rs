@@ -170,19 +170,10 @@ impl Task {
                 since: Duration::ZERO,
                 repository: true,
             };
+            let party = Party::from([(peer, ourselves)]);
             let last = FinalBackup {
-                client: &client,
-                backup_store: &self.backup_store.at_once(),
-                task: &self.settings.task,
-                peer,
-                party: &Party::from([(peer, ourselves)]),
-                board: &self.board,
                 way,
-                label,
-                repository: self.config.uses_repository(),
-                storage: self.config.qdrant.storage_path.clone(),
-                interval,
-                left,
+                ..self.final_backup(&client, peer, party, label, interval, left)
             };
             let manifest = last.make(&mut BTreeSet::new()).await?;
             Ok((manifest, alone(&client).await))
@@ -190,6 +181,32 @@ impl Task {
         tokio::select! {
             made = work => made,
             () = Qdrant::ended(child) => Err(anyhow!("Qdrant has ended by itself")),
+        }
+    }
+
+    /// A final backup that the nodes of `party` make together.
+    pub(super) fn final_backup(
+        &self,
+        client: &Client,
+        peer: PeerId,
+        party: Party,
+        label: &DataLabel,
+        interval: Interval,
+        left: Duration,
+    ) -> FinalBackup {
+        FinalBackup {
+            client: client.clone(),
+            backup_store: self.backup_store.at_once(),
+            task: self.settings.task.clone(),
+            peer,
+            party,
+            board: self.board.clone(),
+            way: FinalBackupWay::Together,
+            label: label.clone(),
+            repository: self.config.uses_repository(),
+            storage: self.config.qdrant.storage_path.clone(),
+            interval,
+            left,
         }
     }
 

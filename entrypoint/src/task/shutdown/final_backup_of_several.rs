@@ -10,8 +10,7 @@ use nix::sys::signal::Signal;
 use planner::backup::folder::RecordRead;
 use planner::backup::schedule::Interval;
 use planner::decision::Action;
-use planner::ids::{PeerId, TaskId};
-use planner::names::ShardRef;
+use planner::ids::PeerId;
 use planner::observation::Probe;
 use planner::records::DataLabel;
 use planner::records::backup::ids::BackupId;
@@ -21,27 +20,20 @@ use planner::shutdown::final_backup::of_several::{
     ClosedNode, Participants, SharedBackupDecision, SharedBackupWaits, SharedShutdown,
 };
 use planner::shutdown::final_backup::{self, NoFinalBackup};
-use qdrant_api::Client;
-use tokio::sync::watch as channel;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::backup::current_work::CurrentWork;
 use crate::backup::final_backup::FinalBackup;
-use crate::backup::store::BackupStore;
+use crate::backup::run::FailedReplicas;
 use crate::backup::worker::BackupWorker;
 use crate::events;
-use crate::log::chain;
 use crate::qdrant::probe_commit;
-use crate::runtime::status::Board;
 use crate::task::Task;
 use crate::task::shutdown::final_backup::{FinalBackupResult, better};
 
 /// What the rounds here wait for one another at least.
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// Copies that could not be taken.
-type Failed = BTreeSet<(ShardRef, PeerId)>;
 
 /// How a task has ended with the others.
 enum End {
@@ -58,7 +50,7 @@ enum End {
 /// A backup that we make with others.
 struct Work {
     peers: BTreeSet<PeerId>,
-    made: AbortOnDropHandle<(Result<BackupManifest>, Failed)>,
+    made: AbortOnDropHandle<(Result<BackupManifest>, FailedReplicas)>,
 }
 
 impl Work {
@@ -167,7 +159,7 @@ impl Task {
         let mut together = SharedShutdown::default();
         let mut work: Option<Work> = None;
         let mut waits = LastLogged::default();
-        let mut failed = Failed::new();
+        let mut failed = FailedReplicas::new();
         loop {
             let child = self.qdrant.running();
             if child.is_none() {
@@ -194,19 +186,22 @@ impl Task {
                 {
                     tell_absent(&party);
                     let peers = party.peers.keys().copied().collect();
-                    let made = make(Making {
-                        client: client.clone(),
-                        backup_store: self.backup_store.at_once(),
-                        task: self.settings.task.clone(),
-                        board: self.board.clone(),
-                        party,
-                        label: label.clone(),
-                        repository: self.config.uses_repository(),
-                        storage: self.config.qdrant.storage_path.clone(),
-                        interval,
-                        left: self.stop_budget.hand_over_left(began.elapsed()),
-                        failed: failed.clone(),
+                    let ours = party
+                        .peers
+                        .iter()
+                        .find(|(_, shut)| shut.task == self.settings.task);
+                    let left = self.stop_budget.hand_over_left(began.elapsed());
+                    let last = ours.map(|(peer, _)| {
+                        self.final_backup(
+                            &client,
+                            *peer,
+                            party.peers.clone(),
+                            label,
+                            interval,
+                            left,
+                        )
                     });
+                    let made = make(last, failed.clone());
                     let made = AbortOnDropHandle::new(tokio::spawn(made));
                     work = Some(Work { peers, made });
                 }
@@ -316,45 +311,17 @@ fn tell_absent(party: &Participants) {
     }
 }
 
-/// What a final backup is made of, beside the rounds.
-struct Making {
-    client: Client,
-    backup_store: BackupStore,
-    task: TaskId,
-    board: channel::Sender<Board>,
-    party: Participants,
-    label: DataLabel,
-    repository: bool,
-    storage: std::path::PathBuf,
-    interval: Interval,
-    left: Duration,
-    failed: Failed,
-}
-
-async fn make(making: Making) -> (Result<BackupManifest>, Failed) {
-    let mut failed = making.failed;
-    let mut peers = making.party.peers.iter();
-    let Some((peer, _)) = peers.find(|(_, shut)| shut.task == making.task) else {
-        return (Err(anyhow!("our own peer is not known")), failed);
+async fn make(
+    last: Option<FinalBackup>,
+    mut failed: FailedReplicas,
+) -> (Result<BackupManifest>, FailedReplicas) {
+    let made = async {
+        let last = last.context("our own peer is not known")?;
+        // What our Qdrant says of the copies is as new as that only once it has committed something.
+        probe_commit(&last.client)
+            .await
+            .context("nothing commits")?;
+        last.make(&mut failed).await
     };
-    // What our Qdrant says of the copies is as new as that only once it has committed something.
-    if let Err(error) = probe_commit(&making.client).await {
-        return (Err(anyhow!("nothing commits: {}", chain(&error))), failed);
-    }
-    let last = FinalBackup {
-        client: &making.client,
-        backup_store: &making.backup_store,
-        task: &making.task,
-        peer: *peer,
-        party: &making.party.peers,
-        board: &making.board,
-        way: FinalBackupWay::Together,
-        label: &making.label,
-        repository: making.repository,
-        storage: making.storage,
-        interval: making.interval,
-        left: making.left,
-    };
-    let made = last.make(&mut failed).await;
-    (made, failed)
+    (made.await, failed)
 }

@@ -41,7 +41,7 @@ impl Task {
     /// Ends in order: keep serving for `linger` while the copies are handed over, leave Raft, then ask Qdrant, then
     /// SIGKILL at the margin. Returns the exit code of the task: that of Qdrant; 0 when it was not running, or was
     /// killed where it stood still because the others list it no more, as it should be.
-    pub async fn stop(&mut self, began: Instant, why: &str) -> i32 {
+    pub(crate) async fn stop(&mut self, began: Instant, why: &str) -> i32 {
         self.ending = true;
         // A stream that is open would hold up the end of Qdrant.
         self.calls.end();

@@ -6,6 +6,8 @@
 use core::fmt;
 use core::time::Duration;
 
+use derive_more::Display;
+
 use crate::backup::create::manifest::part;
 use crate::backup::create::plan::is_lost;
 use crate::ids::GenerationId;
@@ -68,15 +70,19 @@ pub enum GiveUpReason {
 }
 
 /// Why a collection cannot become complete any more.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum CollectionLoss {
     /// It never could.
+    #[display("it could not be taken from the beginning")]
     Planned,
     /// It has been deleted.
+    #[display("it has been deleted")]
     Deleted,
     /// A source has failed.
+    #[display("the source of shard {} has failed", _0.shard)]
     Failed(ShardRef),
     /// A source is not Active, or not there, or being stopped.
+    #[display("the source of shard {} is lost", _0.shard)]
     SourceLost(ShardRef),
 }
 
@@ -140,17 +146,6 @@ impl fmt::Display for GiveUpReason {
                 lost.iter()
                     .try_for_each(|(name, loss)| write!(f, "; {name}: {loss}"))
             }
-        }
-    }
-}
-
-impl fmt::Display for CollectionLoss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Planned => f.write_str("it could not be taken from the beginning"),
-            Self::Deleted => f.write_str("it has been deleted"),
-            Self::Failed(of) => write!(f, "the source of shard {} has failed", of.shard),
-            Self::SourceLost(of) => write!(f, "the source of shard {} is lost", of.shard),
         }
     }
 }

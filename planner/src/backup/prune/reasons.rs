@@ -3,20 +3,26 @@
 use core::fmt;
 use core::time::Duration;
 
+use derive_more::Display;
+
 use crate::names::CollectionName;
 use crate::records::backup::VerificationLevel;
 use crate::time::Utc;
 
 /// How fine a part of the history is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tier {
     /// Every scheduled time of the clock.
+    #[display("slot")]
     Slot,
     /// The newest of an hour.
+    #[display("hour")]
     Hour,
     /// The newest of a day, in UTC.
+    #[display("day")]
     Day,
     /// The newest of a month, in UTC.
+    #[display("month")]
     Month,
 }
 
@@ -60,18 +66,22 @@ pub enum KeepReason {
 }
 
 /// Why a backup is deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum DeleteReason {
     /// It is being deleted already.
+    #[display("being deleted")]
     Tombstoned,
     /// It has had no manifest for too long.
+    #[display("unfinished for {} s", age.as_secs())]
     Unfinished {
         /// For so long.
         age: Duration,
     },
     /// No collection in it is complete.
+    #[display("nothing in it is complete")]
     Hollow,
     /// No collection needs it: what it holds is in newer backups.
+    #[display("newer backups have all that it has")]
     Outlived,
 }
 
@@ -84,17 +94,6 @@ impl DeleteReason {
             Self::Hollow => 2,
             Self::Outlived => 3,
         }
-    }
-}
-
-impl fmt::Display for Tier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Slot => "slot",
-            Self::Hour => "hour",
-            Self::Day => "day",
-            Self::Month => "month",
-        })
     }
 }
 
@@ -124,17 +123,6 @@ impl fmt::Display for KeepReason {
             }
             Self::Proven(level) => write!(f, "newest that is verified as a whole ({level})"),
             Self::Ends => f.write_str("newest of all: it says which collections have ended"),
-        }
-    }
-}
-
-impl fmt::Display for DeleteReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tombstoned => f.write_str("being deleted"),
-            Self::Unfinished { age } => write!(f, "unfinished for {} s", age.as_secs()),
-            Self::Hollow => f.write_str("nothing in it is complete"),
-            Self::Outlived => f.write_str("newer backups have all that it has"),
         }
     }
 }

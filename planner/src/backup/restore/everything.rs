@@ -11,9 +11,12 @@
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 
+use derive_more::Display;
+
 use crate::ids::{GenerationId, PeerId};
 use crate::names::{CollectionName, ShardId};
 use crate::observed::Observed;
+use crate::obstacle::Obstacle;
 use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupManifest, CollectionEntry, FileEntry, ShardKey};
 use crate::records::{CollectionProgress, FORMAT, RestoreProgress};
@@ -111,7 +114,7 @@ pub fn empty(generation: GenerationId) -> RestoreProgress {
 pub fn ours(
     record: Option<RestoreProgress>,
     generation: &GenerationId,
-) -> Result<RestoreProgress, String> {
+) -> Result<RestoreProgress, Obstacle> {
     match record {
         None => Ok(empty(generation.clone())),
         Some(record) if record.generation == *generation => Ok(record),
@@ -122,7 +125,8 @@ pub fn ours(
         Some(record) => Err(format!(
             "the record of the restore is of generation {}, ours is {generation}",
             record.generation
-        )),
+        )
+        .into()),
     }
 }
 
@@ -252,7 +256,7 @@ pub fn lost(
     view: &ClusterView,
     there: &Uuids,
     record: &RestoreProgress,
-) -> Result<Vec<CollectionName>, String> {
+) -> Result<Vec<CollectionName>, Obstacle> {
     let made = record.collections.iter().map(|(name, at)| match at {
         CollectionProgress::Done { uuid } => (name, Some(uuid)),
         _ => (name, None),
@@ -265,9 +269,9 @@ pub(super) fn lost_among<'a>(
     view: &ClusterView,
     there: &Uuids,
     made: impl Iterator<Item = (&'a CollectionName, Option<&'a String>)>,
-) -> Result<Vec<CollectionName>, String> {
+) -> Result<Vec<CollectionName>, Obstacle> {
     let Observed::Known(all) = &view.collections else {
-        return Err("the collections could not be read".to_owned());
+        return Err("the collections could not be read".into());
     };
     let mut lost = Vec::new();
     for (name, uuid) in made {
@@ -284,10 +288,10 @@ fn is_complete(
     view: &ClusterView,
     there: Option<&Observed<Collection>>,
     name: &CollectionName,
-) -> Result<bool, String> {
+) -> Result<bool, Obstacle> {
     match there {
         None => Ok(false),
-        Some(Observed::Unknown(why)) => Err(format!("{name}: {why}")),
+        Some(Observed::Unknown(why)) => Err(format!("{name}: {why}").into()),
         Some(Observed::Known(there)) => Ok(there.shards.values().all(|shard| {
             let mut copies = shard.copies.iter();
             copies.any(|(peer, copy)| copy.is_active() && view.alive(*peer))
@@ -296,15 +300,19 @@ fn is_complete(
 }
 
 /// Why a restore may not delete a collection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum MustKeep {
     /// The record is of another generation than the one that we are in.
+    #[display("the restore is of another generation")]
     Generation,
     /// The restore is finished: the collections are somebody's.
+    #[display("the restore is finished")]
     Finished,
     /// The restore did not make it.
+    #[display("the restore did not make it")]
     NotOurs,
     /// It is restored.
+    #[display("it is restored")]
     Done,
 }
 
@@ -397,13 +405,15 @@ fn unlike(keys: &BTreeMap<&ShardKey, Vec<u32>>, number: u32) -> ShardKey {
 ///
 /// # Errors
 /// Who is waited for; for people.
-pub fn enough_peers_are_here(view: &ClusterView, late: bool) -> Result<(), String> {
+pub fn enough_peers_are_here(view: &ClusterView, late: bool) -> Result<(), Obstacle> {
     if !view.service.complete {
-        return Err("the first formation is not complete".to_owned());
+        return Err("the first formation is not complete".into());
     }
     let here = here(view);
     match view.wanted_tasks {
-        Some(wanted) if here < wanted && !late => Err(format!("{here} of {wanted} tasks are here")),
+        Some(wanted) if here < wanted && !late => {
+            Err(format!("{here} of {wanted} tasks are here").into())
+        }
         _ => Ok(()),
     }
 }
@@ -432,17 +442,17 @@ pub fn copies_are_placed(
     view: &ClusterView,
     name: &CollectionName,
     wanted: &CollectionEntry,
-) -> Result<Holders, String> {
+) -> Result<Holders, Obstacle> {
     let there = match &view.collections {
-        Observed::Unknown(why) => return Err(why.clone()),
+        Observed::Unknown(why) => return Err(why.clone().into()),
         Observed::Known(all) => all.get(name).ok_or("it is not there")?,
     };
     let there = match there {
-        Observed::Unknown(why) => return Err(why.clone()),
+        Observed::Unknown(why) => return Err(why.clone().into()),
         Observed::Known(there) => there,
     };
     if !there.transfers.is_empty() {
-        return Err("copies of it are under way".to_owned());
+        return Err("copies of it are under way".into());
     }
     let listed: BTreeSet<ShardId> = there.shards.keys().copied().collect();
     let files: BTreeSet<ShardId> = wanted.files.iter().map(|file| file.shard).collect();
@@ -451,28 +461,28 @@ pub fn copies_are_placed(
             "it has the shards {}, the backup has {}",
             list(&listed),
             list(&files)
-        ));
+        )
+        .into());
     }
     let stays = view.peers.values().filter(|peer| peer.stays()).count();
     let copies = usize::try_from(there.factor).unwrap_or(usize::MAX);
     holders(view, there, copies.min(stays).max(1))
 }
 
-fn holders(view: &ClusterView, there: &Collection, copies: usize) -> Result<Holders, String> {
+fn holders(view: &ClusterView, there: &Collection, copies: usize) -> Result<Holders, Obstacle> {
     let mut holders = Holders::new();
     for (id, shard) in &there.shards {
         if let Some((peer, copy)) = shard.copies.iter().find(|(_, copy)| !copy.is_active()) {
-            return Err(format!(
-                "the copy of shard {id} on peer {peer} is {:?}",
-                copy.state
-            ));
+            return Err(
+                format!("the copy of shard {id} on peer {peer} is {:?}", copy.state).into(),
+            );
         }
         if let Some((peer, _)) = shard.copies.iter().find(|(peer, _)| !view.alive(**peer)) {
-            return Err(format!("peer {peer}, which holds shard {id}, is silent"));
+            return Err(format!("peer {peer}, which holds shard {id}, is silent").into());
         }
         if shard.copies.len() < copies {
             let has = shard.copies.len();
-            return Err(format!("shard {id} has {has} of {copies} copies"));
+            return Err(format!("shard {id} has {has} of {copies} copies").into());
         }
         holders.insert(*id, shard.copies.keys().copied().collect());
     }
@@ -533,16 +543,5 @@ impl fmt::Display for CopiesDiffer {
             true => f.write_str("there is no copy"),
             false => f.write_str(&counts.join(", ")),
         }
-    }
-}
-
-impl fmt::Display for MustKeep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Generation => "the restore is of another generation",
-            Self::Finished => "the restore is finished",
-            Self::NotOurs => "the restore did not make it",
-            Self::Done => "it is restored",
-        })
     }
 }

@@ -7,11 +7,12 @@
 //! A restore in place, under writers, would leave copies that differ for ever: Qdrant 1.19 has no
 //! lock against writes.
 
-use core::fmt;
+use derive_more::Display;
 
 use crate::backup::restore::everything::{TRIES, Uuids, lost_among};
 use crate::ids::Token;
 use crate::names::CollectionName;
+use crate::obstacle::Obstacle;
 use crate::records::{JobCollectionState, NameChange, RestoreJob, RestoreJobState};
 use crate::repair::cluster_view::ClusterView;
 
@@ -110,23 +111,31 @@ pub fn called_off(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str
 }
 
 /// Why something is left alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum JobMustKeep {
     /// The job is not one that throws anything away now.
+    #[display("the job throws nothing away any more")]
     Over,
     /// The job does not make it, or has not begun to.
+    #[display("the job did not make it")]
     NotOurs,
     /// It is complete.
+    #[display("it is restored")]
     Done,
     /// It has no mark, or another job's: somebody else made it.
+    #[display("it does not carry the job's mark: somebody else made it")]
     NoMark,
     /// The job was not told to replace it.
+    #[display("the job was not told to replace it")]
     NotAsked,
     /// Not everything is restored.
+    #[display("not everything is restored")]
     Early,
     /// It is another collection than the one that was to be replaced.
+    #[display("it is another collection than the one that was to be replaced")]
     Another,
     /// It is what the job has made.
+    #[display("it is what the job has made")]
     Restored,
 }
 
@@ -210,25 +219,10 @@ pub fn lost(
     view: &ClusterView,
     there: &Uuids,
     job: &RestoreJob,
-) -> Result<Vec<CollectionName>, String> {
+) -> Result<Vec<CollectionName>, Obstacle> {
     let made = job.pieces.iter().map(|(name, piece)| match &piece.at {
         JobCollectionState::Done { uuid } => (name, Some(uuid)),
         _ => (name, None),
     });
     lost_among(view, there, made)
-}
-
-impl fmt::Display for JobMustKeep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Over => "the job throws nothing away any more",
-            Self::NotOurs => "the job did not make it",
-            Self::Done => "it is restored",
-            Self::NoMark => "it does not carry the job's mark: somebody else made it",
-            Self::NotAsked => "the job was not told to replace it",
-            Self::Early => "not everything is restored",
-            Self::Another => "it is another collection than the one that was to be replaced",
-            Self::Restored => "it is what the job has made",
-        })
-    }
 }

@@ -7,10 +7,10 @@
 //! verification decides nothing about what is deleted; what it finds is on record beside the
 //! backup.
 
-use core::fmt;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{PeerId, TaskId};
@@ -53,16 +53,18 @@ impl VerificationPace {
 }
 
 /// One verification.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verification {
     /// All files of a backup are read: hashes, archives, configuration.
+    #[display("reading backup {backup}")]
     Read {
         /// The backup.
         #[serde(rename = "set")]
         backup: BackupId,
     },
     /// One file is restored into a scratch Qdrant and compared.
+    #[display("restoring shard {shard} of {index} of backup {backup}")]
     Restore {
         /// The backup.
         #[serde(rename = "set")]
@@ -454,19 +456,4 @@ pub fn last_by(backups: &[VerifiableBackup]) -> BTreeMap<TaskId, Utc> {
         *known = (*known).max(verification.at);
     }
     last
-}
-
-impl fmt::Display for Verification {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Read { backup } => write!(f, "reading backup {backup}"),
-            Self::Restore {
-                backup,
-                index,
-                shard,
-            } => {
-                write!(f, "restoring shard {shard} of {index} of backup {backup}")
-            }
-        }
-    }
 }

@@ -6,81 +6,19 @@
 //! two, and so holds these points as they are noted. A count verifies less: a writer may add and
 //! delete.
 
-use core::fmt;
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use derive_more::Display;
 
 use crate::records::backup::FileEntry;
 use crate::records::backup::ids::Sha256;
+
+pub use crate::records::backup::samples::{FoundPoint, Sample, SampleId, Samples, Score, Search};
 
 /// So many points of a shard are noted at most.
 pub const POINTS: usize = 16;
 /// So many of its vectors are searched at most.
 pub const SEARCHES: usize = 4;
-
-/// What was noted of a shard, in the record of its file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Samples {
-    /// Points that were the same before and after.
-    pub points: Vec<Sample>,
-    /// Exact searches among exactly these points.
-    pub searches: Vec<Search>,
-    /// What the two lists hash to: one that has changed since must not speak against a file.
-    pub sum: Sha256,
-}
-
-/// The id of a point.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum SampleId {
-    /// A number.
-    Number(u64),
-    /// A UUID.
-    Uuid(String),
-}
-
-/// One point.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Sample {
-    /// Its id.
-    pub id: SampleId,
-    /// What its payload hashes to.
-    pub payload: Sha256,
-    /// What its vectors hash to.
-    pub vectors: Sha256,
-}
-
-/// One search.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Search {
-    /// The name of the vector; empty for the one that has none.
-    pub vector: String,
-    /// The point whose vector was searched with.
-    pub by: SampleId,
-    /// What was found, in the order of the ids.
-    pub found: Vec<FoundPoint>,
-}
-
-/// A point that was found.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct FoundPoint {
-    /// Which.
-    pub id: SampleId,
-    /// How near.
-    pub score: Score,
-}
-
-/// A score. JSON has no number that is not equal to itself.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Score(pub f64);
-
-impl Eq for Score {}
 
 impl Score {
     /// The same but for the arithmetic of another processor.
@@ -152,15 +90,19 @@ impl Search {
 }
 
 /// How a restored shard is not what was noted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum Deviation {
     /// A point is not there.
+    #[display("point {_0} is not there")]
     Absent(SampleId),
     /// It has another payload.
+    #[display("point {_0} has another payload")]
     Payload(SampleId),
     /// It has other vectors.
+    #[display("point {_0} has other vectors")]
     Vectors(SampleId),
     /// A search finds it elsewhere, or not at all.
+    #[display("a search by point {by} does not find point {id} where it was")]
     Search {
         /// The point that should be found.
         id: SampleId,
@@ -241,30 +183,5 @@ pub fn judge(
         )),
         // A writer may have deleted, or it is an estimate.
         _ => Comparison::Good,
-    }
-}
-
-impl fmt::Display for SampleId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Number(number) => write!(f, "{number}"),
-            Self::Uuid(uuid) => f.write_str(uuid),
-        }
-    }
-}
-
-impl fmt::Display for Deviation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Absent(id) => write!(f, "point {id} is not there"),
-            Self::Payload(id) => write!(f, "point {id} has another payload"),
-            Self::Vectors(id) => write!(f, "point {id} has other vectors"),
-            Self::Search { id, by } => {
-                write!(
-                    f,
-                    "a search by point {by} does not find point {id} where it was"
-                )
-            }
-        }
     }
 }

@@ -4,7 +4,7 @@
 //! It is told by its place and its mark, so that a folder that somebody else made there, or a link to
 //! somewhere else, is never emptied.
 
-use core::fmt;
+use derive_more::Display;
 
 /// The name of the folder in which a scratch Qdrant lives, in its place beside the storage.
 pub const FOLDER: &str = "scratch";
@@ -31,15 +31,19 @@ pub struct ObservedFolder {
 }
 
 /// Why it is left alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum NotScratch {
     /// A link, or a file.
+    #[display("it is no folder, or a link leads there")]
     Folder,
     /// Something is mounted there.
+    #[display("something is mounted there")]
     Mounted,
     /// It and the storage are not apart.
+    #[display("it and Qdrant's storage are not apart")]
     Storage,
     /// Somebody else's.
+    #[display("it is not ours")]
     Unmarked,
 }
 
@@ -69,16 +73,5 @@ pub fn may_remove(seen: ObservedFolder) -> Result<(), NotScratch> {
     match marked || empty {
         true => Ok(()),
         false => Err(NotScratch::Unmarked),
-    }
-}
-
-impl fmt::Display for NotScratch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Folder => "it is no folder, or a link leads there",
-            Self::Mounted => "something is mounted there",
-            Self::Storage => "it and Qdrant's storage are not apart",
-            Self::Unmarked => "it is not ours",
-        })
     }
 }

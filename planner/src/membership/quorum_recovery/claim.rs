@@ -98,10 +98,10 @@ fn rules(
             Reason::ClaimUnseen,
         ),
         Ok(()) => go_on(settings, seen, mark),
-        Err(ClaimHindered::Never(why)) => return give_up(memory, seen, mark, why),
+        Err(ClaimHindered::Never(why)) => return give_up(memory, seen, mark, why.into()),
         // Somebody may be back: what is begun anew here must not take writes beside a majority.
         Err(ClaimHindered::NotYet(why)) => {
-            let reason = Reason::ClaimOvertaken(why);
+            let reason = Reason::ClaimOvertaken(why.into());
             match mark.begun && matches!(seen.child, Child::Running(_)) {
                 true => Decision::act(Phase::RecoveringQuorum, Action::Kill, reason),
                 false => Decision::wait(Phase::RecoveringQuorum, reason),
@@ -223,7 +223,7 @@ fn after_failed_claim(
     match may_claim::may_claim(settings, memory, seen, label) {
         Ok(action) => Decision::act(Phase::RecoveringQuorum, action, Reason::MayClaimRecovery),
         Err(why) => {
-            let alarm = Alarm::QuorumRecoveryFails(why);
+            let alarm = Alarm::QuorumRecoveryFails(why.into());
             abandon_expired(settings, memory, seen, label)
                 .unwrap_or_else(|| Decision::wait(Phase::Fenced, reason))
                 .alarm(alarm)

@@ -17,6 +17,7 @@ use crate::membership::quorum_recovery::survivors::{
 };
 use crate::observation::{Child, Dns, Observation, Store};
 use crate::observed::Observed;
+use crate::obstacle::Obstacle;
 use crate::records::{ClaimMode, DataLabel, NodeReport, NodeState, RecoveryClaim, Stage};
 use crate::settings::Settings;
 
@@ -73,7 +74,7 @@ pub(crate) fn why_we_cannot_claim(
     if label.stage != Stage::Member {
         return Some("this peer is not in the generation".to_owned());
     }
-    SurvivorView::of(settings, seen).err()
+    SurvivorView::of(settings, seen).err().map(String::from)
 }
 
 /// May we claim the next generation for the survivors? The claim, or what is in the way.
@@ -82,24 +83,24 @@ pub(crate) fn may_claim(
     memory: &TaskMemory,
     seen: &Observation,
     label: &DataLabel,
-) -> Result<Action, String> {
+) -> Result<Action, Obstacle> {
     if !settings.quorum_recovery {
         let what = "ENTRYPOINT_QUORUM_RECOVERY=wait leaves it to a person: bring the missing tasks back, set it to auto, or restore";
-        return Err(what.to_owned());
+        return Err(what.into());
     }
     if !is_quorum_lost(settings, memory, seen) {
-        return Err("it has not been in doubt for long enough".to_owned());
+        return Err("it has not been in doubt for long enough".into());
     }
     let store = decided_store(settings, seen, label)?;
     if let Some((number, open)) = store.undecided() {
         let task = &open.claim.task;
-        return Err(format!("task {task} has claimed generation {number}"));
+        return Err(format!("task {task} has claimed generation {number}").into());
     }
     // Others have their turn first, who wait as long for us (`most_advanced`).
     if let Some(gave_up) = &memory.gave_up
         && gave_up.since < settings.loss_timeout + settings.claim_timeout
     {
-        return Err(format!("a claim of ours came to nothing: {}", gave_up.why));
+        return Err(format!("a claim of ours came to nothing: {}", gave_up.why).into());
     }
     let standing = SurvivorView::of(settings, seen)?;
     let survivors = standing.survivors(settings, seen);
@@ -108,7 +109,7 @@ pub(crate) fn may_claim(
     if voices * 2 > voters {
         return Err(format!(
             "{voices} of {voters} voters are a majority and do not commit: look at their network and disks"
-        ));
+        ).into());
     }
     most_advanced(settings, memory, &standing, &survivors)?;
     missing_are_silent(settings, memory)?;
@@ -134,9 +135,9 @@ pub(crate) fn may_claim(
 /// Why our own claim may not go on.
 pub(crate) enum ClaimHindered {
     /// Not in this round.
-    NotYet(String),
+    NotYet(Obstacle),
     /// It must be given up.
-    Never(String),
+    Never(Obstacle),
 }
 
 /// R8 once more, for our own open claim: nothing that was silent has shown life since, and nobody of
@@ -151,9 +152,7 @@ pub(crate) fn still_allowed(
     if let Some((claim, _)) = label.claims()
         && store.next_number() > claim.number.saturating_add(1)
     {
-        return Err(ClaimHindered::Never(
-            "a higher number is claimed".to_owned(),
-        ));
+        return Err(ClaimHindered::Never("a higher number is claimed".into()));
     }
     if label.ended.is_some() {
         // We were the only voter, so nobody is missing.
@@ -249,17 +248,17 @@ fn decided_store<'a>(
     settings: &Settings,
     seen: &'a Observation,
     label: &DataLabel,
-) -> Result<&'a Store, String> {
+) -> Result<&'a Store, Obstacle> {
     let store = match &seen.store {
         Observed::Known(store) => store,
-        Observed::Unknown(why) => return Err(format!("the store cannot be read: {why}")),
+        Observed::Unknown(why) => return Err(format!("the store cannot be read: {why}").into()),
     };
     let named = store
         .identity
         .as_ref()
         .is_some_and(|identity| identity.store_id == label.store_id);
     if !named || may_found::foreign_store(settings, store).is_some() {
-        return Err("the store is not that of our generation".to_owned());
+        return Err("the store is not that of our generation".into());
     }
     let upon = label
         .recovery_claim
@@ -269,8 +268,8 @@ fn decided_store<'a>(
         Some(formed) if formed == upon || generation_to_rejoin(settings, seen, label).is_some() => {
             Ok(store)
         }
-        Some(formed) => Err(format!("the highest formed generation is {formed}")),
-        None => Err("the store has no record of our generation".to_owned()),
+        Some(formed) => Err(format!("the highest formed generation is {formed}").into()),
+        None => Err("the store has no record of our generation".into()),
     }
 }
 
@@ -279,15 +278,15 @@ fn decided_store<'a>(
 fn nobody_commits(
     standing: &SurvivorView<'_>,
     survivors: &BTreeMap<PeerId, &NodeReport>,
-) -> Result<(), String> {
+) -> Result<(), Obstacle> {
     for (peer, report) in survivors {
         let task = &report.task;
         if report.details.ending {
-            return Err(format!("task {task} is ending"));
+            return Err(format!("task {task} is ending").into());
         }
         let waits = report.state == NodeState::HoldsData && !standing.is_inside(*peer, report);
         if !report.details.quorum_lost && !waits && !is_stopped(report) {
-            return Err(format!("task {task} does not say that nothing commits"));
+            return Err(format!("task {task} does not say that nothing commits").into());
         }
     }
     Ok(())
@@ -300,13 +299,10 @@ fn most_advanced(
     memory: &TaskMemory,
     standing: &SurvivorView<'_>,
     survivors: &BTreeMap<PeerId, &NodeReport>,
-) -> Result<(), String> {
+) -> Result<(), Obstacle> {
     for (peer, report) in survivors {
         if standing.is_inside(*peer, report) && !report.details.quorum_lost {
-            return Err(format!(
-                "task {} is stopped and does not say why",
-                report.task
-            ));
+            return Err(format!("task {} is stopped and does not say why", report.task).into());
         }
     }
     let before = standing.before_us(survivors);
@@ -317,7 +313,7 @@ fn most_advanced(
         return Ok(());
     }
     let task = &first.task;
-    Err(
+    Err(Obstacle::from(
         match (&first.details.recovery.cannot_claim, first.details.commit) {
             (Some(why), _) => format!(
                 "task {task} goes first and says that it cannot ({why}); waited for {:.0} s",
@@ -326,18 +322,18 @@ fn most_advanced(
             (None, None) => format!("task {task} does not say how far it has come"),
             (None, Some(_)) => format!("task {task} is ahead of us and goes first"),
         },
-    )
+    ))
 }
 
-fn missing_are_silent(settings: &Settings, memory: &TaskMemory) -> Result<(), String> {
+fn missing_are_silent(settings: &Settings, memory: &TaskMemory) -> Result<(), Obstacle> {
     if memory.majority.complete(settings) {
         return Ok(());
     }
     let lasted = memory.majority.lasted().as_secs_f64();
-    Err(match memory.majority.hindrance() {
+    Err(Obstacle::from(match memory.majority.hindrance() {
         Some(what) => format!("the missing are not silent: {what}"),
         None => format!("the missing have been silent for {lasted:.0} s"),
-    })
+    }))
 }
 
 /// R5, for those who cannot found: a claim whose lease does not move is given up.

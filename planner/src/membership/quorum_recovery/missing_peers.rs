@@ -10,6 +10,7 @@ use crate::membership::quorum_recovery::survivors::{SurvivorView, generation_to_
 use crate::membership::silence::{SilenceEvidence, SilenceSubject};
 use crate::observation::{Dns, Observation, Probe, Store};
 use crate::observed::Observed;
+use crate::obstacle::Obstacle;
 use crate::records::{NodeReport, NodeState};
 use crate::settings::Settings;
 
@@ -41,10 +42,10 @@ pub(crate) fn all_before_us_cannot(settings: &Settings, seen: &Observation) -> b
 pub(crate) fn silence_of_missing(
     settings: &Settings,
     seen: &Observation,
-) -> Result<SilenceEvidence, String> {
+) -> Result<SilenceEvidence, Obstacle> {
     let standing = SurvivorView::of(settings, seen)?;
     let Observed::Known(store) = &seen.store else {
-        return Err("the store cannot be read".to_owned());
+        return Err("the store cannot be read".into());
     };
     let survivors = standing.survivors(settings, seen);
     let alive: BTreeSet<&TaskId> = survivors

@@ -8,6 +8,7 @@ use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::membership::evidence::{self, our_store};
 use crate::observation::{Child, Observation, Probe};
 use crate::observed::Observed;
+use crate::obstacle::Obstacle;
 use crate::records::{ClaimMark, ClusterIdentity, DataLabel, NodeReport, NodeState, Stage};
 use crate::settings::Settings;
 
@@ -40,12 +41,12 @@ pub(crate) struct SurvivorView<'a> {
 type Rank = (bool, Option<u64>, bool, Reverse<PeerId>);
 
 impl<'a> SurvivorView<'a> {
-    pub(crate) fn of(settings: &Settings, seen: &'a Observation) -> Result<Self, String> {
+    pub(crate) fn of(settings: &Settings, seen: &'a Observation) -> Result<Self, Obstacle> {
         let member = |label: &&DataLabel| label.stage == Stage::Member;
         let (Some(label), Some(peer)) =
             (seen.disk.label.as_ref().filter(member), seen.disk.peer_id)
         else {
-            return Err("this task is no member".to_owned());
+            return Err("this task is no member".into());
         };
         if let Some(formed) = generation_to_rejoin(settings, seen, label) {
             return Self::outside(seen, label, peer, formed);
@@ -75,15 +76,15 @@ impl<'a> SurvivorView<'a> {
                 })
             }
             _ if seen.disk.has_moved(settings.address) => Self::moved(seen, label, peer),
-            _ => Err("our own Qdrant does not say whom it lists".to_owned()),
+            _ => Err("our own Qdrant does not say whom it lists".into()),
         }
     }
 
     /// Our Qdrant cannot start at its new address without a quorum, so the disk speaks for it.
-    fn moved(seen: &Observation, label: &'a DataLabel, peer: PeerId) -> Result<Self, String> {
+    fn moved(seen: &Observation, label: &'a DataLabel, peer: PeerId) -> Result<Self, Obstacle> {
         let disk = &seen.disk;
         if let Some(damage) = &disk.raft_damage {
-            return Err(damage.clone());
+            return Err(damage.clone().into());
         }
         Ok(Self {
             generation: &label.generation,
@@ -131,9 +132,9 @@ impl<'a> SurvivorView<'a> {
         label: &DataLabel,
         peer: PeerId,
         formed: &'a ClusterIdentity,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Obstacle> {
         if matches!(seen.child, Child::Running(_)) {
-            return Err("our own Qdrant still runs in the generation before".to_owned());
+            return Err("our own Qdrant still runs in the generation before".into());
         }
         let mark = label.recovery_claim.as_ref();
         let commit = mark.map(|mark| mark.commit).or(seen.disk.commit);

@@ -3,6 +3,7 @@
 use core::fmt;
 use core::str::FromStr;
 
+use derive_more::Display;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::time::{Civil, Utc};
@@ -16,7 +17,8 @@ use crate::time::{Civil, Utc};
 pub struct BackupId(Utc);
 
 /// Why a text is not what it should be; the message says what it should be.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
+#[display("`{}` is not {wanted}", text.escape_debug())]
 pub struct Malformed {
     text: String,
     wanted: &'static str,
@@ -65,15 +67,12 @@ impl FromStr for BackupId {
 
 /// Where a collection's files are in a backup: `c000`, `c001`, … Names of collections may hold what
 /// names of folders may not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[display("c{_0:03}")]
 #[serde(transparent)]
 pub struct CollectionIndex(pub u32);
-
-impl fmt::Display for CollectionIndex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "c{:03}", self.0)
-    }
-}
 
 /// What the bytes of a file hash to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -119,12 +118,6 @@ impl Malformed {
             text: text.to_owned(),
             wanted,
         }
-    }
-}
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` is not {}", self.text.escape_debug(), self.wanted)
     }
 }
 

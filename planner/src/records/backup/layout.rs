@@ -22,7 +22,7 @@ pub const TOMBSTONE: &str = "tombstone.json";
 /// That the backup must not be deleted.
 pub const PIN: &str = "pin.json";
 /// The folder of the records of single files.
-pub const PARTS: &str = "parts";
+const PARTS: &str = "parts";
 /// The folder of the records of verifications.
 pub const VERIFICATIONS: &str = "proofs";
 
@@ -42,7 +42,7 @@ pub fn part(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String
 }
 
 /// The record of a verification, in its backup.
-pub fn verification(level: VerificationLevel, at: Utc) -> String {
+pub(crate) fn verification(level: VerificationLevel, at: Utc) -> String {
     format!("{VERIFICATIONS}/{level}-{}.json", BackupId::at(at))
 }
 
@@ -61,7 +61,7 @@ pub enum BackupEntry {
     Payload(CollectionIndex, ShardId, PeerId),
     /// See [`part`].
     Part(CollectionIndex, ShardId, PeerId),
-    /// See [`verification`].
+    /// See `verification`.
     Proof(VerificationLevel, Utc),
 }
 

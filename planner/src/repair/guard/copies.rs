@@ -2,9 +2,13 @@
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
-use crate::repair::cluster_view::{ClusterView, Collection, Copy, Peer, Shard, Transfer};
-use crate::repair::extra_copies::ExtraCopyCount;
+use crate::repair::cluster_view::{
+    ClusterView, Collection, Copy, ExtraCopyCount, Peer, Shard, Transfer,
+};
 use crate::repair::guard::Refusal;
+use crate::repair::guard::checks::{
+    known_shard, lives, lives_on, not_dead, readable, replacing, under_way,
+};
 use crate::repair::guard::drain::safe;
 use crate::repair::guard::peers::expected;
 use crate::repair::liveness::Liveness;
@@ -82,45 +86,6 @@ fn in_vain(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
 /// Dead, or out of the address book and not expected back.
 pub(crate) fn away(settings: &ControllerSettings, view: &ClusterView, peer: PeerId) -> bool {
     view.dead(peer) || (view.liveness(peer).is_none() && expected(settings, view, peer).is_zero())
-}
-
-/// Whether a copy is Active where it may be counted on: on a peer that answers, is not being
-/// stopped, and was not drained for ECS to end.
-pub(crate) fn lives(view: &ClusterView, shard: &Shard) -> bool {
-    let leaving = view.service.orders.leaving.as_ref();
-    let released = leaving
-        .filter(|there| there.released)
-        .map(|there| there.peer);
-    let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
-    active
-        .filter(|(peer, _)| Some(**peer) != released)
-        .filter_map(|(peer, _)| view.peers.get(peer))
-        .any(|there| there.liveness == Liveness::Alive && !there.details.ending)
-}
-
-/// Whether what the copy on `without` has is Active on a peer that answers and of which this holds.
-pub(crate) fn lives_on(
-    view: &ClusterView,
-    shard: &Shard,
-    without: PeerId,
-    holds: impl Fn(&Peer) -> bool,
-) -> bool {
-    let active = replacing(shard, without);
-    let mut holders = active.filter_map(|peer| view.peers.get(&peer));
-    holders.any(|there| there.liveness == Liveness::Alive && holds(there))
-}
-
-/// The other Active copies that can stand in for the one on `without`: none that lacks something, unless
-/// that one does as well.
-pub(crate) fn replacing(shard: &Shard, without: PeerId) -> impl Iterator<Item = PeerId> {
-    let lacks = |copy: &Copy| copy.lacks.is_some();
-    let itself = shard.copies.get(&without).is_some_and(lacks);
-    let others = shard
-        .copies
-        .iter()
-        .filter(move |(peer, _)| **peer != without);
-    let others = others.filter(move |(_, copy)| copy.is_active() && (itself || !lacks(copy)));
-    others.map(|(peer, _)| *peer)
 }
 
 /// May the copy on this peer be dropped? The peer must be dead and the shard live on one that stays
@@ -358,28 +323,6 @@ fn transferable<'a>(
     }
 }
 
-/// A collection that could be read and that nobody is resharding.
-pub(super) fn readable<'a>(
-    view: &'a ClusterView,
-    name: &CollectionName,
-) -> Result<&'a Collection, Refusal> {
-    match view.collection(name) {
-        Some(collection) if collection.resharding => Err(Refusal::Resharding(name.clone())),
-        Some(collection) => Ok(collection),
-        None => Err(match view.unknown() {
-            Some((None, why)) => Refusal::Unread(None, why.to_owned()),
-            _ => Refusal::Unread(Some(name.clone()), "it was not read".to_owned()),
-        }),
-    }
-}
-
-pub(super) fn known_shard<'a>(
-    collection: &'a Collection,
-    shard: &ShardRef,
-) -> Result<&'a Shard, Refusal> {
-    collection.shards.get(&shard.shard).ok_or(Refusal::NotThere)
-}
-
 fn nothing_under_way(view: &ClusterView) -> Result<(), Refusal> {
     let first = view.transfers().next();
     first.map_or(Ok(()), |(name, transfer)| Err(under_way(name, transfer)))
@@ -393,27 +336,6 @@ fn no_transfer(collection: &Collection, shard: &ShardRef, peer: PeerId) -> Resul
     transfer.map_or(Ok(()), |t| Err(under_way(&shard.collection, t)))
 }
 
-pub(crate) fn under_way(name: &CollectionName, transfer: &Transfer) -> Refusal {
-    Refusal::Transfer {
-        shard: ShardRef {
-            collection: name.clone(),
-            shard: transfer.shard,
-        },
-        from: transfer.from,
-        to: transfer.to,
-    }
-}
-
 fn stays(view: &ClusterView, peer: PeerId) -> bool {
     view.peers.get(&peer).is_some_and(|peer| peer.stays())
-}
-
-/// Why a peer that is not dead is not treated as such.
-pub(super) fn not_dead(view: &ClusterView, peer: PeerId) -> Refusal {
-    match view.liveness(peer) {
-        None => Refusal::NoSuchPeer(peer),
-        Some(Liveness::Hung { .. }) => Refusal::Hung(peer),
-        Some(Liveness::Unsure { why, .. }) => Refusal::Unsure(peer, why.clone()),
-        Some(Liveness::Alive | Liveness::Dead { .. }) => Refusal::Answers(peer),
-    }
 }

@@ -7,7 +7,7 @@ use crate::records::{DrainOrder, DrainReason, Protection};
 use crate::repair::action::Purpose;
 use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::guard::Refusal;
-use crate::repair::guard::copies::under_way;
+use crate::repair::guard::checks::under_way;
 use crate::repair::guard::orders::readable;
 use crate::repair::guard::peers::{holdings, holds_nothing};
 use crate::repair::liveness::Liveness;

@@ -2,6 +2,7 @@
 //!
 //! Each function says *may*, never *should*. What is unknown refuses.
 
+mod checks;
 mod copies;
 mod drain;
 mod orders;
@@ -12,7 +13,8 @@ mod rewrite;
 pub use refusal::Refusal;
 pub use rewrite::may_rewrite;
 
-pub(crate) use copies::{away, doomed, lives, replacing, under_way};
+pub(crate) use checks::{lives, replacing, under_way};
+pub(crate) use copies::{away, doomed};
 pub(crate) use drain::{baseless, blocks};
 pub(crate) use orders::{asks_for_quarantine, joins, may_quarantine, settled};
 pub(crate) use peers::{holdings, is_lost_for_good};
@@ -43,7 +45,7 @@ pub fn may_act(
 ///
 /// # Errors
 /// What closes the gate.
-pub fn changes_allowed(view: &ClusterView) -> Result<(), Refusal> {
+pub(crate) fn changes_allowed(view: &ClusterView) -> Result<(), Refusal> {
     if let Some(pause) = &view.paused {
         return Err(Refusal::Paused {
             owner: pause.owner.clone(),

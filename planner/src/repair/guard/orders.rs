@@ -8,7 +8,7 @@ use crate::ids::{PeerId, TaskId};
 use crate::records::{Grant, GrantKind, NodeState};
 use crate::repair::cluster_view::{ClusterView, Peer, WaitingTask};
 use crate::repair::guard::Refusal;
-use crate::repair::guard::copies::lives_on;
+use crate::repair::guard::checks::lives_on;
 use crate::repair::guard::peers::{holdings, undisturbed};
 use crate::repair::liveness::Liveness;
 

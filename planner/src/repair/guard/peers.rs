@@ -7,7 +7,7 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::Refusal;
-use crate::repair::guard::copies::{known_shard, lives, not_dead, readable, under_way};
+use crate::repair::guard::checks::{known_shard, lives, not_dead, readable, under_way};
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 

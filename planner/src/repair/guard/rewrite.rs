@@ -1,6 +1,6 @@
 //! The precondition for overwriting single points of an Active replica.
 
-use super::copies::{known_shard, readable, under_way};
+use super::checks::{known_shard, readable, under_way};
 use super::{Refusal, changes_allowed};
 use crate::ids::PeerId;
 use crate::names::ShardRef;

@@ -9,9 +9,10 @@
 //!
 //! No clean-shutdown record is written, because nobody knows that the others have really ended.
 
-use core::fmt;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
+
+use derive_more::Display;
 
 use crate::ids::{PeerId, TaskId};
 use crate::observation::{Child, Observation, Probe};
@@ -72,27 +73,20 @@ pub enum SharedBackupDecision {
 }
 
 /// What is missing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum SharedBackupWaits {
     /// Our own Qdrant does not answer.
+    #[display("our own Qdrant has not answered since")]
     Starts,
     /// Another peer leads, or nobody: whoever does makes the backup.
+    #[display("our own Qdrant does not lead")]
     NotOurs,
     /// Clients may still reach this one.
+    #[display("clients may still reach peer {_0}")]
     Open(PeerId),
     /// This one does not answer yet.
+    #[display("peer {_0} does not answer")]
     Silent(PeerId),
-}
-
-impl fmt::Display for SharedBackupWaits {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Starts => f.write_str("our own Qdrant has not answered since"),
-            Self::NotOurs => f.write_str("our own Qdrant does not lead"),
-            Self::Open(peer) => write!(f, "clients may still reach peer {peer}"),
-            Self::Silent(peer) => write!(f, "peer {peer} does not answer"),
-        }
-    }
 }
 
 impl SharedShutdown {

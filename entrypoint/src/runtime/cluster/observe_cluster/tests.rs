@@ -1,3 +1,5 @@
+use planner::records::ControllerOrders;
+
 use super::*;
 
 impl Default for Agreed {
@@ -13,7 +15,7 @@ impl Default for Agreed {
     }
 }
 
-pub fn surveyed(cluster: &str) -> Collection {
+pub(crate) fn surveyed(cluster: &str) -> Collection {
     surveyed_beside(cluster, &[])
 }
 
@@ -38,7 +40,7 @@ fn lost(collection: &str, shard: u32) -> ShardRef {
     }
 }
 
-pub fn view(collections: Observed<Collections>) -> ClusterView {
+pub(crate) fn view(collections: Observed<Collections>) -> ClusterView {
     ClusterView {
         us: PeerId(1),
         commits: Observed::Known(true),

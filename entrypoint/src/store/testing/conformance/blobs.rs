@@ -7,7 +7,7 @@ use std::thread;
 use super::{Case, Opener};
 use crate::store::testing::key;
 use crate::store::{
-    BlobStore, Created, Listed, MAX_VALUE, Prefix, StoreError, Stored, read_through, sha256,
+    Created, Listed, MAX_VALUE, Prefix, Store, StoreError, Stored, read_through, sha256,
 };
 
 pub(super) const CASES: &[(&str, Case)] = &[
@@ -39,7 +39,7 @@ fn bytes(length: usize) -> Vec<u8> {
     (0..length).map(next).collect()
 }
 
-fn write(store: &dyn BlobStore, name: &str, content: &[u8]) -> Result<Stored, StoreError> {
+fn write(store: &dyn Store, name: &str, content: &[u8]) -> Result<Stored, StoreError> {
     let mut writer = store.begin(&key(name))?;
     // Of an odd length, so that no boundary of the store falls on one of ours.
     for part in content.chunks(70_001) {
@@ -48,7 +48,7 @@ fn write(store: &dyn BlobStore, name: &str, content: &[u8]) -> Result<Stored, St
     writer.finish()
 }
 
-fn read(store: &dyn BlobStore, name: &str) -> Option<(Stored, Vec<u8>)> {
+fn read(store: &dyn Store, name: &str) -> Option<(Stored, Vec<u8>)> {
     let mut reader = store.blob(&key(name)).unwrap()?;
     let size = reader.size();
     let mut content = Vec::new();
@@ -61,7 +61,7 @@ fn read(store: &dyn BlobStore, name: &str) -> Option<(Stored, Vec<u8>)> {
     Some((stored, content))
 }
 
-fn list(store: &dyn BlobStore, prefix: &Prefix) -> Vec<(String, u64)> {
+fn list(store: &dyn Store, prefix: &Prefix) -> Vec<(String, u64)> {
     let mut found = Vec::new();
     let each = &mut |Listed { key, size }: Listed| {
         found.push((key.to_string(), size));
@@ -225,7 +225,7 @@ fn listed_with_sizes(open: &Opener) {
     assert_eq!(seen, 1);
 }
 
-fn folders(store: &dyn BlobStore, prefix: &str) -> Vec<String> {
+fn folders(store: &dyn Store, prefix: &str) -> Vec<String> {
     let prefix = match prefix {
         "" => Prefix::root(),
         prefix => Prefix::new(prefix).unwrap(),

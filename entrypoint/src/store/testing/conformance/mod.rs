@@ -1,4 +1,4 @@
-//! The conformance suite: what every [`Store`] and [`BlobStore`] must do, whatever it stands on. A
+//! The conformance suite: what every [`Store`] and [`Store`] must do, whatever it stands on. A
 //! new kind of store calls [`suite`] with a function that opens the same place again and again.
 
 mod blobs;
@@ -9,10 +9,10 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 
 use super::{Fault, FaultyStore, Gate, key};
-use crate::store::{BlobStore, Created, MAX_VALUE, Op, Prefix, Store, StoreError};
+use crate::store::{Created, MAX_VALUE, Op, Prefix, Store, StoreError};
 
 /// Opens another handle to one and the same place, which was empty at first.
-pub(crate) type Opener = dyn Fn() -> Arc<dyn BlobStore> + Send + Sync;
+pub(crate) type Opener = dyn Fn() -> Arc<dyn Store> + Send + Sync;
 
 type Case = fn(&Opener);
 

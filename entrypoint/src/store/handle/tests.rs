@@ -21,7 +21,7 @@ struct Bench {
 fn bench(deadline: Duration) -> Bench {
     let dir = TempDir::new().unwrap();
     let store = FaultyStore::new(Arc::new(DirectoryStore::new(dir.path())));
-    let handle = StoreHandle::start(Arc::clone(&store) as Arc<dyn Store>, deadline).unwrap();
+    let handle = StoreHandle::new(Arc::clone(&store) as Arc<dyn Store>, deadline);
     Bench {
         _dir: dir,
         store,
@@ -173,8 +173,11 @@ async fn a_hung_write_is_pending_until_it_is_decided() {
     store.inject(Op::Create, Fault::Hang(gate.clone()));
     let claim = key("claim.json");
     let claimed = pending(handle.create(&claim, b"one".to_vec()).await);
-    assert_eq!((claimed.op(), claimed.path()), (Op::Create, "claim.json"));
-    assert!(claimed.age() >= SHORT);
+    assert_eq!(
+        (claimed.call.op, claimed.path()),
+        (Op::Create, "claim.json")
+    );
+    assert!(claimed.call.asked.elapsed() >= SHORT);
     for _ in 0..100 {
         let error = handle
             .put(&key("lease.json"), b"1".to_vec())
@@ -190,7 +193,7 @@ async fn a_hung_write_is_pending_until_it_is_decided() {
         };
     }
     assert_eq!(settled(&handle, &claim).await, None);
-    let claimed = pending(claimed.poll());
+    let claimed = pending(claimed.wait(Duration::ZERO).await);
     let claimed = pending(claimed.wait(Duration::from_millis(1)).await);
     gate.open();
     assert_eq!(written(claimed.wait(LONG).await), Created::Ours);
@@ -275,7 +278,7 @@ async fn a_dropped_future_gives_up_the_answer_and_not_the_write() {
 }
 
 #[tokio::test]
-async fn a_panic_in_the_store_is_an_unclear_error_and_the_thread_lives() {
+async fn a_panic_in_the_store_is_an_unclear_error_and_later_calls_work() {
     let Bench {
         _dir,
         store,
@@ -291,4 +294,41 @@ async fn a_panic_in_the_store_is_an_unclear_error_and_the_thread_lives() {
     handle.read(&key("a")).await.unwrap_err();
     written(handle.put(&key("a"), b"2".to_vec()).await);
     assert_eq!(settled(&handle, &key("a")).await, Some(b"2".to_vec()));
+}
+
+/// Runs itself again as a child, which leaves both threads hung.
+#[tokio::test]
+async fn the_end_of_the_process_does_not_wait_for_hung_threads() {
+    const NAME: &str =
+        "store::handle::tests::the_end_of_the_process_does_not_wait_for_hung_threads";
+    const CHILD: &str = "STORE_TEST_CHILD";
+    if std::env::var_os(CHILD).is_some() {
+        let Bench {
+            _dir,
+            store,
+            handle,
+        } = bench(SHORT);
+        store.inject(Op::Read, Fault::Hang(Gate::default()));
+        store.inject(Op::Put, Fault::Hang(Gate::default()));
+        let error = handle.read(&key("a")).await.unwrap_err();
+        assert!(
+            matches!(error, StoreError::NoAnswer { op: Op::Read, .. }),
+            "{error:?}"
+        );
+        let pending = handle.put(&key("a"), vec![]).await.unwrap();
+        assert_eq!(handle.stuck().len(), 2, "{pending:?}");
+        return;
+    }
+    let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
+    let child = child
+        .args(["--exact", NAME])
+        .env(CHILD, "1")
+        .kill_on_drop(true);
+    let ended = timeout(LONG, child.output()).await;
+    let output = ended.expect("it ends while two threads hang").unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && said.contains("1 passed"),
+        "{said}"
+    );
 }

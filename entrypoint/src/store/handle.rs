@@ -1,9 +1,4 @@
-//! The store for async code. Owns two threads, one that reads and one that writes, and the
-//! deadline of every call; knows nothing of files or records.
-//!
-//! An EFS mount is hard: when it cannot be reached, a system call on it sleeps for ever and its
-//! thread cannot be ended. So at most these two are stuck, and everything else is answered without
-//! touching the store (see [`super::lane`]).
+//! The store's records for async code: one read and one write at a time, each with a deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,30 +6,31 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::lane::{Call, Lane, Stuck};
+use super::blocking::{Call, Pool};
 use super::{Created, Key, Op, Prefix, Store, StoreError};
 
 /// A cheap-to-clone, async view of a [`Store`] in which every call ends within the deadline.
 ///
-/// Reading calls share one thread and writing calls another; each kind is done one at a time, in
-/// the order asked. A future that is dropped early gives up the answer, not the call: a write that
-/// had begun goes on. The threads end when the last clone is dropped.
+/// Reads are done one at a time, in the order asked, and so are
+/// writes. A future that is dropped early gives up the answer, not the call: a write that
+/// had begun goes on.
 #[derive(Clone)]
-pub struct StoreHandle {
+pub(crate) struct StoreHandle {
     shared: Arc<Shared>,
 }
 
 struct Shared {
     place: String,
     deadline: Duration,
-    reader: Lane<dyn Store>,
-    writer: Lane<dyn Store>,
+    store: Arc<dyn Store>,
+    reader: Pool,
+    writer: Pool,
 }
 
 /// How a write stands after its deadline or before.
 #[derive(Debug)]
 #[must_use]
-pub enum Write<T> {
+pub(crate) enum Write<T> {
     /// It ended, with this.
     Written(T),
     /// It did not answer yet and may still take effect, at any time. Until it is decided every
@@ -44,46 +40,45 @@ pub enum Write<T> {
 
 /// A write without an answer. Dropping it forgets the answer but does not stop the write.
 #[derive(Debug)]
-pub struct PendingWrite<T> {
+pub(crate) struct PendingWrite<T> {
     call: Call,
     answer: oneshot::Receiver<Result<T, StoreError>>,
 }
 
 impl StoreHandle {
-    /// Starts the threads for `store`; every call will be answered within about `deadline`.
-    ///
-    /// # Errors
-    /// [`StoreError::Thread`].
-    pub fn start(store: Arc<dyn Store>, deadline: Duration) -> Result<Self, StoreError> {
+    /// Every call will be answered within about `deadline`.
+    #[must_use]
+    pub(crate) fn new(store: Arc<dyn Store>, deadline: Duration) -> Self {
         let shared = Shared {
             place: store.describe(),
             deadline,
-            reader: Lane::start("store-read", Arc::clone(&store))?,
-            writer: Lane::start("store-write", store)?,
+            store,
+            reader: Pool::new("store-read", 1),
+            writer: Pool::new("store-write", 1),
         };
-        Ok(Self {
+        Self {
             shared: Arc::new(shared),
-        })
+        }
     }
 
     /// Where the store is ([`Store::describe`]).
     #[must_use]
-    pub fn describe(&self) -> &str {
+    pub(crate) fn describe(&self) -> &str {
         &self.shared.place
     }
 
     /// How long one call may take.
     #[must_use]
-    pub fn deadline(&self) -> Duration {
+    pub(crate) fn deadline(&self) -> Duration {
         self.shared.deadline
     }
 
     /// The calls that are past their deadline now: none, one or two.
-    #[must_use]
-    pub fn stuck(&self) -> Vec<Stuck> {
+    #[cfg(test)]
+    fn stuck(&self) -> Vec<super::Stuck> {
         [&self.shared.reader, &self.shared.writer]
             .into_iter()
-            .filter_map(Lane::stuck)
+            .flat_map(Pool::stuck)
             .collect()
     }
 
@@ -92,52 +87,40 @@ impl StoreHandle {
     /// # Errors
     /// Those of the store, [`StoreError::NoAnswer`] after the deadline, and [`StoreError::Busy`]
     /// when an earlier reading call hangs.
-    pub async fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
+    pub(crate) async fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         let call = self.call(Op::Read, key.as_str());
         let key = key.clone();
-        self.shared
-            .reader
-            .read(call, move |store| store.read(&key))
-            .await
+        self.ask(call, move |store| store.read(&key)).await
     }
 
     /// [`Store::list`].
     ///
     /// # Errors
     /// As [`StoreHandle::read`].
-    pub async fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
+    pub(crate) async fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
         let call = self.call(Op::List, &prefix.to_string());
         let prefix = prefix.clone();
-        self.shared
-            .reader
-            .read(call, move |store| store.list(&prefix))
-            .await
+        self.ask(call, move |store| store.list(&prefix)).await
     }
 
     /// [`Store::shows`].
     ///
     /// # Errors
     /// As [`StoreHandle::read`].
-    pub async fn shows(&self, key: &Key) -> Result<bool, StoreError> {
+    pub(crate) async fn shows(&self, key: &Key) -> Result<bool, StoreError> {
         let call = self.call(Op::List, key.as_str());
         let key = key.clone();
-        self.shared
-            .reader
-            .read(call, move |store| store.shows(&key))
-            .await
+        self.ask(call, move |store| store.shows(&key)).await
     }
 
     /// [`Store::folders`].
     ///
     /// # Errors
     /// As [`StoreHandle::read`].
-    pub async fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {
+    pub(crate) async fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {
         let call = self.call(Op::List, &prefix.to_string());
         let prefix = prefix.clone();
-        self.shared
-            .reader
-            .read(call, move |store| store.folders(&prefix))
-            .await
+        self.ask(call, move |store| store.folders(&prefix)).await
     }
 
     /// [`Store::create`].
@@ -145,7 +128,11 @@ impl StoreHandle {
     /// # Errors
     /// Those of the store ([`StoreError::is_unclear`] tells whether it may have taken effect), and
     /// [`StoreError::StillPending`], not begun, when an earlier write has no answer.
-    pub async fn create(&self, key: &Key, value: Vec<u8>) -> Result<Write<Created>, StoreError> {
+    pub(crate) async fn create(
+        &self,
+        key: &Key,
+        value: Vec<u8>,
+    ) -> Result<Write<Created>, StoreError> {
         let call = self.call(Op::Create, key.as_str());
         let key = key.clone();
         self.send(call, move |store| store.create(&key, &value))
@@ -156,7 +143,7 @@ impl StoreHandle {
     ///
     /// # Errors
     /// As [`StoreHandle::create`].
-    pub async fn put(&self, key: &Key, value: Vec<u8>) -> Result<Write<()>, StoreError> {
+    pub(crate) async fn put(&self, key: &Key, value: Vec<u8>) -> Result<Write<()>, StoreError> {
         let call = self.call(Op::Put, key.as_str());
         let key = key.clone();
         self.send(call, move |store| store.put(&key, &value)).await
@@ -166,7 +153,7 @@ impl StoreHandle {
     ///
     /// # Errors
     /// As [`StoreHandle::create`].
-    pub async fn remove(&self, key: &Key) -> Result<Write<bool>, StoreError> {
+    pub(crate) async fn remove(&self, key: &Key) -> Result<Write<bool>, StoreError> {
         let call = self.call(Op::Remove, key.as_str());
         let key = key.clone();
         self.send(call, move |store| store.remove(&key)).await
@@ -176,65 +163,59 @@ impl StoreHandle {
         Call::new(op, path, self.shared.deadline)
     }
 
+    async fn ask<T: Send + 'static>(
+        &self,
+        call: Call,
+        work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let store = Arc::clone(&self.shared.store);
+        self.shared.reader.read(call, move || work(&*store)).await
+    }
+
     async fn send<T: Send + 'static>(
         &self,
         call: Call,
-        work: impl FnOnce(&(dyn Store + 'static)) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<Write<T>, StoreError> {
-        match self.shared.writer.begin(&call, work).await {
-            Ok(answer) => {
-                let left = call.left();
+        let store = Arc::clone(&self.shared.store);
+        let begun = self
+            .shared
+            .writer
+            .start(&call, move |_| work(&*store))
+            .await;
+        match begun.map_err(|why| call.not_begun(why)) {
+            Ok(job) => {
+                let (left, answer) = (call.left(), job.answer);
                 PendingWrite { call, answer }.wait(left).await
             }
-            Err(Some(Stuck {
-                op: hung, since, ..
-            })) => Err(StoreError::StillPending {
-                op: call.op,
-                path: call.path,
+            Err(StoreError::Busy {
+                op,
+                path,
+                hung,
+                since,
+            }) => Err(StoreError::StillPending {
+                op,
+                path,
                 hung,
                 since,
             }),
-            Err(None) => Err(call.no_answer()),
+            Err(error) => Err(error),
         }
     }
 }
 
 impl<T> PendingWrite<T> {
-    /// What is being done.
-    #[must_use]
-    pub fn op(&self) -> Op {
-        self.call.op
-    }
-
     /// The key.
     #[must_use]
-    pub fn path(&self) -> &str {
+    pub(crate) fn path(&self) -> &str {
         &self.call.path
-    }
-
-    /// How long ago it was asked for.
-    #[must_use]
-    pub fn age(&self) -> Duration {
-        self.call.began.elapsed()
-    }
-
-    /// Whether it has ended, without waiting.
-    ///
-    /// # Errors
-    /// Those of the write itself.
-    pub fn poll(mut self) -> Result<Write<T>, StoreError> {
-        match self.answer.try_recv() {
-            Ok(result) => result.map(Write::Written),
-            Err(oneshot::error::TryRecvError::Empty) => Ok(Write::Pending(self)),
-            Err(oneshot::error::TryRecvError::Closed) => Err(self.call.crashed()),
-        }
     }
 
     /// Waits up to `limit` for its end.
     ///
     /// # Errors
     /// Those of the write itself.
-    pub async fn wait(mut self, limit: Duration) -> Result<Write<T>, StoreError> {
+    pub(crate) async fn wait(mut self, limit: Duration) -> Result<Write<T>, StoreError> {
         match timeout(limit, &mut self.answer).await {
             Ok(Ok(result)) => result.map(Write::Written),
             Ok(Err(_)) => Err(self.call.crashed()),

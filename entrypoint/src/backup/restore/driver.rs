@@ -1,0 +1,125 @@
+//! Takes one step of a restore, of either kind: after a total loss, or on request. They differ in their stored record
+//! and in the planner that reads it. Writing the record, deleting and restoring a collection, and counting a bad
+//! backup are the same.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use planner::ids::Token;
+use planner::names::CollectionName;
+use planner::records::backup::ids::BackupId;
+use planner::records::backup::{BackupManifest, CollectionEntry};
+use serde::Serialize;
+
+use super::collection::Making;
+use super::context::{Basis, Place, RestoreContext};
+use super::lapse::in_time;
+use super::outcome::{Done, Failed, named};
+use crate::events;
+use crate::qdrant::metadata::COMMIT_TIMEOUT;
+
+/// The progress of a restore in Qdrant's cluster metadata: the next leader goes on from it.
+pub(super) trait RestoreRecord: Serialize + Sized + Send + Sync {
+    /// Does what the planner says comes next.
+    fn next(restore: &Restore<'_, Self>) -> impl Future<Output = Done<()>> + Send;
+
+    /// Of each collection, whether it is restored.
+    fn restored(&self) -> Vec<bool>;
+
+    /// The token that its collections carry until it ends.
+    fn mark(&self) -> Option<&Token>;
+
+    /// The record after `backup` was found corrupt, and whether that backup is given up.
+    fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool);
+
+    /// Tells people which restore waits for this reason.
+    fn explain(&self, why: String) -> String;
+}
+
+/// A restore as its record was just read.
+pub(super) struct Restore<'a, R> {
+    pub(super) site: &'a RestoreContext,
+    pub(super) place: Place,
+    pub(super) basis: Basis,
+    pub(super) record: R,
+    /// For so long no step has succeeded.
+    pub(super) stalled: Duration,
+}
+
+impl<R: RestoreRecord> Restore<'_, R> {
+    /// An error says, for people, why nothing could be done.
+    pub(super) async fn step(&self) -> Result<()> {
+        self.site.show_progress(&self.record.restored());
+        match R::next(self).await {
+            Ok(()) => Ok(()),
+            Err(Failed::Set(backup, why)) => {
+                let after = self.record.after_bad_backup(backup, &why);
+                Ok(self.count_failure(after, backup, why).await?)
+            }
+            Err(failed) => bail!(self.record.explain(failed.words())),
+        }
+    }
+
+    pub(super) async fn write(&self, after: &R) -> Done<()> {
+        self.site.write(&self.basis, after).await
+    }
+
+    /// We still lead, and the record has not changed.
+    pub(super) async fn still(&self) -> Done<()> {
+        self.site.still(&self.basis).await
+    }
+
+    /// Has on record that bytes of a backup are wrong; the step has failed all the same.
+    pub(super) async fn count_failure(
+        &self,
+        (after, given_up): (R, bool),
+        backup: BackupId,
+        why: String,
+    ) -> Done<()> {
+        self.write(&after).await?;
+        tracing::warn!(
+            event = events::RESTORE_FAILED,
+            given_up,
+            "backup {backup}: {why}"
+        );
+        Err(Failed::Wait(why))
+    }
+
+    /// Deletes a collection that the planner has just allowed to be deleted. Gives whether it was there.
+    pub(super) async fn drop_collection(&self, name: &CollectionName) -> Done<bool> {
+        self.still().await?;
+        let client = self.site.client.with_timeout(COMMIT_TIMEOUT);
+        let deleted = client.delete_collection(&name.0).await;
+        deleted.map_err(|error| named(name, &error))
+    }
+
+    /// Restores `entry` as the collection `name`, which does not exist, and writes the record that `done` makes of
+    /// its uuid.
+    pub(super) async fn restore_collection(
+        &self,
+        manifest: &BackupManifest,
+        entry: &CollectionEntry,
+        name: &CollectionName,
+        done: impl FnOnce(String) -> R,
+    ) -> Done<()> {
+        let making = Making {
+            site: self.site,
+            place: &self.place,
+            basis: &self.basis,
+            manifest,
+            entry,
+            name,
+            mark: self.record.mark(),
+        };
+        let done = done(making.make().await?);
+        in_time(|| self.write(&done)).await?;
+        let bytes: u64 = entry.files.iter().map(|file| file.bytes).sum();
+        tracing::info!(
+            event = events::RESTORE_COLLECTION,
+            bytes,
+            "{name} of backup {}",
+            manifest.backup
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,25 @@
+//! Which replicas of a shard are marked as lacking writes.
+
+use planner::names::ShardRef;
+use planner::repair::cluster_view::ClusterView;
+use planner::repair::missing_writes::IncompleteCopies;
+
+use crate::runtime::status::Board;
+
+/// The marks as of the controller's last iteration.
+pub(super) fn shown_marks(board: &Board, shard: &ShardRef) -> Option<IncompleteCopies> {
+    Some(marks_of(
+        &board.status.controller.cluster.as_ref()?.view,
+        shard,
+    ))
+}
+
+pub(super) fn marks_of(view: &ClusterView, shard: &ShardRef) -> IncompleteCopies {
+    let replicas = view
+        .shard(shard)
+        .into_iter()
+        .flat_map(|shard| &shard.copies);
+    replicas
+        .filter_map(|(peer, replica)| Some((*peer, replica.lacks?)))
+        .collect()
+}
