@@ -295,6 +295,8 @@ fn causes<'a>(
 struct Dialer {
     secure: HttpsConnector<HttpConnector>,
     plain: Plain,
+    /// For the name lookup, TCP and the TLS handshake together.
+    limit: Duration,
 }
 
 /// What happens when a server answers TLS in plain text.
@@ -318,7 +320,7 @@ impl Service<Uri> for Dialer {
     fn call(&mut self, to: Uri) -> Self::Future {
         let connecting = self.secure.call(to.clone());
         let (plain, mut again) = (self.plain, self.secure.clone());
-        Box::pin(async move {
+        let connected = async move {
             match (connecting.await, plain) {
                 (Err(error), Plain::Explain) if speaks_no_tls(&*error) => Err(NoTls.into()),
                 (Err(error), Plain::Retry) if speaks_no_tls(&*error) => {
@@ -326,6 +328,12 @@ impl Service<Uri> for Dialer {
                 }
                 (connected, _) => connected,
             }
+        };
+        let connected = tokio::time::timeout(self.limit, connected);
+        Box::pin(async {
+            connected
+                .await
+                .unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
         })
     }
 }
@@ -345,4 +353,29 @@ fn without_tls(to: &Uri) -> Result<Uri, http::Error> {
     let at = format!("{}:{port}", to.host().unwrap_or_default());
     let plain = Uri::builder().scheme("http").authority(at);
     plain.path_and_query("/").build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Callers repeat any request that was never sent, so this must not look like a late answer.
+    #[tokio::test]
+    async fn a_stalled_tls_handshake_is_a_failure_to_connect() {
+        let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let like = Connections {
+            connect: Duration::from_millis(50),
+            ..Connections::single()
+        };
+        let request = Request::get(format!("https://{}/", mute.local_addr().unwrap()));
+        let wire = Wire::public(like).unwrap();
+        let error = wire
+            .send(request.body(Bytes::new()).unwrap(), SILENCE)
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(error, Broken::Connect(_)) && error.is_timeout(),
+            "{error:?}"
+        );
+    }
 }

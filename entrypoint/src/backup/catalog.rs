@@ -113,10 +113,16 @@ impl BackupCatalog {
         for backup in backups {
             self.reload_one(reader, backup).await;
         }
-        let now = Instant::now();
-        self.unread_since = self.unread().map(|_| self.unread_since.unwrap_or(now));
-        self.loaded = Some(now);
+        self.unread_since = self
+            .unread()
+            .map(|_| self.unread_since.unwrap_or_else(Instant::now));
+        self.mark_fresh();
         Ok(())
+    }
+
+    /// Lets it count from now, for a caller whose own work after the reload took long.
+    pub(crate) fn mark_fresh(&mut self) {
+        self.loaded = Some(Instant::now());
     }
 
     /// Reads those of `backups`, which are all that there are, that are new or may still get a manifest. A manifest

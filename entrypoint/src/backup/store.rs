@@ -105,7 +105,7 @@ impl BackupStore {
             files: patience.max(store.patience()),
             restic: Arc::new(BackupRepository::new(Arc::clone(&store), password)),
             store,
-            records: Pool::new("backup-records", 1),
+            records: Pool::resident("backup-records"),
             written: Pool::new("backup-write", 1),
             read: Pool::new("backup-read", READ),
             snapshots: Pool::new("snapshots", 1),

@@ -4,7 +4,8 @@
 //! caller gives up the answer, never the thread, and a [`Pool`] bounds how many threads can hang. They are detached:
 //! the process exits without waiting for them, which tokio's blocking pool does not promise.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -162,22 +163,36 @@ pub(crate) struct Job<T> {
     pub(crate) answer: oneshot::Receiver<T>,
 }
 
-/// Runs a bounded number of jobs at a time, in the order asked. Each has a new thread, so it may lower its priority.
+type Run = Box<dyn FnOnce() + Send>;
+
+/// Runs a bounded number of jobs at a time, in the order asked.
 #[derive(Debug)]
 pub(crate) struct Pool {
     name: &'static str,
     size: usize,
     free: Arc<Semaphore>,
     running: Arc<Mutex<Vec<Arc<Progress>>>>,
+    /// The queue of the thread that stays, once it has started. `None`: each job has a new thread.
+    resident: Option<Mutex<Option<mpsc::Sender<Run>>>>,
 }
 
 impl Pool {
+    /// Each job has a new thread, so it may lower its priority.
     pub(crate) fn new(name: &'static str, size: usize) -> Self {
         Self {
             name,
             size,
             free: Arc::new(Semaphore::new(size)),
             running: Arc::default(),
+            resident: None,
+        }
+    }
+
+    /// One job at a time on one thread that stays, so that records are written even when no thread can be started.
+    pub(crate) fn resident(name: &'static str) -> Self {
+        Self {
+            resident: Some(Mutex::default()),
+            ..Self::new(name, 1)
         }
     }
 
@@ -270,7 +285,28 @@ impl Pool {
         })
     }
 
-    fn spawn(&self, run: Box<dyn FnOnce() + Send>) -> Result<(), NotBegun> {
+    fn spawn(&self, run: Run) -> Result<(), NotBegun> {
+        let Some(resident) = &self.resident else {
+            return self.new_thread(run);
+        };
+        let mut resident = lock(resident);
+        if resident.is_none() {
+            let (jobs, queue) = mpsc::channel::<Run>();
+            // A panic closes its job's answer, which the caller reports.
+            let run_all = move || {
+                queue
+                    .iter()
+                    .for_each(|run| drop(catch_unwind(AssertUnwindSafe(run))))
+            };
+            self.new_thread(Box::new(run_all))?;
+            *resident = Some(jobs);
+        }
+        // The thread lives as long as this sender. If it did not, the job's closed answer would say so.
+        let _ = resident.as_ref().map(|jobs| jobs.send(run));
+        Ok(())
+    }
+
+    fn new_thread(&self, run: Run) -> Result<(), NotBegun> {
         let thread = std::thread::Builder::new().name(self.name.to_owned());
         let started = thread.stack_size(STACK).spawn(run);
         started.map(drop).map_err(NotBegun::Thread)

@@ -53,8 +53,8 @@ impl StoreHandle {
             place: store.describe(),
             deadline,
             store,
-            reader: Pool::new("store-read", 1),
-            writer: Pool::new("store-write", 1),
+            reader: Pool::resident("store-read"),
+            writer: Pool::resident("store-write"),
         };
         Self {
             shared: Arc::new(shared),

@@ -362,6 +362,7 @@ impl BackupScheduler {
         }
         watch.left_out =
             left_out::alarm(&self.backup_store, there.seen(), watch.left_out.take()).await;
+        there.mark_fresh();
         Ok(())
     }
 

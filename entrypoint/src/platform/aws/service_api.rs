@@ -166,7 +166,12 @@ impl Api {
             None => endpoint("ecs", region),
         };
         // It uses no proxy, which must not see the credentials that this machine serves.
-        let wire = Wire::public(Connections::single()).map_err(|_| "TLS cannot be set up")?;
+        // The time to connect is divided among the endpoint's addresses, one of which may be in a failed zone.
+        let like = Connections {
+            connect: LIMIT,
+            ..Connections::single()
+        };
+        let wire = Wire::public(like).map_err(|_| "TLS cannot be set up")?;
         Ok(Self {
             wire,
             source: source(config).ok_or("no credentials of a task role are in the environment")?,

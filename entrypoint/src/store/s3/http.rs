@@ -30,8 +30,8 @@ const CONNECTIONS: Connections = Connections {
 };
 /// How long an answer, or the next piece of one, may take.
 const SILENCE: Duration = Duration::from_secs(30);
-/// An upload gets a second more for so many bytes.
-const BYTES_PER_SECOND: u64 = 128 * 1024;
+/// An upload gets a second more for so many bytes: the largest part then ends within the patience for files.
+const BYTES_PER_SECOND: u64 = 512 * 1024;
 
 /// The thread that drives the connections of one store, so that large transfers never delay the main runtime. It
 /// ends with the last clone.
@@ -159,9 +159,9 @@ fn named(error: Broken) -> HttpError {
         // A certificate that is refused will be refused again.
         Broken::Connect(_) if error.is_io(ErrorKind::InvalidData) => HttpErrorKind::Unknown,
         Broken::Connect(_) => HttpErrorKind::Connect,
-        _ if error.is_timeout() => HttpErrorKind::Timeout,
+        Broken::Late => HttpErrorKind::Timeout,
         Broken::Exchange(_) | Broken::Body(_) => HttpErrorKind::Interrupted,
-        Broken::Late | Broken::Request(_) => HttpErrorKind::Unknown,
+        Broken::Request(_) => HttpErrorKind::Unknown,
     };
     HttpError::new(kind, error)
 }

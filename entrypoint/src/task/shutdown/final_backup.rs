@@ -171,10 +171,7 @@ impl Task {
                 repository: true,
             };
             let party = Party::from([(peer, ourselves)]);
-            let last = FinalBackup {
-                way,
-                ..self.final_backup(&client, peer, party, label, interval, left)
-            };
+            let last = self.final_backup(way, &client, (peer, party), label, interval, left);
             let manifest = last.make(&mut BTreeSet::new()).await?;
             Ok((manifest, alone(&client).await))
         };
@@ -184,12 +181,12 @@ impl Task {
         }
     }
 
-    /// A final backup that the nodes of `party` make together.
+    /// The final backup that our `peer` makes of the nodes in `party`.
     pub(super) fn final_backup(
         &self,
+        way: FinalBackupWay,
         client: &Client,
-        peer: PeerId,
-        party: Party,
+        (peer, party): (PeerId, Party),
         label: &DataLabel,
         interval: Interval,
         left: Duration,
@@ -201,7 +198,7 @@ impl Task {
             peer,
             party,
             board: self.board.clone(),
-            way: FinalBackupWay::Together,
+            way,
             label: label.clone(),
             repository: self.config.uses_repository(),
             storage: self.config.qdrant.storage_path.clone(),

@@ -193,9 +193,9 @@ impl Task {
                     let left = self.stop_budget.hand_over_left(began.elapsed());
                     let last = ours.map(|(peer, _)| {
                         self.final_backup(
+                            FinalBackupWay::Together,
                             &client,
-                            *peer,
-                            party.peers.clone(),
+                            (*peer, party.peers.clone()),
                             label,
                             interval,
                             left,
