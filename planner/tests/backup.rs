@@ -16,6 +16,8 @@ mod choosing;
 mod comparing;
 #[path = "backup/deciding.rs"]
 mod deciding;
+#[path = "backup/falling_back.rs"]
+mod falling_back;
 #[path = "backup/folders.rs"]
 mod folders;
 #[path = "backup/jobs.rs"]

@@ -547,6 +547,7 @@ fn us() -> ClosedNode {
         uri: "http://us".to_owned(),
         since: Duration::from_millis(650),
         repository: false,
+        write_fence: false,
     }
 }
 

@@ -152,7 +152,11 @@ impl Wire {
             true => secure.enable_http2().wrap_connector(tcp),
             false => secure.enable_http1().wrap_connector(tcp),
         };
-        let dialer = Dialer { secure, plain };
+        let dialer = Dialer {
+            secure,
+            plain,
+            limit: like.connect,
+        };
         let client = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(like.idle)

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use futures::{StreamExt as _, stream};
 use planner::backup::catalog::{BackupState, KnownBackup};
-use planner::backup::folder::{RecordRead, known_backup};
+use planner::backup::folder::{BackupFolder, RecordRead, known_backup};
 use planner::backup::request;
 use planner::backup::schedule::ScheduledBackups;
 use planner::backup::verify::plan::VerifiableBackup;
@@ -15,6 +16,10 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupOrigin, BackupPlan};
 
 use super::BackupStore;
+use super::store::UNORDERED;
+
+/// More backups than retention keeps: a replica of the store has kept deleted ones, and they are read in parallel.
+const MANY: usize = 512;
 
 /// A catalog with an unreadable backup is stale after this long. Nothing else would reload it, for no backup is begun
 /// before.
@@ -110,9 +115,7 @@ impl BackupCatalog {
     pub(crate) async fn reload(&mut self, reader: Reader<'_>) -> Result<()> {
         let backups = reader.backup_store.backups().await?;
         self.retain(&backups);
-        for backup in backups {
-            self.reload_one(reader, backup).await;
-        }
+        self.load(reader, backups.into_iter().collect()).await;
         self.unread_since = self
             .unread()
             .map(|_| self.unread_since.unwrap_or_else(Instant::now));
@@ -129,26 +132,47 @@ impl BackupCatalog {
     /// never changes.
     pub(crate) async fn read_new(&mut self, reader: Reader<'_>, backups: BTreeSet<BackupId>) {
         self.retain(&backups);
-        for backup in backups {
-            let settled = self.find(backup).ok().and_then(|at| self.seen.get(at));
-            let settled = settled.is_some_and(|seen| {
+        let is_new = |backup: &BackupId| {
+            let settled = self.find(*backup).ok().and_then(|at| self.seen.get(at));
+            !settled.is_some_and(|seen| {
                 seen.tombstoned
                     || matches!(seen.state, BackupState::Made(_) | BackupState::Foreign(_))
-            });
-            if !settled {
-                self.reload_one(reader, backup).await;
-            }
+            })
+        };
+        let new = backups.into_iter().filter(is_new).collect();
+        self.load(reader, new).await;
+    }
+
+    async fn load(&mut self, reader: Reader<'_>, backups: Vec<BackupId>) {
+        let (store, at_once) = match backups.len() > MANY {
+            true => (reader.backup_store.unordered(), UNORDERED),
+            false => (reader.backup_store.clone(), 1),
+        };
+        let mut folders = stream::iter(backups)
+            .map(|backup| store.folder(backup))
+            .buffered(at_once);
+        while let Some(folder) = folders.next().await {
+            self.insert(reader, folder);
         }
     }
 
     pub(crate) async fn reload_one(&mut self, reader: Reader<'_>, backup: BackupId) {
-        let folder = reader.backup_store.folder(backup).await;
+        self.insert(reader, reader.backup_store.folder(backup).await);
+    }
+
+    fn insert(&mut self, reader: Reader<'_>, folder: BackupFolder) {
+        let backup = folder.id;
         let mut seen = known_backup(&folder, reader.ours, reader.running);
         let kind = kind(&seen);
         let before = self.state_of(backup).filter(|(was, _)| *was == kind);
         let since = before.map_or_else(Instant::now, |(_, since)| since);
         if let BackupState::Unfinished { age, .. } = &mut seen.state {
             *age = since.elapsed();
+        }
+        // Only that it is ours and on its way out counts, and there may be tens of thousands.
+        if let (true, BackupState::Made(contents)) = (seen.tombstoned, &mut seen.state) {
+            contents.collections.clear();
+            contents.deleted.clear();
         }
         let plan = match folder.plan {
             RecordRead::Good(plan) => Some(plan),

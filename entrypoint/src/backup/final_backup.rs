@@ -18,7 +18,7 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, BackupPlan};
 use planner::records::{DataLabel, NodeDetails};
 use planner::repair::cluster_view::{ClusterView, ServiceView};
-use planner::shutdown::final_backup::of_several::ClosedNode;
+use planner::shutdown::final_backup::of_several::{ClosedNode, closed_for};
 use planner::shutdown::final_backup::{self, FinalBackupWay, NoFinalBackup};
 use planner::shutdown::hand_over::is_only_on;
 use qdrant_api::Client;
@@ -97,8 +97,7 @@ impl FinalBackup {
             now: started,
             ..self.observe().await?
         };
-        let closed = self.party.iter().map(|(peer, shut)| (*peer, shut.since));
-        let trigger = Trigger::Shutdown(closed.collect());
+        let trigger = Trigger::Shutdown(closed_for(&self.party));
         let plan = run.plan(backup, &trigger, &there, failed, seen).await?;
         run.prepare(&plan, self.left / 4).await?;
         let begun = run

@@ -1,4 +1,4 @@
-//! Tells of the collections that the restore after a total loss has left out, for as long as its pin stands.
+//! Tells of the collections that the restore after a total loss has left out or taken from an older backup, for as long as its pin stands.
 //! A client may create one anew, and then no later backup shows that anything is missing.
 
 use planner::backup::catalog::KnownBackup;
@@ -19,7 +19,7 @@ pub(super) async fn alarm(
         match backup_store.pin(id).await {
             RecordRead::Good(pin) if pin.by == PINNED_BY => {
                 return Some(format!(
-                    "the restore has left out a part of backup {id}: {}. Restore it or give it up, then `entrypoint backup unpin {id}`",
+                    "the restore did not bring back all of backup {id}: {}. Restore what you need by hand or accept the loss, then run `entrypoint backup unpin {id}`",
                     pin.why
                 ));
             }

@@ -260,7 +260,10 @@ fn place(entry: BackupEntry) -> u8 {
 fn may_go(judged: &KnownBackup, now: &KnownBackup) -> Result<()> {
     let same = match (&judged.state, &now.state) {
         (BackupState::Unfinished { .. }, BackupState::Unfinished { under_way, .. }) => !under_way,
-        (BackupState::Made(before), BackupState::Made(after)) => before == after,
+        // The catalog does not keep what a backup with a tombstone holds: it is no backup any more.
+        (BackupState::Made(before), BackupState::Made(after)) => {
+            judged.tombstoned || before == after
+        }
         (_, BackupState::Foreign(why) | BackupState::Unread(why)) => bail!("{why}"),
         _ => false,
     };

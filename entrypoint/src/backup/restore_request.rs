@@ -18,7 +18,7 @@ use planner::backup::restore::everything;
 use planner::backup::restore::job;
 pub use planner::backup::restore::request::RestoreRequest as Ask;
 use planner::backup::restore::request::{
-    ExistingCollections, Refusal, job_collections, named_backup, newest_backup, opens,
+    ExistingCollections, Refusal, job_collections, meant, named_backup, newest_backup, opens,
 };
 use planner::ids::{StoreId, Token};
 use planner::names::CollectionName;
@@ -199,8 +199,8 @@ impl Restoring {
                 job.backup, job.by, job.at
             ));
         }
-        let manifest = self.manifest(&ask, &here).await?;
         let there = self.existing().await?;
+        let manifest = self.manifest(&ask, &here, &there).await?;
         let job = RestoreJob {
             format: FORMAT,
             token: Token(uuid::Uuid::new_v4().simple().to_string()),
@@ -233,7 +233,14 @@ impl Restoring {
             uuids: identities
                 .map(|(name, it)| (CollectionName(name), it.uuid))
                 .collect(),
-            aliases: aliases.map(|it| CollectionName(it.alias_name)).collect(),
+            aliases: aliases
+                .map(|it| {
+                    (
+                        CollectionName(it.alias_name),
+                        CollectionName(it.collection_name),
+                    )
+                })
+                .collect(),
         })
     }
 
@@ -404,16 +411,53 @@ impl Restoring {
     }
 
     /// The manifest of the backup that is asked for, or of the newest that has what is wanted.
-    async fn manifest(&self, ask: &Ask, here: &Here) -> Result<BackupManifest, NotTaken> {
+    async fn manifest(
+        &self,
+        ask: &Ask,
+        here: &Here,
+        existing: &ExistingCollections,
+    ) -> Result<BackupManifest, NotTaken> {
         let mut there = self.backups(here).await?;
         if ask.newer_qdrant {
             there.take_newer();
         }
+        let ask = &Ask {
+            collection: self.name_in_backups(ask, &there, existing).await?,
+            ..ask.clone()
+        };
         let backup = match ask.backup {
             Some(backup) => named_backup(there.seen(), backup, ask)?,
             None => newest_backup(there.seen(), ask)?,
         };
         self.read(backup).await
+    }
+
+    /// What the wanted collection is called in the backup that is named, or in the newest one that knows its name. The
+    /// name of a restored collection is an alias, so later backups list it under another one.
+    async fn name_in_backups(
+        &self,
+        ask: &Ask,
+        backups: &BackupCatalog,
+        existing: &ExistingCollections,
+    ) -> Result<Option<CollectionName>, NotTaken> {
+        let Some(name) = &ask.collection else {
+            return Ok(None);
+        };
+        let made = backups
+            .seen()
+            .iter()
+            .rev()
+            .filter(|seen| seen.contents().is_some());
+        let made: Vec<_> = made
+            .map(|seen| seen.id)
+            .filter(|id| ask.backup.is_none_or(|named| named == *id))
+            .collect();
+        for backup in made {
+            if let Some(entry) = meant(name, &self.read(backup).await?, existing) {
+                return Ok(Some(entry.name.clone()));
+            }
+        }
+        Ok(Some(name.clone()))
     }
 
     /// All backups, as the store has them now.

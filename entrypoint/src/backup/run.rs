@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use planner::backup::create::manifest::{ClusterAtEnd, NoManifest, create_manifest};
-use planner::backup::create::plan::{BackupOrder, CollectionDescriptions, NoPlan, plan_backup};
+use planner::backup::create::plan::{
+    BackupOrder, CollectionDescriptions, NoPlan, PreviousSources, plan_backup, sources_of,
+};
 use planner::backup::folder::RecordRead;
 use planner::backup::request::BackupRequest;
 use planner::backup::restore::deleted_collections::deleted;
@@ -261,7 +263,43 @@ impl BackupRun<'_> {
             unfinished,
             failed_before: BTreeSet::new(),
             shut: BTreeMap::new(),
+            previous: self.previous_sources(catalog, &present).await,
         }
+    }
+
+    /// Where the shards of these collections were read from last time. What cannot be read costs time, and no more.
+    async fn previous_sources(
+        &self,
+        catalog: &BackupCatalog,
+        names: &BTreeSet<CollectionName>,
+    ) -> PreviousSources {
+        let mut wanted = names.clone();
+        let mut sources = PreviousSources::new();
+        for seen in catalog.seen().iter().rev() {
+            // Peers of an earlier generation are gone.
+            let ours = seen
+                .contents()
+                .filter(|it| it.generation == self.source.generation);
+            if !ours.is_some_and(|it| it.collections.keys().any(|name| wanted.contains(name))) {
+                continue;
+            }
+            let RecordRead::Good(manifest) = self.backup_store.manifest(seen.id).await else {
+                tracing::debug!("The sources of backup {} are not known", seen.id);
+                break;
+            };
+            for entry in &manifest.collections {
+                if wanted.contains(&entry.name) {
+                    // A newer backup has said more about the shards that it has.
+                    for (shard, source) in sources_of(entry) {
+                        sources.entry(shard).or_insert(source);
+                    }
+                }
+                if entry.complete {
+                    wanted.remove(&entry.name);
+                }
+            }
+        }
+        sources
     }
 
     /// A key that `replicate_points` fills is left out of a backup. One that an earlier backup has holds points of

@@ -33,6 +33,9 @@ use crate::store::{Created, Key, Op, Prefix, Store, StoreError, Stuck, remove_le
 /// Most files in one backup that [`BackupStore::entries`] takes into memory.
 const MAX_INSIDE: usize = 64 * 1024;
 
+/// Most records that are read at a time where their order does not matter.
+pub(super) const UNORDERED: usize = 16;
+
 /// Most files that are read at a time. Each has a thread and about 1 MiB of memory, and a node that
 /// recovers more shards at once than these gets none of them sooner.
 const READ: usize = 4;
@@ -55,6 +58,8 @@ pub struct BackupStore {
     shared: Arc<Shared>,
     /// Of the threads that write files.
     niceness: i32,
+    /// Reads are done several at a time, and may overtake writes.
+    unordered: bool,
 }
 
 struct Shared {
@@ -64,6 +69,7 @@ struct Shared {
     files: Duration,
     store: Arc<dyn Store>,
     records: Pool,
+    many_records: Pool,
     written: Pool,
     read: Pool,
     restic: Arc<BackupRepository>,
@@ -106,6 +112,7 @@ impl BackupStore {
             restic: Arc::new(BackupRepository::new(Arc::clone(&store), password)),
             store,
             records: Pool::resident("backup-records"),
+            many_records: Pool::new("backup-catalog", UNORDERED),
             written: Pool::new("backup-write", 1),
             read: Pool::new("backup-read", READ),
             snapshots: Pool::new("snapshots", 1),
@@ -115,6 +122,7 @@ impl BackupStore {
         Self {
             shared: Arc::new(shared),
             niceness: priority::LATER,
+            unordered: false,
         }
     }
 
@@ -123,8 +131,16 @@ impl BackupStore {
     #[must_use]
     pub fn at_once(&self) -> Self {
         Self {
-            shared: Arc::clone(&self.shared),
             niceness: priority::ORDINARY,
+            ..self.clone()
+        }
+    }
+
+    /// The same for reading thousands of records, [`UNORDERED`] at a time.
+    pub(super) fn unordered(&self) -> Self {
+        Self {
+            unordered: true,
+            ..self.clone()
         }
     }
 
@@ -139,11 +155,12 @@ impl BackupStore {
     pub fn stuck(&self) -> Vec<Stuck> {
         let Shared {
             records,
+            many_records,
             written,
             read,
             ..
         } = self.shared.as_ref();
-        [records, written, read]
+        [records, many_records, written, read]
             .into_iter()
             .flat_map(Pool::stuck)
             .collect()
@@ -477,6 +494,9 @@ impl BackupStore {
         );
         let work = move || work(&*store);
         match op {
+            Op::Read | Op::List if self.unordered => {
+                self.shared.many_records.read(call, work).await
+            }
             Op::Open | Op::Read | Op::List => self.shared.records.read(call, work).await,
             Op::Create | Op::Put | Op::Remove | Op::Write | Op::Publish => {
                 self.shared.records.write(call, work).await

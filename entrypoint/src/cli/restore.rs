@@ -102,13 +102,13 @@ fn decided(wish: &RestoreDecision) -> String {
 fn job_lines(job: &RestoreJob) -> Vec<String> {
     let mut lines = vec![format!("from backup {}, by {}:", job.backup, job.by)];
     for (name, piece) in &job.pieces {
-        let from = &piece.from;
+        let (from, present) = (&piece.from, piece.subject());
         let then = match &piece.then {
             NameChange::Nothing => String::new(),
-            NameChange::Name => format!("; then the name {from} leads to it"),
-            NameChange::Switch => format!("; then the aliases of {from} lead to it"),
+            NameChange::Name => format!("; then the name {present} leads to it"),
+            NameChange::Switch => format!("; then the aliases of {present} lead to it"),
             NameChange::Replace { .. } => {
-                format!("; then the collection {from} is DELETED and its name leads to it")
+                format!("; then the collection {present} is DELETED and its name leads to it")
             }
         };
         lines.push(format!("  {from} is restored as {name}{then}"));

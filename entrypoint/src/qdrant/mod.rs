@@ -270,6 +270,11 @@ impl Qdrant {
         self.wants_mixed_tls && self.has_patch("mixed-tls")
     }
 
+    /// Whether it acknowledges a write only once every replica that Raft lists has it.
+    pub(crate) fn has_write_fence(&self) -> bool {
+        self.has_patch("write-fence")
+    }
+
     /// Whether it and the members that answer can call each other, whoever of them has TLS.
     pub(crate) fn may_differ_in_tls(&self) -> bool {
         self.mixes_tls() && self.unreachable.is_none()

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
-use super::{BadKey, MAX_LISTED};
+use super::BadKey;
 
 /// What was being done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -115,8 +115,8 @@ pub enum StoreError {
         /// How many it may have.
         limit: u64,
     },
-    /// More names than [`MAX_LISTED`] (or than the walk allows for foreign ones).
-    #[error("store: more than {MAX_LISTED} names below {path}; move away what is not ours")]
+    /// More names than [`super::MAX_LISTED`] (or than the walk allows for foreign ones).
+    #[error("store: too many names below {path}; move away what is not ours")]
     TooMany {
         /// The directory.
         path: String,

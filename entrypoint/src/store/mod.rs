@@ -40,6 +40,9 @@ pub const MAX_VALUE: usize = 64 * 1024;
 /// a record that is missing from a list reads as "does not exist".
 pub const MAX_LISTED: usize = 4096;
 
+/// Most folders one [`Store::folders`] may find: a replica of the store that keeps deleted backups gains 35,000 a year.
+pub(crate) const MAX_FOLDERS: usize = 256 * MAX_LISTED;
+
 /// How an exclusive [`Store::create`] ended. Both are final: the record exists and is durable or
 /// belongs to somebody else.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,7 +110,7 @@ pub trait Store: Send + Sync {
     /// does not exist has none.
     ///
     /// # Errors
-    /// [`StoreError::TooMany`] above [`MAX_LISTED`] of them; those of [`Store`].
+    /// [`StoreError::TooMany`] above a million of them; those of [`Store`].
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError>;
 
     /// Removes `key`. Gives `false` when it was not there. Only for the record of a task

@@ -88,6 +88,7 @@ impl Task {
                 size: Some(config.cluster_size),
                 repository: true,
                 mixes_tls: qdrant.mixes_tls(),
+                write_fence: qdrant.has_write_fence(),
                 ..NodeDetails::default()
             },
             child: qdrant.describe(),

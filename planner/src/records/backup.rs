@@ -284,6 +284,20 @@ pub struct BackupManifest {
     pub deleted: BTreeMap<CollectionName, BackupId>,
 }
 
+impl BackupManifest {
+    /// The collection that this name led to when the backup was made: its own name, or an alias.
+    pub fn named(&self, name: &str) -> Option<&CollectionEntry> {
+        let own = self.collections.iter().find(|entry| entry.name.0 == name);
+        let has_alias = |entry: &&CollectionEntry| {
+            entry
+                .description
+                .as_ref()
+                .is_some_and(|it| it.aliases.contains(name))
+        };
+        own.or_else(|| self.collections.iter().find(has_alias))
+    }
+}
+
 /// A collection in a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -53,6 +53,17 @@ pub struct JobCollection {
     pub at: JobCollectionState,
     /// What becomes of the collection that is called so now.
     pub then: NameChange,
+    /// The name that `then` is about, where that is not `from`: an alias has led elsewhere since the backup. Earlier
+    /// releases refuse a record with it, so it is dropped when the job ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub present: Option<CollectionName>,
+}
+
+impl JobCollection {
+    /// The name that [`JobCollection::then`] is about.
+    pub fn subject(&self) -> &CollectionName {
+        self.present.as_ref().unwrap_or(&self.from)
+    }
 }
 
 /// How far one collection is.

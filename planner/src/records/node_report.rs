@@ -64,6 +64,9 @@ pub struct NodeDetails {
     /// Its Qdrant can call peers with TLS and peers without.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub mixes_tls: bool,
+    /// Its Qdrant has the write fence (patch 0005). Tasks of earlier images do not say it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub write_fence: bool,
     /// When ECS created it, in milliseconds since 1970 by the clock of ECS, not of the task.
     #[serde(default)]
     pub created: Option<u64>,

@@ -41,6 +41,7 @@ fn states() -> [RestoreJobState; 5] {
 
 fn piece(from: &str, then: NameChange) -> JobCollection {
     JobCollection {
+        present: None,
         from: name(from),
         at: JobCollectionState::Waiting,
         then,
@@ -303,4 +304,18 @@ fn the_record_is_read_as_it_was_written_and_nothing_else_is_read() {
     let mut more = value;
     more["urgent"] = json!(true);
     assert!(serde_json::from_value::<RestoreJob>(more).is_err());
+}
+
+#[test]
+fn the_collection_behind_an_alias_is_replaced_and_the_ended_job_is_readable_by_earlier_releases() {
+    let (new, target) = (name("articles-2"), name("articles-1"));
+    let mut ready = in_state(&all_made(), RestoreJobState::Naming);
+    ready.pieces.get_mut(&new).unwrap().present = Some(target.clone());
+    assert_eq!(may_replace(&ready, &new, &target, "old", None), Ok(()));
+    assert_eq!(
+        may_replace(&ready, &new, &name("articles"), "old", None),
+        Err(JobMustKeep::NotAsked)
+    );
+    let ended = serde_json::to_string(&in_state(&ready, RestoreJobState::Finished)).unwrap();
+    assert!(!ended.contains("present"), "{ended}");
 }

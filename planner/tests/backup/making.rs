@@ -253,3 +253,31 @@ fn a_backup_in_which_nothing_is_complete_is_none() {
     scene.plan.source.generation = generation(2);
     assert_eq!(scene.assemble(), Err(NoManifest::OtherGeneration));
 }
+
+/// `articles` is deleted during the backup, after its alias was switched to `target`.
+fn switched_to(target: &str) -> BackupManifest {
+    let mut scene = Scene::new();
+    let Observed::Known(all) = &mut scene.view.collections else {
+        panic!("known");
+    };
+    all.remove(&name("articles"));
+    scene.described.remove(&name("articles"));
+    let aliased = Observed::Known(crate::sample::description(1, &["main"]));
+    scene.described.insert(name(target), aliased);
+    scene.assemble().unwrap()
+}
+
+#[test]
+fn an_alias_that_is_switched_during_a_backup_follows_to_its_new_collection() {
+    let manifest = switched_to("notes");
+    assert_eq!(manifest.named("main").unwrap().name, name("notes"));
+    assert!(manifest.deleted.contains_key(&name("articles")));
+}
+
+#[test]
+fn a_deleted_collection_is_kept_while_the_backup_lacks_its_successor() {
+    let manifest = switched_to("created-after-the-plan");
+    let kept = manifest.named("main").unwrap();
+    assert_eq!((&kept.name, kept.complete), (&name("articles"), false));
+    assert!(manifest.deleted.is_empty());
+}

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use planner::backup::create::plan::{NoPlan, plan_backup};
+use planner::backup::create::plan::{BackupOrder, NoPlan, plan_backup, sources_of};
 use planner::ids::PeerId;
 use planner::names::{ShardId, ShardRef};
 use planner::observed::Observed;
@@ -12,6 +12,7 @@ use planner::repair::cluster_view::{CopyState, Shard, Transfer};
 use planner::repair::liveness::{DeathWitness, Liveness};
 use planner::repair::missing_writes::MissingData;
 use planner::shutdown::final_backup::may_be_had;
+use planner::shutdown::final_backup::of_several::{ClosedNode, closed_for};
 use std::time::Duration;
 
 use crate::sample::{
@@ -293,4 +294,67 @@ fn one_collection_by_hand() {
     by_hand.scope = BackupScope::One(name("gone"));
     let refused = plan_backup(&by_hand, &cluster(), &described());
     assert_eq!(refused, Err(NoPlan::NoSuchCollection(name("gone"))));
+}
+
+fn as_last_time() -> BackupOrder {
+    let previous = crate::sample::manifest()
+        .collections
+        .iter()
+        .flat_map(sources_of)
+        .collect();
+    BackupOrder {
+        previous,
+        ..order()
+    }
+}
+
+#[test]
+fn a_shard_keeps_its_source_when_a_collection_is_added_or_another_node_leads() {
+    let (mut view, mut described) = (cluster(), described());
+    view.us = PeerId(2);
+    let mut large = collection(&mut view, "notes").clone();
+    large
+        .shards
+        .values_mut()
+        .flat_map(|shard| shard.copies.values_mut())
+        .for_each(|it| *it = copy(9_000));
+    let Observed::Known(all) = &mut view.collections else {
+        panic!("known");
+    };
+    all.insert(name("a"), Observed::Known(large));
+    described.insert(name("a"), Observed::Known(description(1, &[])));
+    let without_a = |order| {
+        let mut sources = sources(&plan_backup(&order, &view, &described).unwrap());
+        sources.remove("a/0");
+        sources
+    };
+    assert_eq!(without_a(as_last_time()), sources(&planned()));
+    assert_ne!(without_a(order()), sources(&planned()));
+}
+
+#[test]
+fn the_final_backup_keeps_the_sources_only_where_every_node_has_the_write_fence() {
+    let final_sources = |unfenced: u64| {
+        let node = |peer: u64| ClosedNode {
+            task: task(peer),
+            uri: String::new(),
+            since: Duration::from_millis(peer),
+            repository: true,
+            write_fence: peer != unfenced,
+        };
+        let shut = closed_for(&(1..=3).map(|peer| (PeerId(peer), node(peer))).collect());
+        sources(
+            &plan_backup(
+                &BackupOrder {
+                    shut,
+                    ..as_last_time()
+                },
+                &cluster(),
+                &described(),
+            )
+            .unwrap(),
+        )
+    };
+    assert_eq!(final_sources(0), sources(&planned()));
+    assert!(final_sources(3).values().all(|peer| *peer == 1));
 }

@@ -31,7 +31,11 @@ fn there(names: &[&str]) -> ExistingCollections {
     let named = |name: &&str| (sample::name(name), Some(format!("uuid of {name}")));
     ExistingCollections {
         uuids: names.iter().map(named).collect(),
-        aliases: sample::names(&["live"]),
+        aliases: names
+            .first()
+            .map(|first| ("live".into(), sample::name(first)))
+            .into_iter()
+            .collect(),
     }
 }
 
@@ -151,9 +155,9 @@ fn what_is_in_the_way_is_said_and_nothing_comes_of_it() {
     let unknown = job_collections(&of(Some("news"), None), &manifest(), &full);
     assert!(matches!(unknown, Err(Refusal::NotFound(why)) if why.contains("no collection news")));
     let mut alias = there(&["other"]);
-    alias.aliases.insert("books".into());
+    alias.aliases.insert("books".into(), "other".into());
     let why = in_the_way(&of(Some("books"), None), &alias);
-    assert!(why.contains("is an alias now"), "{why}");
+    assert!(why.contains("there is a books already"), "{why}");
     let mut old = there(&["books"]);
     old.uuids.insert("books".into(), None);
     let why = in_the_way(&replace(of(Some("books"), None)), &old);
@@ -257,4 +261,73 @@ fn a_backup_of_a_newer_qdrant_needs_a_word_for_it() {
         ..all
     };
     assert!(accepts.makes_sense().is_err());
+}
+
+/// `books` was restored before: it is an alias of `restored` now.
+fn restored_before(restored: &str) -> (RestoreRequest, ExistingCollections) {
+    let mut there = there(&[restored]);
+    there.aliases.insert("books".into(), restored.into());
+    (
+        RestoreRequest {
+            replace: true,
+            ..of(Some("books"), None)
+        },
+        there,
+    )
+}
+
+#[test]
+fn an_alias_stands_for_its_collection_and_the_new_name_does_not_grow() {
+    let restored = "books-20260101T000000Z_2";
+    let (ask, there) = restored_before(restored);
+    let mut later = manifest();
+    later.collections[0].name = restored.into();
+    later.collections[0].description.as_mut().unwrap().aliases = ["books".to_owned()].into();
+    for ask in [
+        ask.clone(),
+        RestoreRequest {
+            collection: None,
+            ..ask
+        },
+    ] {
+        let pieces = job_collections(&ask, &later, &there).unwrap();
+        let piece = &pieces[&sample::name(&beside("books"))];
+        let uuid = format!("uuid of {restored}");
+        assert_eq!((piece.from.0.as_str(), &piece.present), (restored, &None));
+        assert_eq!(piece.then, NameChange::Replace { uuid });
+    }
+}
+
+#[test]
+fn the_same_backup_replaces_what_was_restored_from_it() {
+    let (ask, there) = restored_before(&beside("books"));
+    let pieces = job_collections(&ask, &manifest(), &there).unwrap();
+    let piece = &pieces[&sample::name(&format!("{}_2", beside("books")))];
+    assert_eq!(
+        (piece.from.0.as_str(), piece.subject()),
+        ("books", &sample::name(&beside("books")))
+    );
+}
+
+#[test]
+fn one_collection_is_not_replaced_twice() {
+    let (ask, there) = restored_before("films");
+    let why = in_the_way(
+        &RestoreRequest {
+            collection: None,
+            ..ask
+        },
+        &there,
+    );
+    assert!(why.contains("two collections"), "{why}");
+}
+
+#[test]
+fn the_longest_name_is_restored_under_one_that_qdrant_takes() {
+    let mut manifest = manifest();
+    let long = format!("n{}", "ä".repeat(127));
+    manifest.collections[0].name = long.as_str().into();
+    let pieces = job_collections(&of(Some(&long), None), &manifest, &there(&[])).unwrap();
+    let name = &pieces.keys().next().unwrap().0;
+    assert!(name.len() <= 255 && name.ends_with(sample::SLOT), "{name}");
 }

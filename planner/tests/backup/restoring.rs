@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::backup::restore::everything::{
     self, Agreement, MustKeep, RestoreStep, TRIES, agree, begun, cleared, copies_are_placed, done,
-    empty, enough_peers_are_here, failed, finished, is_all_there_will_be, keys_in_order, lost,
-    may_delete, next_restore_step, undone, without_refused,
+    empty, enough_peers_are_here, failed, finished, is_all_there_will_be, lost, may_delete,
+    next_restore_step, undone, without_refused,
 };
+use planner::backup::restore::shard_keys::{FILLER_SHARDS, KeyStep, keys_in_order};
 use planner::ids::PeerId;
 use planner::names::{CollectionName, ShardId};
 use planner::observed::Observed;
@@ -360,33 +361,32 @@ fn keys_are_made_in_the_order_of_their_shards_and_gaps_are_filled_for_a_while() 
         all.collect::<BTreeMap<_, _>>()
     };
     let (eu, us, seven) = (word("eu"), word("us"), ShardKey::Number(7));
-    let shown = |had: &BTreeMap<ShardId, ShardKey>| {
-        let order = keys_in_order(had).unwrap();
-        let shown = order
-            .into_iter()
-            .map(|new| (new.key, new.shards, new.filler));
-        shown.collect::<Vec<_>>()
-    };
+    let steps = |all: &[(u32, &ShardKey)]| keys_in_order(&had(all)).unwrap();
+    let create = |key: &ShardKey, shards| KeyStep::Create(key.clone(), shards);
     assert_eq!(
-        shown(&had(&[(1, &us), (2, &us), (3, &eu)])),
-        [(us.clone(), 2, false), (eu.clone(), 1, false)]
+        steps(&[(1, &us), (2, &us), (3, &eu)]),
+        [create(&us, 2), create(&eu, 1)]
     );
-    let filler = |text: &str, shards| (word(text), shards, true);
-    let gaps = had(&[(3, &eu), (4, &eu), (7, &seven)]);
+    let (first, fifth) = (word("entrypoint-filler-1"), word("entrypoint-filler-5"));
     assert_eq!(
-        shown(&gaps),
+        steps(&[(3, &eu), (4, &eu), (7, &seven)]),
         [
-            filler("entrypoint-filler-1", 2),
-            (eu.clone(), 2, false),
-            filler("entrypoint-filler-5", 2),
-            (seven.clone(), 1, false),
+            KeyStep::Filler(first.clone(), 2),
+            create(&eu, 2),
+            KeyStep::Delete(first.clone()),
+            KeyStep::Filler(fifth.clone(), 2),
+            create(&seven, 1),
+            KeyStep::Delete(fifth),
         ]
     );
-    let taken = word("entrypoint-filler-1");
-    let clash = had(&[(2, &taken)]);
+    let other = word("entrypoint-filler-1-");
     assert_eq!(
-        shown(&clash),
-        [filler("entrypoint-filler-1-", 1), (taken.clone(), 1, false)]
+        steps(&[(2, &first)]),
+        [
+            KeyStep::Filler(other.clone(), 1),
+            create(&first, 1),
+            KeyStep::Delete(other)
+        ]
     );
     assert_eq!(
         keys_in_order(&had(&[(1, &eu), (2, &us), (3, &eu)])),
@@ -399,7 +399,7 @@ fn keys_are_made_in_the_order_of_their_shards_and_gaps_are_filled_for_a_while() 
 #[test]
 fn an_older_backup_that_fails_is_given_up_and_the_choice_is_made_again() {
     let older = backup_id("20260101T000000Z");
-    let mut record = everything::with_older(record(), [(name("a"), older)].into());
+    let mut record = everything::chosen(&record(), &manifest(), [(name("a"), older)].into());
     for _ in 0..TRIES {
         assert_eq!(
             next_restore_step(&record),
@@ -409,4 +409,46 @@ fn an_older_backup_that_fails_is_given_up_and_the_choice_is_made_again() {
     }
     assert_eq!(next_restore_step(&record), RestoreStep::Choose);
     assert_eq!((record.given_up, record.older.len()), ([older].into(), 0));
+}
+
+/// Follows the steps as Qdrant does: a new key gets the numbers after the highest one in use.
+#[test]
+fn three_years_of_daily_keys_never_need_more_than_a_few_filler_shards() {
+    let had: BTreeMap<_, _> = (2187..=2190)
+        .map(|id| (ShardId(id), ShardKey::Number(u64::from(id).div_ceil(2))))
+        .collect();
+    let mut shards = BTreeMap::<ShardId, ShardKey>::new();
+    for step in keys_in_order(&had).unwrap() {
+        match step {
+            KeyStep::Create(key, count) | KeyStep::Filler(key, count) => {
+                let highest = shards.keys().last().map_or(0, |id| id.0);
+                shards.extend((1..=count).map(|n| (ShardId(highest + n), key.clone())));
+            }
+            KeyStep::Delete(key) => shards.retain(|_, of| *of != key),
+        }
+        assert!(
+            shards.len() <= 2 * FILLER_SHARDS as usize,
+            "{}",
+            shards.len()
+        );
+    }
+    assert_eq!(shards, had);
+}
+
+#[test]
+fn a_bad_collection_does_not_undo_those_that_are_restored() {
+    let (newest, older) = (backup_id(SLOT), backup_id("20260101T000000Z"));
+    let mut record = done(&record(), &name("articles"), "a");
+    for _ in 0..TRIES {
+        record = everything::collection_failed(&record, newest, &name("notes")).0;
+    }
+    assert_eq!(next_restore_step(&record), RestoreStep::Choose);
+    let again = everything::chosen(&record, &manifest(), [(name("notes"), older)].into());
+    assert_eq!(everything::pending(&again), [(older, name("notes"))]);
+    // One that is to come from another backup now is restored again.
+    let both = [(name("articles"), older), (name("notes"), older)];
+    assert_eq!(
+        everything::pending(&everything::chosen(&record, &manifest(), both.into())).len(),
+        2
+    );
 }

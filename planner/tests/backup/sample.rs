@@ -154,6 +154,7 @@ pub fn order() -> BackupOrder {
         unfinished: BTreeSet::new(),
         failed_before: BTreeSet::new(),
         shut: BTreeMap::new(),
+        previous: BTreeMap::new(),
         deleted: BTreeMap::new(),
     }
 }

@@ -26,6 +26,7 @@ mod quorum_loss;
 mod random_collections;
 mod rebalance_zones;
 mod records_swept;
+mod recoveries;
 mod released;
 mod repairing;
 mod restore_beside;
@@ -189,6 +190,7 @@ pub(crate) const ALL: &[&Scenario] = &[
     &early_writes::SCENARIO,
     &tenants::SCENARIO,
     &increments::SCENARIO,
+    &recoveries::SCENARIO,
     &random_collections::SCENARIO,
     &shared_snapshots::SCENARIO,
     &s3::SCENARIO,

@@ -1,5 +1,6 @@
 //! Brings back what a backup holds beside its collections, at the end of the restore of everything.
 
+use planner::backup::restore::fallback;
 use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::records::RestoreProgress;
@@ -48,29 +49,18 @@ pub(super) async fn restore_quotas(site: &RestoreContext, manifest: &BackupManif
 pub(super) async fn restore_aliases(
     site: &RestoreContext,
     record: &RestoreProgress,
-    manifest: &BackupManifest,
+    manifests: &[BackupManifest],
 ) -> Done<()> {
-    let mut changes = Vec::new();
-    for there in &manifest.collections {
-        let aliases = there.description.iter().flat_map(|what| &what.aliases);
-        let RestoreProgress {
-            backup,
-            older,
-            collections,
-            ..
-        } = record;
-        let from_here = [*backup, older.get(&there.name).copied()].contains(&Some(manifest.backup));
-        for alias in aliases.filter(|_| from_here && collections.contains_key(&there.name)) {
-            // It has become the name of a collection since.
-            if collections.contains_key(&CollectionName(alias.clone())) {
-                continue;
-            }
-            changes.push(AliasChange::Create(Alias {
-                alias_name: alias.clone(),
-                collection_name: there.name.0.clone(),
-            }));
-        }
-    }
+    let create = |(alias_name, target): (String, CollectionName)| {
+        AliasChange::Create(Alias {
+            alias_name,
+            collection_name: target.0,
+        })
+    };
+    let changes: Vec<_> = fallback::aliases(record, manifests)
+        .into_iter()
+        .map(create)
+        .collect();
     if changes.is_empty() {
         return Ok(());
     }

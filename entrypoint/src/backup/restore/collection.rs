@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use planner::backup::restore::everything::{self, Holders};
+use planner::backup::restore::shard_keys::{self, KeyStep};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::MARK;
@@ -140,7 +141,7 @@ impl Making<'_> {
     /// Creates the shard keys so that their shards get the numbers that they had.
     async fn make_keys(&self, description: &CollectionDescription, uuid: &str) -> Done<()> {
         let (name, client) = (self.name, &self.site.client);
-        let order = everything::keys_in_order(&description.keys).map_err(|key| {
+        let order = shard_keys::keys_in_order(&description.keys).map_err(|key| {
             Failed::Refused(format!(
                 "the shards of {name} with the key {key:?} did not follow each other: nothing gives them their numbers again"
             ))
@@ -151,24 +152,34 @@ impl Making<'_> {
             .copies
             .remove(&self.entry.name)
             .unwrap_or_default();
-        for new in &order {
-            let shards = description.keys.iter().filter(|(_, key)| **key == new.key);
-            let copies = shards
-                .map(|(shard, _)| more.get(shard).copied())
-                .min()
-                .flatten();
-            let key = api_key(&new.key);
+        // The controller would give each filler all its replicas.
+        let _alone = Alone::of(&self.site.board, name);
+        for step in &order {
             self.still_ours(uuid).await?;
+            let (key, shards, copies) = match step {
+                KeyStep::Create(key, shards) => {
+                    let own = description.keys.iter().filter(|(_, of)| *of == key);
+                    (
+                        key,
+                        *shards,
+                        own.map(|(shard, _)| more.get(shard).copied())
+                            .min()
+                            .flatten(),
+                    )
+                }
+                KeyStep::Filler(key, shards) => (key, *shards, Some(1)),
+                KeyStep::Delete(key) => {
+                    let gone = client
+                        .delete_shard_key(&name.0, &api_key(key), APPLY_SECS)
+                        .await;
+                    gone.map_err(|error| named(name, &error))?;
+                    continue;
+                }
+            };
             let made = client
-                .create_shard_key_with_copies(&name.0, &key, new.shards, copies, APPLY_SECS)
+                .create_shard_key_with_copies(&name.0, &api_key(key), shards, copies, APPLY_SECS)
                 .await;
             made.map_err(|error| not_made(name, &error))?;
-        }
-        for filler in order.iter().filter(|new| new.filler) {
-            let key = api_key(&filler.key);
-            self.still_ours(uuid).await?;
-            let gone = client.delete_shard_key(&name.0, &key, APPLY_SECS);
-            gone.await.map_err(|error| named(name, &error))?;
         }
         let placed = client.collection_cluster(&name.0).await;
         let got = placed.map_err(|error| wait(&error))?.shard_keys();

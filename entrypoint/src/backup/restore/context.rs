@@ -9,6 +9,7 @@ use planner::ids::{GenerationId, StoreId};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry};
+use planner::release::UNKNOWN;
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{Client, Cluster, ClusterInfo, CollectionIdentity};
 use serde::Serialize;
@@ -86,6 +87,17 @@ impl RestoreContext {
     pub(super) fn place(&self) -> Result<Place> {
         let (store, generation) = cluster_view::place(&self.board)?;
         Ok(Place { store, generation })
+    }
+
+    /// The oldest release among the tasks: every replica is filled with the same file, so all have to open it.
+    pub(super) fn oldest_qdrant(&self) -> String {
+        let board = self.board.borrow();
+        board
+            .status
+            .oldest_qdrant
+            .known()
+            .map_or(UNKNOWN, String::as_str)
+            .to_owned()
     }
 
     /// We lead, nobody else has led since, and the record is still what we went by: just before

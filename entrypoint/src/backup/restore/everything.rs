@@ -14,16 +14,14 @@ use planner::backup::restore::everything::{self, RestoreStep};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::observed::Observed;
+use planner::records::backup::BackupManifest;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, FORMAT, Pin};
 use planner::records::{
     CLUSTER_IDENTITY_KEY, ClusterIdentity, CollectionProgress, RESTORE_KEY, RestoreProgress,
 };
-use planner::release::UNKNOWN;
 use planner::repair::cluster_view::ClusterView;
 
 use super::super::catalog::BackupCatalog;
-use super::super::left_out;
 use super::PAUSE;
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
 use super::context::{Basis, Counts, Place, RestoreContext};
@@ -142,10 +140,10 @@ impl Restore<'_, RestoreProgress> {
         self.complete(&view).await?;
         // Whoever comes later gets its copies by transfers, which is slower.
         everything::enough_peers_are_here(&view, self.stalled > GATHER)?;
-        // Every copy is filled with the same file, so all of them have to be able to open it.
         let oldest = site.board.borrow().status.oldest_qdrant.clone();
-        let running = oldest.known().map_or(UNKNOWN, String::as_str);
-        let there = BackupCatalog::read(&site.backup_store, &self.place.store, running).await?;
+        let there =
+            BackupCatalog::read(&site.backup_store, &self.place.store, &site.oldest_qdrant())
+                .await?;
         let (chosen, older) = choose_after_total_loss(there.seen(), record);
         let ChosenBackup {
             backup,
@@ -197,14 +195,8 @@ impl Restore<'_, RestoreProgress> {
         record
             .bad
             .extend(bad.map(|(name, _)| (backup, name.clone())));
-        let begun = everything::with_older(everything::begun(&record, &manifest), older);
-        for there in &manifest.collections {
-            if begun.collections.get(&there.name) != Some(&CollectionProgress::Pending) {
-                let name = &there.name;
-                self.leave_out(backup, &format!("{name} is good in no backup"))
-                    .await?;
-            }
-        }
+        let begun = everything::chosen(&record, &manifest, older);
+        self.ensure_data_is_there(&begun).await?;
         self.begin(&begun, &manifest, None).await
     }
 
@@ -234,8 +226,11 @@ impl Restore<'_, RestoreProgress> {
             };
             if first_refusals.get_or_insert_with(Instant::now).elapsed() >= INSIST {
                 for (backup, (names, why)) in refused {
-                    let why = format!("Qdrant refuses {} ({why})", names.join(", "));
-                    self.leave_out(backup, &why).await?;
+                    tracing::error!(
+                        event = events::RESTORE_SKIPPED,
+                        "backup {backup}: Qdrant refuses {} ({why}): the others are served without it",
+                        names.join(", ")
+                    );
                 }
                 return self.write(&without).await;
             }
@@ -243,27 +238,6 @@ impl Restore<'_, RestoreProgress> {
             tokio::time::sleep(PAUSE).await;
             self.still().await?;
         }
-    }
-
-    /// Says that a collection does not come back, and keeps what there is of it for a person.
-    async fn leave_out(&self, backup: BackupId, why: &str) -> Done<()> {
-        let why = format!("{why}: the others are served without it");
-        tracing::error!(event = events::RESTORE_SKIPPED, "{why}");
-        let at = crate::backup::now()
-            .ok_or_else(|| Failed::Wait("the wall clock is wrong".to_owned()))?;
-        let pin = Pin {
-            format: FORMAT,
-            backup,
-            at,
-            by: left_out::PINNED_BY.to_owned(),
-            why,
-        };
-        self.site
-            .backup_store
-            .create(&pin)
-            .await
-            .map(drop)
-            .map_err(|error| wait(&error))
     }
 
     /// Calls the formation complete when ECS wants no more tasks than are here: a service that was made
@@ -389,16 +363,11 @@ impl Restore<'_, RestoreProgress> {
             // has it still, and nobody was served.
             return self.write(&everything::undone(record, &lost)).await;
         }
-        // The oldest first, so that an alias which was moved leads where it led last.
         let sources: BTreeSet<_> = record.older.values().copied().chain(backup).collect();
+        let mut manifests = Vec::new();
         for source in sources {
             match site.manifest(source).await {
-                Ok(manifest) => {
-                    restore_aliases(site, record, &manifest).await?;
-                    if Some(source) == backup && record.accepted.is_none() {
-                        restore_quotas(site, &manifest).await?;
-                    }
-                }
+                Ok(manifest) => manifests.push(manifest),
                 Err(why) if record.accepted.is_none() => return Err(why),
                 // The store may be what was lost; who accepts that wants to be served.
                 Err(why) => {
@@ -407,6 +376,14 @@ impl Restore<'_, RestoreProgress> {
                 }
             }
         }
+        restore_aliases(site, record, &manifests).await?;
+        let chosen = manifests
+            .iter()
+            .find(|manifest| Some(manifest.backup) == backup);
+        if let Some(manifest) = chosen.filter(|_| record.accepted.is_none()) {
+            restore_quotas(site, manifest).await?;
+        }
+        self.report_shortfalls().await?;
         // That took its time, and what a late controller deletes is not made again once it is
         // finished.
         let there = site.uuids().await?;

@@ -20,6 +20,8 @@ use crate::qdrant::other_qdrant::{host_of_peer, qdrant_of};
 
 /// So many copies are filled at a time.
 const AT_ONCE: usize = 6;
+/// How often one replica is tried before its whole collection is restored again.
+const TRIES: u32 = 3;
 /// A copy may take a minute, and a second more for so many bytes.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 /// How long a copy may take to count its points: Qdrant collects their ids.
@@ -83,13 +85,28 @@ impl Making<'_> {
         peer: PeerId,
         uuid: &str,
     ) -> Filled {
-        // Whoever slept since fills nothing that another controller has finished.
-        let filled = match self.still_ours(uuid).await {
-            Ok(()) => self.recover(info, file, peer).await,
-            Err(why) => Err(NotFilled {
-                answered: false,
-                why: why.words(),
-            }),
+        let mut tried = 0;
+        let filled = loop {
+            // Whoever slept since fills nothing that another controller has finished.
+            if let Err(why) = self.still_ours(uuid).await {
+                break Err(NotFilled {
+                    answered: false,
+                    why: why.words(),
+                });
+            }
+            tried += 1;
+            match self.recover(info, file, peer).await {
+                // Without an answer it may still be running, and could overwrite the replica later.
+                Err(failed) if failed.answered && tried < TRIES => {
+                    tracing::debug!(
+                        "Shard {} of {} is tried again: {}",
+                        file.shard,
+                        self.name,
+                        failed.why
+                    );
+                }
+                filled => break filled,
+            }
         };
         Filled {
             shard: file.shard,

@@ -163,7 +163,7 @@ impl Restore<'_, RestoreJob> {
         }
         for (name, piece) in &self.record.pieces {
             if let NameChange::Replace { .. } = piece.then {
-                self.replace(name, &piece.from).await?;
+                self.replace(name, piece.subject()).await?;
             }
             self.alias(name, piece).await?;
         }
@@ -226,11 +226,12 @@ impl Restore<'_, RestoreJob> {
     async fn alias(&self, name: &CollectionName, piece: &JobCollection) -> Done<()> {
         let wanted = match piece.then {
             NameChange::Nothing => return Ok(()),
-            NameChange::Switch => return self.hand_over(&piece.from, name).await,
-            NameChange::Replace { .. } => vec![piece.from.0.clone()],
+            NameChange::Switch => return self.hand_over(piece.subject(), name).await,
+            NameChange::Replace { .. } => vec![piece.subject().0.clone()],
             NameChange::Name => {
                 // First, so that who looks for it by its name finds it without the store.
-                self.give(std::slice::from_ref(&piece.from.0), name).await?;
+                self.give(std::slice::from_ref(&piece.subject().0), name)
+                    .await?;
                 self.former_aliases(&piece.from).await?
             }
         };

@@ -8,6 +8,7 @@
 //! | [`job`] | the steps of one by hand |
 //! | [`collection`], [`fill`] | one collection, from nothing to copies that are the same |
 //! | [`aliases_and_quotas`] | what comes back beside the collections |
+//! | [`missing_data`] | what is not in the store, and what could not be brought back |
 //! | [`context`] | the cluster, the backups, and the record that a step goes by |
 //! | [`lapse`] | how long a lead may be unseen before what is half made is given up |
 //! | [`outcome`] | how a step came to nothing |
@@ -20,6 +21,7 @@ mod everything;
 mod fill;
 mod job;
 mod lapse;
+mod missing_data;
 mod outcome;
 
 use std::time::{Duration, Instant};

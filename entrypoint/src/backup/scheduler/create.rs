@@ -187,7 +187,7 @@ impl BackupScheduler {
         {
             bail!("waits for what {what}");
         }
-        let only = view.peers.len() == 1 && plan.scope == BackupScope::All;
+        let all = plan.scope == BackupScope::All;
         let seen = Observation {
             view,
             described,
@@ -201,7 +201,7 @@ impl BackupScheduler {
         self.failed = run::failed(plan, &making.parts);
         self.failures.made(&manifest);
         let took = manifest.ended.since(manifest.started);
-        self.tight = only && final_backup::is_tight(took, self.settings.stop_leaves);
+        self.tight = all && final_backup::is_tight(took, self.settings.stop_leaves);
         Ok(true)
     }
 

@@ -51,9 +51,9 @@ const CALM: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(15);
 
 /// In words that do not change while it lasts.
-const TIGHT: &str = "the newest backup took longer than a stop leaves for the final backup of this only node: what is \
-                     written since the newest backup is lost when the task is stopped; raise its stopTimeout \
-                     and ENTRYPOINT_STOP_TIMEOUT, or make backups more often";
+const TIGHT: &str = "the final backup will probably not fit into the stop timeout, judging by how long the newest backup \
+                     took: if all tasks are stopped, what was written since is lost. Raise stopTimeout and \
+                     ENTRYPOINT_STOP_TIMEOUT, or back up more often";
 
 /// What a backup scheduler is told once.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ pub(crate) struct Settings {
     pub repository: bool,
     /// Where Qdrant has its data.
     pub storage: std::path::PathBuf,
-    /// So much time a stop leaves for the final backup of the only node.
+    /// So much time a stop leaves for the final backup.
     pub stop_leaves: Duration,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct BackupScheduler {
     failures: Failures,
     /// What a person must know of the clock.
     wrong: Option<String>,
-    /// This is the only node, and its final backup would not fit into a stop.
+    /// The final backup would not fit into a stop.
     tight: bool,
 }
 

@@ -172,11 +172,12 @@ fn folders_are_real_directories_of_names_that_could_be_ours() {
     fs::write(sets.join("file"), "1").unwrap();
     let prefix = Prefix::new("sets").unwrap();
     assert_eq!(store.folders(&prefix).unwrap(), ["1", "2"]);
-    for n in 0..MAX_LISTED {
+    // A replica of the store that has kept deleted backups for half a year.
+    let many = 4 * MAX_LISTED + 1;
+    for n in 0..many {
         fs::create_dir(sets.join(format!("more-{n}"))).unwrap();
     }
-    let error = store.folders(&prefix).unwrap_err();
-    assert!(matches!(error, StoreError::TooMany { .. }), "{error:?}");
+    assert_eq!(store.folders(&prefix).unwrap().len(), many + 2);
     // What lies in the way of a folder is said, and not taken for none.
     let error = store.folders(&Prefix::new("sets/file").unwrap());
     assert!(matches!(error, Err(StoreError::NotADirectory { .. })));

@@ -29,9 +29,10 @@ use nix::unistd::{UnlinkatFlags, linkat, unlinkat};
 use self::temporary::Temporary;
 use super::read_back::{self, fits};
 use super::{
-    BlobReader, BlobWriter, Created, Key, Leftover, Listed, MAX_LISTED, MAX_VALUE, Op, Prefix,
+    BlobReader, BlobWriter, Created, Key, Leftover, Listed, MAX_FOLDERS, MAX_VALUE, Op, Prefix,
     Store, StoreError,
 };
+use crate::config::store_key::is_segment;
 
 /// A directory that holds one file for each key. It is made, with mode 0750, by the first write;
 /// records have mode 0640 (both less the umask): readable by the group, for backup and for people; secrets 0600.
@@ -194,7 +195,7 @@ impl Store for DirectoryStore {
         const OP: Op = Op::List;
         let path = self.root.join(prefix.as_str());
         let entries = afresh(|| match walk::open(&self.root, prefix, OP)? {
-            Some(dir) => walk::entries(dir, &path, OP),
+            Some(dir) => walk::entries_where(dir, &path, OP, MAX_FOLDERS, is_segment),
             None => Ok(Vec::new()),
         })?;
         let mut names = Vec::new();
@@ -202,11 +203,6 @@ impl Store for DirectoryStore {
             if kind == walk::Kind::Directory {
                 names.push(name);
             }
-        }
-        if names.len() > MAX_LISTED {
-            return Err(StoreError::TooMany {
-                path: path.display().to_string(),
-            });
         }
         names.sort();
         Ok(names)

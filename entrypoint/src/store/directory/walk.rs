@@ -293,7 +293,7 @@ pub(super) fn entries(dir: File, path: &Path, op: Op) -> Result<Vec<(String, Kin
     entries_where(dir, path, op, MAX_ENTRIES, is_segment)
 }
 
-fn entries_where(
+pub(super) fn entries_where(
     dir: File,
     path: &Path,
     op: Op,

@@ -34,8 +34,8 @@ use self::error::{is_absent, is_beyond, translate};
 use self::http::Network;
 use super::read_back::{self, fits};
 use super::{
-    BlobReader, BlobWriter, Created, Key, Leftover, Listed, MAX_LISTED, MAX_VALUE, Op, Prefix,
-    Store, StoreError,
+    BlobReader, BlobWriter, Created, Key, Leftover, Listed, MAX_FOLDERS, MAX_LISTED, MAX_VALUE, Op,
+    Prefix, Store, StoreError,
 };
 use crate::config::store_key::is_segment;
 
@@ -404,7 +404,7 @@ async fn folders(store: &S3Store, prefix: &Prefix) -> Result<Vec<String>, StoreE
         seen += folders.len() + files.len();
         let ours = folders.iter().filter_map(Path::filename);
         names.extend(ours.filter(|name| is_segment(name)).map(str::to_owned));
-        if names.len() > MAX_LISTED || seen > MAX_OBJECTS {
+        if seen > MAX_FOLDERS {
             return Err(StoreError::TooMany { path: place() });
         }
         next = page.page_token;

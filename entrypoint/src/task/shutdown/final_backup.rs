@@ -169,6 +169,7 @@ impl Task {
                 uri: self.qdrant.uri().to_owned(),
                 since: Duration::ZERO,
                 repository: true,
+                write_fence: self.qdrant.has_write_fence(),
             };
             let party = Party::from([(peer, ourselves)]);
             let last = self.final_backup(way, &client, (peer, party), label, interval, left);

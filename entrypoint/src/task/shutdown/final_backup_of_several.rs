@@ -247,6 +247,7 @@ impl Task {
                 self.observer.asked().saturating_duration_since(at)
             }),
             repository: true,
+            write_fence: self.qdrant.has_write_fence(),
         }
     }
 

@@ -117,15 +117,34 @@ pub fn create_manifest(
         Observed::Unknown(why) => return Err(NoManifest::Unread(why.clone())),
     };
     let mut deleted = plan.deleted.clone();
-    let mut collections = Vec::new();
-    for planned in &plan.collections {
-        if now.contains_key(&planned.name) {
-            collections.push(entry(plan, planned, parts, end));
-        } else {
+    let (present, gone): (Vec<_>, Vec<_>) = plan
+        .collections
+        .iter()
+        .partition(|planned| now.contains_key(&planned.name));
+    let mut collections: Vec<_> = present
+        .into_iter()
+        .map(|planned| entry(plan, planned, parts, end))
+        .collect();
+    for planned in gone {
+        if move_aliases(planned, &mut collections, end.described) {
             // Its end was seen in generation in which it was planned.
             deleted.insert(planned.name.clone(), plan.backup);
+        } else {
+            // Listed as incomplete, it is restored from an earlier backup, with its aliases.
+            collections.push(CollectionEntry {
+                index: planned.index,
+                name: planned.name.clone(),
+                complete: false,
+                missing: vec![Missing {
+                    shard: None,
+                    why: MissingReason::Changed,
+                }],
+                description: planned.description.clone(),
+                files: Vec::new(),
+            });
         }
     }
+    collections.sort_by_key(|entry| entry.index);
     if collections.is_empty() {
         return Err(NoManifest::Empty);
     }
@@ -147,6 +166,41 @@ pub fn create_manifest(
         collections,
         deleted,
     })
+}
+
+/// Gives the aliases of a collection that was deleted during the backup to the collections that they lead to now.
+/// `false`, and nothing changes, if one of those is not complete in this backup: the alias would be lost.
+fn move_aliases(
+    gone: &PlannedCollection,
+    entries: &mut [CollectionEntry],
+    now: &CollectionDescriptions,
+) -> bool {
+    let mut moves = Vec::new();
+    for alias in gone.description.iter().flat_map(|it| &it.aliases) {
+        let target = now
+            .iter()
+            .filter(|(name, _)| **name != gone.name)
+            .find(|(_, it)| it.known().is_some_and(|it| it.aliases.contains(alias)));
+        match target {
+            Some((name, _))
+                if entries
+                    .iter()
+                    .any(|entry| entry.name == *name && entry.complete) =>
+            {
+                moves.push((alias, name))
+            }
+            // It has ended with its collection.
+            None if now.values().all(|it| it.known().is_some()) => {}
+            Some(_) | None => return false,
+        }
+    }
+    for (alias, name) in moves {
+        let target = entries.iter_mut().filter(|entry| entry.name == *name);
+        for description in target.filter_map(|entry| entry.description.as_mut()) {
+            description.aliases.insert(alias.clone());
+        }
+    }
+    true
 }
 
 fn entry(

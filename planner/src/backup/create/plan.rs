@@ -3,7 +3,9 @@
 //! A source is an Active copy on a peer that answers, whose task is known and is not being stopped.
 //! Of those, in this order: one that did not fail for this shard last time, since a disk that
 //! cannot be read fails again; one whose task is not being emptied, since the copy may be gone
-//! before the stream is at its end; one that gives no copy away just now; the task with the fewest
+//! before the stream is at its end; the one that it was read from last time, because every replica
+//! builds its own segments, so another one is read and stored almost whole; one that gives no copy
+//! away just now; the task with the fewest
 //! bytes to take, then with the fewest shards, so that all network cards and disks share the work
 //! and the backup is done soonest; one that is not the leader, which has Raft to run; the lowest
 //! peer id. The largest shards are given out first, or the last of them would spoil the balance.
@@ -21,8 +23,8 @@ use crate::records::backup::check_manifest::shards;
 use crate::records::backup::ids::{BackupId, CollectionIndex};
 use crate::records::backup::missing::{Missing, MissingReason};
 use crate::records::backup::{
-    BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionDescription, FORMAT, Holder,
-    PlannedCollection, REPOSITORY_FORMAT, Requester,
+    BackupOrigin, BackupPlan, BackupScope, BackupSource, CollectionDescription, CollectionEntry,
+    FORMAT, Holder, PlannedCollection, REPOSITORY_FORMAT, Requester,
 };
 use crate::repair::cluster_view::{ClusterView, Collection, Peer, Shard};
 use crate::repair::liveness::Liveness;
@@ -30,6 +32,33 @@ use crate::time::Utc;
 
 /// What every collection is, by its name. One that is not there was not read.
 pub type CollectionDescriptions = BTreeMap<CollectionName, Observed<CollectionDescription>>;
+
+/// The source of each shard, and the bytes of its snapshot.
+pub type PreviousSources = BTreeMap<ShardRef, (PeerId, u64)>;
+
+/// The sources of one collection of a backup. One that ran out of time is among them: it goes on from what it has
+/// uploaded.
+pub fn sources_of(entry: &CollectionEntry) -> PreviousSources {
+    let stored = entry
+        .files
+        .iter()
+        .map(|file| (file.shard, (file.peer, file.bytes)));
+    let cut_off = entry
+        .missing
+        .iter()
+        .filter_map(|missing| match missing.why {
+            MissingReason::NotDelivered { peer } => Some((missing.shard?, (peer, 0))),
+            _ => None,
+        });
+    let of = |shard| ShardRef {
+        collection: entry.name.clone(),
+        shard,
+    };
+    stored
+        .chain(cut_off)
+        .map(|(shard, source)| (of(shard), source))
+        .collect()
+}
 
 /// A backup that is wanted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +83,10 @@ pub struct BackupOrder {
     pub failed_before: BTreeSet<(ShardRef, PeerId)>,
     /// For how long no client has reached a peer; empty while clients reach all. Of copies that are Active
     /// the one that clients could write to last is taken: see [`crate::shutdown::final_backup::of_several`].
+    /// It is empty as well where every Active replica is known to have every acknowledged write.
     pub shut: BTreeMap<PeerId, Duration>,
+    /// Where each shard was read from for the newest backup that lists it.
+    pub previous: PreviousSources,
     /// Collections that ended, see [`crate::backup::restore::deleted_collections::deleted`].
     pub deleted: BTreeMap<CollectionName, BackupId>,
 }
@@ -222,7 +254,15 @@ fn share_out(
     view: &ClusterView,
     mut open: Vec<(ShardRef, &Shard)>,
 ) -> BTreeMap<ShardRef, Option<Holder>> {
-    open.sort_by_key(|(of, shard)| (Reverse(bytes(shard)), of.clone()));
+    let previous = |of: &ShardRef| order.previous.get(of).map(|(peer, _)| *peer);
+    let size = |of: &ShardRef, shard| {
+        bytes(shard).max(order.previous.get(of).map_or(0, |(_, bytes)| *bytes))
+    };
+    // Those that keep their source come first, so that the others are balanced around them.
+    open.sort_by_cached_key(|(of, shard)| {
+        let stays = sources(view, shard).any(|(peer, ..)| previous(of) == Some(peer));
+        (!stays, Reverse(size(of, shard)), of.clone())
+    });
     let mut load: BTreeMap<TaskId, (u64, u32)> = BTreeMap::new();
     let mut chosen = BTreeMap::new();
     for (of, shard) in open {
@@ -232,6 +272,7 @@ fn share_out(
                 shard.copies.get(peer).and_then(|copy| copy.lacks),
                 order.shut.get(peer).copied().unwrap_or_default(),
                 is_leaving(view, *peer, there),
+                previous(&of) != Some(*peer),
                 gives_away(view, &of, *peer),
                 load.get(*task).copied().unwrap_or_default(),
                 *peer == view.us,
@@ -244,7 +285,7 @@ fn share_out(
         });
         if let Some(holder) = &holder {
             let (sum, count) = load.entry(holder.task.clone()).or_default();
-            *sum = sum.saturating_add(bytes(shard));
+            *sum = sum.saturating_add(size(&of, shard));
             *count = count.saturating_add(1);
         }
         chosen.insert(of, holder);

@@ -18,7 +18,7 @@ use crate::names::{CollectionName, ShardId};
 use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::records::backup::ids::BackupId;
-use crate::records::backup::{BackupManifest, CollectionEntry, FileEntry, ShardKey};
+use crate::records::backup::{BackupManifest, CollectionEntry, FileEntry};
 use crate::records::{CollectionProgress, FORMAT, RestoreProgress};
 use crate::repair::cluster_view::{ClusterView, Collection};
 
@@ -156,16 +156,43 @@ pub fn begun(record: &RestoreProgress, manifest: &BackupManifest) -> RestoreProg
     }
 }
 
-/// The record of a restore that has just begun, with these collections from older backups.
-pub fn with_older(
-    mut record: RestoreProgress,
+/// The record once this backup is chosen, with the collections in `older` from older backups. What is restored
+/// already, from the backup that it is to come from, stays restored.
+pub fn chosen(
+    record: &RestoreProgress,
+    manifest: &BackupManifest,
     older: BTreeMap<CollectionName, BackupId>,
 ) -> RestoreProgress {
-    let pending = older
-        .keys()
-        .map(|name| (name.clone(), CollectionProgress::Pending));
-    record.collections.extend(pending);
-    RestoreProgress { older, ..record }
+    let mut after = begun(record, manifest);
+    after.collections.extend(
+        older
+            .keys()
+            .map(|name| (name.clone(), CollectionProgress::Pending)),
+    );
+    after.older = older;
+    for (name, from) in restored(record) {
+        if after.collections.get(name) == Some(&CollectionProgress::Pending)
+            && source(&after, name) == Some(from)
+            && let Some(done) = record.collections.get(name)
+        {
+            after.collections.insert(name.clone(), done.clone());
+        }
+    }
+    after
+}
+
+/// The backup that a collection of the record comes from.
+pub fn source(record: &RestoreProgress, name: &CollectionName) -> Option<BackupId> {
+    record.older.get(name).copied().or(record.backup)
+}
+
+/// The collections that are restored, each with its backup.
+pub fn restored(record: &RestoreProgress) -> impl Iterator<Item = (&CollectionName, BackupId)> {
+    let done = record
+        .collections
+        .iter()
+        .filter(|(_, at)| matches!(at, CollectionProgress::Done { .. }));
+    done.filter_map(|(name, _)| Some((name, source(record, name)?)))
 }
 
 /// The record once this collection is restored as the one with this uuid.
@@ -224,12 +251,29 @@ pub fn collection_failed(
     backup: BackupId,
     name: &CollectionName,
 ) -> (RestoreProgress, bool) {
-    let (mut after, given_up) = failed(record, backup);
-    if given_up && record.collections.len() > 1 {
-        after.given_up.remove(&backup);
-        after.bad.insert((backup, name.clone()));
+    match record.collections.len() > 1 {
+        true => collections_failed(record, [(backup, name.clone())].into()),
+        false => failed(record, backup),
     }
-    (after, given_up)
+}
+
+/// The record once these collections of these backups were found to be bad; says whether they are given up there. Then
+/// the choice is made again, and `older` keeps where each restored collection has come from.
+pub fn collections_failed(
+    record: &RestoreProgress,
+    bad: BTreeSet<(BackupId, CollectionName)>,
+) -> (RestoreProgress, bool) {
+    let mut after = record.clone();
+    after.tries = after.tries.saturating_add(1);
+    if after.tries < TRIES {
+        return (after, false);
+    }
+    after.older = restored(record)
+        .map(|(name, from)| (name.clone(), from))
+        .collect();
+    (after.backup, after.tries) = (None, 0);
+    after.bad.extend(bad);
+    (after, true)
 }
 
 /// The record once these were found not to be there any more, or not complete: they are made again.
@@ -337,68 +381,6 @@ pub fn may_delete(
         Some(CollectionProgress::Done { .. }) => Err(MustKeep::Done),
         Some(CollectionProgress::Pending | CollectionProgress::Failed(_)) => Ok(()),
     }
-}
-
-/// A key to be created, with so many shards.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewKey {
-    /// The key.
-    pub key: ShardKey,
-    /// Its shards.
-    pub shards: u32,
-    /// It only takes the numbers of shards that were deleted once, and is deleted again.
-    pub filler: bool,
-}
-
-/// The keys in the order in which they get the shard numbers that they had: Qdrant gives a new key the
-/// numbers after the highest one, beginning with 1 (lib/collection/src/collection/sharding_keys.rs).
-///
-/// # Errors
-/// A key whose shards did not follow each other: no order gives it these numbers.
-pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<NewKey>, ShardKey> {
-    let mut shards: BTreeMap<&ShardKey, Vec<u32>> = BTreeMap::new();
-    for (shard, key) in had {
-        shards.entry(key).or_default().push(shard.0);
-    }
-    let mut ranges = Vec::new();
-    for (key, ids) in &shards {
-        let (first, last) = (ids.first().copied(), ids.last().copied());
-        let (first, last) = (first.unwrap_or(0), last.unwrap_or(0));
-        let count = u32::try_from(ids.len()).unwrap_or(u32::MAX);
-        if first == 0 || last - first != count - 1 {
-            return Err((*key).clone());
-        }
-        ranges.push((first, count, *key));
-    }
-    ranges.sort_unstable();
-    let mut order = Vec::new();
-    let mut next = 1;
-    for (first, count, key) in ranges {
-        if first > next {
-            let name = unlike(&shards, next);
-            order.push(NewKey {
-                key: name,
-                shards: first - next,
-                filler: true,
-            });
-        }
-        order.push(NewKey {
-            key: key.clone(),
-            shards: count,
-            filler: false,
-        });
-        next = first + count;
-    }
-    Ok(order)
-}
-
-/// A key that is none of these.
-fn unlike(keys: &BTreeMap<&ShardKey, Vec<u32>>, number: u32) -> ShardKey {
-    let mut name = format!("entrypoint-filler-{number}");
-    while keys.contains_key(&ShardKey::Word(name.clone())) {
-        name.push('-');
-    }
-    ShardKey::Word(name)
 }
 
 /// Whether everybody is here among whom the copies are spread; when it is `late`, whoever is.

@@ -76,10 +76,16 @@ pub fn moved(job: &RestoreJob, name: &CollectionName, at: JobCollectionState) ->
 
 /// The job in this state.
 pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
-    RestoreJob {
+    let mut job = RestoreJob {
         state,
         ..job.clone()
+    };
+    if job.is_over() {
+        job.pieces
+            .values_mut()
+            .for_each(|piece| piece.present = None);
     }
+    job
 }
 
 /// The job once bytes of its backup were read here and found to be wrong, and why.
@@ -197,7 +203,7 @@ pub fn may_replace(
     };
     match &piece.then {
         // An old collection without a uuid cannot be told from another one.
-        NameChange::Replace { uuid: wanted } if piece.from == *old && !wanted.is_empty() => {
+        NameChange::Replace { uuid: wanted } if piece.subject() == old && !wanted.is_empty() => {
             match wanted == uuid {
                 true => Ok(()),
                 false => Err(JobMustKeep::Another),

@@ -4,5 +4,7 @@ pub mod choose;
 pub mod decision;
 pub mod deleted_collections;
 pub mod everything;
+pub mod fallback;
 pub mod job;
 pub mod request;
+pub mod shard_keys;

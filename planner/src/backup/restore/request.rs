@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::choose::{SkipReason, WantedCollections, choose_backup_to_restore, may_open};
 use crate::backup::catalog::{BackupContents, BackupState, KnownBackup};
 use crate::names::CollectionName;
-use crate::records::backup::BackupManifest;
 use crate::records::backup::ids::BackupId;
+use crate::records::backup::{BackupManifest, CollectionEntry};
 use crate::records::{JobCollection, JobCollectionState, NameChange};
 
 /// The body of `POST /v1/restores`.
@@ -171,13 +171,61 @@ pub fn newest_backup(seen: &[KnownBackup], ask: &RestoreRequest) -> Result<Backu
 pub struct ExistingCollections {
     /// Each collection, with its uuid where it has one.
     pub uuids: BTreeMap<CollectionName, Option<String>>,
-    /// The names that are aliases.
-    pub aliases: BTreeSet<CollectionName>,
+    /// Each alias, with its collection.
+    pub aliases: BTreeMap<CollectionName, CollectionName>,
 }
 
 impl ExistingCollections {
     fn is_taken(&self, name: &CollectionName) -> bool {
-        self.uuids.contains_key(name) || self.aliases.contains(name)
+        self.uuids.contains_key(name) || self.aliases.contains_key(name)
+    }
+
+    /// The collection that a name leads to: itself, unless it is an alias.
+    pub fn target<'a>(&'a self, name: &'a CollectionName) -> &'a CollectionName {
+        self.aliases.get(name).unwrap_or(name)
+    }
+}
+
+/// The collection of a backup that `name` means: what it led to then, or else what it leads to now.
+pub fn meant<'a>(
+    name: &CollectionName,
+    manifest: &'a BackupManifest,
+    there: &ExistingCollections,
+) -> Option<&'a CollectionEntry> {
+    let now = || {
+        manifest
+            .collections
+            .iter()
+            .find(|entry| entry.name == *there.target(name))
+    };
+    manifest.named(&name.0).or_else(now)
+}
+
+/// Qdrant's limit in characters, and that of a directory in bytes.
+const LONGEST_NAME: usize = 255;
+
+/// A name that nobody uses, so that nobody writes to what is half restored: `NAME-BACKUP`, with a number if that is
+/// taken. It does not grow when a restored collection is restored again.
+fn unused_name(
+    name: &CollectionName,
+    backup: BackupId,
+    is_taken: impl Fn(&CollectionName) -> bool,
+) -> CollectionName {
+    let restored = name.0.rsplit_once('-').filter(|(_, suffix)| {
+        let id = suffix.split_once('_').map_or(*suffix, |(id, _)| id);
+        id.parse::<BackupId>().is_ok()
+    });
+    let stem = restored.map_or(name.0.as_str(), |(stem, _)| stem);
+    let mut suffix = format!("-{backup}");
+    let mut number = 1_u64;
+    loop {
+        let end = stem.floor_char_boundary(LONGEST_NAME - suffix.len());
+        let candidate = CollectionName(format!("{}{suffix}", stem.get(..end).unwrap_or_default()));
+        if !is_taken(&candidate) {
+            return candidate;
+        }
+        number += 1;
+        suffix = format!("-{backup}_{number}");
     }
 }
 
@@ -191,15 +239,10 @@ pub fn job_collections(
     there: &ExistingCollections,
 ) -> Result<BTreeMap<CollectionName, JobCollection>, Refusal> {
     let backup = manifest.backup;
-    let wanted: Vec<_> = manifest
-        .collections
-        .iter()
-        .filter(|entry| {
-            ask.collection
-                .as_ref()
-                .is_none_or(|name| *name == entry.name)
-        })
-        .collect();
+    let wanted: Vec<_> = match &ask.collection {
+        Some(name) => meant(name, manifest, there).into_iter().collect(),
+        None => manifest.collections.iter().collect(),
+    };
     if wanted.is_empty() {
         let what = ask.collection.as_ref().map_or_else(
             || "no collection".to_owned(),
@@ -217,29 +260,35 @@ pub fn job_collections(
                 "{from} is not complete in backup {backup}: ask for it by itself from another backup, with --collection and --backup"
             ));
         }
-        let old = there.uuids.get(from);
-        // Nobody uses this name, so nobody writes to what is half there.
-        let beside = CollectionName(format!("{from}-{backup}"));
+        let asked = ask.collection.as_ref().unwrap_or(from);
+        let present = there.target(asked);
+        if pieces
+            .values()
+            .any(|other: &JobCollection| other.subject() == present)
+        {
+            return in_the_way(format!(
+                "two collections of backup {backup} would take the place of {present}: restore them one by one, with --collection"
+            ));
+        }
+        let old = there.uuids.get(present);
+        let beside = unused_name(asked, backup, |name| {
+            there.is_taken(name) || pieces.contains_key(name)
+        });
         let (name, then) = match (&ask.new_name, ask.replace, old) {
             (Some(name), false, _) => (name.clone(), NameChange::Nothing),
-            (None, _, None) if !there.is_taken(from) => (beside.clone(), NameChange::Name),
-            (None, _, None) => {
-                return in_the_way(format!(
-                    "{from} is an alias now: restore it --as another name, and lead the alias there"
-                ));
-            }
+            (None, _, None) => (beside, NameChange::Name),
             (None, false, Some(_)) => {
                 return in_the_way(format!(
-                    "there is a {from} already: restore it --as another name (with --switch its aliases follow), or --replace it"
+                    "there is a {asked} already: restore it --as another name (with --switch its aliases follow), or --replace it"
                 ));
             }
             (Some(_), true, None) => {
-                return in_the_way(format!("there is no collection {from} to be replaced"));
+                return in_the_way(format!("there is no collection {asked} to be replaced"));
             }
             (name, true, Some(old)) => {
                 let Some(uuid) = old.clone() else {
                     return in_the_way(format!(
-                        "{from} has no uuid, so it could not be told from another one: restore it --as another name"
+                        "{present} has no uuid, so it could not be told from another one: restore it --as another name"
                     ));
                 };
                 (name.clone().unwrap_or(beside), NameChange::Replace { uuid })
@@ -248,7 +297,7 @@ pub fn job_collections(
         let then = match ask.switch {
             true if old.is_none() => {
                 return in_the_way(format!(
-                    "there is no collection {from} whose aliases could be switched"
+                    "there is no collection {asked} whose aliases could be switched"
                 ));
             }
             true => NameChange::Switch,
@@ -262,6 +311,7 @@ pub fn job_collections(
         let piece = JobCollection {
             from: from.clone(),
             at: JobCollectionState::Waiting,
+            present: (present != from && then != NameChange::Nothing).then(|| present.clone()),
             then,
         };
         pieces.insert(name, piece);

@@ -5,7 +5,8 @@
 //! that is so of all of them, nothing is acknowledged any more. Who leads then makes a backup like
 //! any other, but that of the copies that are Active it takes those on the task that was shut last.
 //! Until the leader has marked a copy Dead, only the node that acknowledged a write knows that the
-//! copy missed it. The copy that was open longest was there for every acknowledged write.
+//! copy missed it. The copy that was open longest was there for every acknowledged write. With the
+//! write fence on every node any Active replica will do ([`closed_for`]).
 //!
 //! No clean-shutdown record is written, because nobody knows that the others have really ended.
 
@@ -45,6 +46,17 @@ pub struct ClosedNode {
     pub since: Duration,
     /// It knows of the backup repository.
     pub repository: bool,
+    /// Its Qdrant acknowledges a write only once every replica that Raft lists has it (patch 0005).
+    pub write_fence: bool,
+}
+
+/// For how long each node has been closed, by which the sources of the final backup are ranked. Empty where that does
+/// not matter: if every node has the write fence, every Active replica has every acknowledged write, and each shard
+/// can keep its usual source.
+pub fn closed_for(nodes: &BTreeMap<PeerId, ClosedNode>) -> BTreeMap<PeerId, Duration> {
+    let matters = nodes.values().any(|node| !node.write_fence);
+    let ranked = nodes.iter().filter(|_| matters);
+    ranked.map(|(peer, node)| (*peer, node.since)).collect()
 }
 
 /// Who takes part in the final backup.
@@ -158,6 +170,7 @@ impl SharedShutdown {
                         uri: report.uri.clone(),
                         since: Duration::from_millis(since),
                         repository: report.details.repository,
+                        write_fence: report.details.write_fence,
                     };
                     peers.insert(peer, shut);
                 }

@@ -1,0 +1,102 @@
+//! What differs when a restore after a total loss cannot take everything from the newest backup: where aliases lead,
+//! and what a person must be told.
+
+use std::collections::BTreeMap;
+
+use super::everything::{restored, source};
+use crate::backup::catalog::{KnownBackup, newest_of_all};
+use crate::names::CollectionName;
+use crate::records::RestoreProgress;
+use crate::records::backup::BackupManifest;
+use crate::records::backup::ids::BackupId;
+
+/// The aliases of the restored cluster. `manifests` are those of the backups that it comes from.
+///
+/// The newest backup decides, unless it leads an alias to a collection that comes from an older one in which the alias
+/// still led elsewhere: that collection may have been half loaded then.
+pub fn aliases(
+    record: &RestoreProgress,
+    manifests: &[BackupManifest],
+) -> BTreeMap<String, CollectionName> {
+    let restored: BTreeMap<_, _> = restored(record).collect();
+    let target_in = |backup: BackupId, alias: &str| {
+        let manifest = manifests
+            .iter()
+            .find(|manifest| manifest.backup == backup)?;
+        let target = &manifest.named(alias)?.name;
+        restored.contains_key(target).then_some(target)
+    };
+    let mut oldest_first: Vec<_> = manifests.iter().collect();
+    oldest_first.sort_by_key(|manifest| manifest.backup);
+    let mut aliases = BTreeMap::new();
+    for manifest in oldest_first {
+        for entry in &manifest.collections {
+            let Some(&from) = restored.get(&entry.name) else {
+                continue;
+            };
+            if manifest.backup != from && Some(manifest.backup) != record.backup {
+                continue;
+            }
+            for alias in entry.description.iter().flat_map(|it| &it.aliases) {
+                let target = target_in(from, alias).unwrap_or(&entry.name);
+                aliases.insert(alias.clone(), target.clone());
+            }
+        }
+    }
+    // It has become the name of a collection since.
+    aliases.retain(|alias, _| !restored.contains_key(&CollectionName(alias.clone())));
+    aliases
+}
+
+/// The collections of the newest backup that are not restored from it, as sentences, by the backup that must be kept
+/// for them. `decided`: a person has named the backup, so newer ones do not count.
+pub fn shortfalls(
+    backups: &[KnownBackup],
+    record: &RestoreProgress,
+    decided: bool,
+) -> BTreeMap<BackupId, Vec<String>> {
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let expected = match decided {
+        true => backups
+            .iter()
+            .find(|it| Some(it.id) == record.backup)
+            .and_then(|it| Some((it.id, it.contents()?))),
+        false => newest_of_all(backups),
+    };
+    let Some((newest, contents)) = expected else {
+        return found;
+    };
+    for name in contents.collections.keys() {
+        let from = source(record, name).filter(|_| record.collections.contains_key(name));
+        let (kept, why) = match from {
+            Some(from) if from == newest => continue,
+            Some(from) => {
+                let older = span(newest.time().since(from.time()).as_secs());
+                (
+                    newest,
+                    format!("{name} comes from backup {from}, which is {older} older"),
+                )
+            }
+            None => {
+                let good = backups.iter().filter(|it| {
+                    let there = it.contents().and_then(|it| it.collections.get(name));
+                    there.is_some_and(|there| there.is_good())
+                        && !record.bad.contains(&(it.id, name.clone()))
+                });
+                let holder = good.map(|it| it.id).filter(|id| *id <= newest).max();
+                (holder.unwrap_or(newest), format!("{name} is left out"))
+            }
+        };
+        found.entry(kept).or_default().push(why);
+    }
+    found
+}
+
+fn span(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}

@@ -1,0 +1,90 @@
+//! Aliases and alarms when a restore cannot take everything from the newest backup.
+
+use planner::backup::restore::everything::{chosen, done, empty};
+use planner::backup::restore::fallback::{aliases, shortfalls};
+use planner::records::RestoreProgress;
+use planner::records::backup::BackupManifest;
+
+use crate::sample::{SLOT, backup_id, generation, manifest, name, seen};
+
+const OLDER: &str = "20260228T090000Z";
+
+/// `articles` is restored from the newest backup, `notes` from the one before.
+fn record() -> RestoreProgress {
+    let begun = chosen(
+        &empty(generation(2)),
+        &manifest(),
+        [(name("notes"), backup_id(OLDER))].into(),
+    );
+    done(&done(&begun, &name("articles"), "a"), &name("notes"), "n")
+}
+
+fn with_alias_on(id: &str, target: &str) -> BackupManifest {
+    let mut manifest = BackupManifest {
+        backup: backup_id(id),
+        ..manifest()
+    };
+    for entry in &mut manifest.collections {
+        let own = (entry.name.0 == target).then(|| "live".to_owned());
+        entry.description.as_mut().unwrap().aliases = own.into_iter().collect();
+    }
+    manifest
+}
+
+#[test]
+fn an_alias_does_not_lead_to_a_collection_from_before_it_was_switched_there() {
+    for (then, now, target) in [
+        ("articles", "notes", "articles"),
+        ("notes", "notes", "notes"),
+        ("nothing", "notes", "notes"),
+        ("notes", "articles", "articles"),
+    ] {
+        let manifests = [with_alias_on(SLOT, now), with_alias_on(OLDER, then)];
+        assert_eq!(
+            aliases(&record(), &manifests),
+            [("live".to_owned(), name(target))].into(),
+            "{then} {now}"
+        );
+    }
+}
+
+#[test]
+fn every_collection_that_fell_back_or_is_left_out_is_named() {
+    let backups = [
+        seen(OLDER, &["articles", "notes", "y"]),
+        seen(SLOT, &["articles", "notes", "x", "y"]),
+    ];
+    let mut record = record();
+    record
+        .bad
+        .extend(["x", "y"].map(|bad| (backup_id(SLOT), name(bad))));
+    let found = shortfalls(&backups, &record, false);
+    assert_eq!(
+        found[&backup_id(SLOT)],
+        [
+            format!("notes comes from backup {OLDER}, which is 15 min older"),
+            "x is left out".to_owned()
+        ]
+    );
+    assert_eq!(found[&backup_id(OLDER)], ["y is left out"]);
+}
+
+#[test]
+fn a_whole_backup_that_is_passed_over_is_told_unless_a_person_has_decided_it() {
+    let all = ["articles", "notes"];
+    let record = RestoreProgress {
+        older: Default::default(),
+        ..record()
+    };
+    assert!(shortfalls(&[seen(OLDER, &all), seen(SLOT, &all)], &record, false).is_empty());
+    let backups = [seen(SLOT, &all), seen("20260228T121500Z", &all)];
+    assert_eq!(
+        shortfalls(&backups, &record, false)
+            .values()
+            .flatten()
+            .filter(|why| why.ends_with("3 h older"))
+            .count(),
+        2
+    );
+    assert!(shortfalls(&backups, &record, true).is_empty());
+}
