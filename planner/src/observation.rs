@@ -223,7 +223,8 @@ pub enum Probe {
     /// We could not ask there, for a reason of our own: this says nothing of the other side, not even
     /// that it is silent. For people.
     Unasked(String),
-    /// Nothing answered on any port.
+    /// Nothing answered on any port; or only a stale record names the address, and the answer
+    /// proves that no task of ours is there.
     Silent,
 }
 

@@ -5,6 +5,7 @@
 //! Qdrant leads, and looks for itself at everything that it acts upon.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use planner::ids::{PeerId, TaskId};
@@ -19,8 +20,7 @@ use crate::config::RepairMode;
 use crate::events;
 use crate::log::{chain, observed};
 use crate::platform::aws::service_api::Api;
-use crate::platform::discovery::Prober;
-use crate::platform::discovery::without_cluster_identity;
+use crate::platform::discovery::{Prober, Trust, host_of, without_cluster_identity};
 use crate::qdrant::{metadata, probe_commit};
 use crate::runtime::leader::{LeaderJob, Next};
 use crate::runtime::pause;
@@ -110,7 +110,8 @@ impl StaleRecordRemover {
         still: Duration,
         commits: &Observed<bool>,
     ) {
-        let there = without_cluster_identity(self.prober.probe(record.address).await);
+        let trust = trust_in(&self.client, record.address).await;
+        let there = without_cluster_identity(self.prober.probe(record.address, trust).await);
         let listed = listed(&self.client).await;
         let cluster_identity = observed(metadata::CLUSTER_IDENTITY.read(&self.client).await);
         let losses = metadata::LOSSES.read_or_default(&self.client).await;
@@ -191,6 +192,22 @@ async fn stop(ecs: Api, task: TaskId, still: Duration) -> anyhow::Result<()> {
         Ok(())
     })
     .await?
+}
+
+/// The address of a stale record gets the API key only if a Raft peer has it now. That task's node
+/// report then shows that the record's task is gone.
+async fn trust_in(client: &Client, address: IpAddr) -> Trust {
+    let Ok(Cluster::Enabled(info)) = client.cluster().await else {
+        return Trust::RecordOnly;
+    };
+    let mut hosts = info
+        .peers
+        .values()
+        .filter_map(|uri| host_of(uri.address()?));
+    match hosts.any(|host| host == address) {
+        true => Trust::Confirmed,
+        false => Trust::RecordOnly,
+    }
 }
 
 /// The peers that our Qdrant lists, while it leads.

@@ -15,7 +15,7 @@ use qdrant_api::wire::Tls;
 
 use crate::config::Config;
 use crate::platform::discovery::{Answer, DiscoveryError, Ports, Probe, Prober, Resolver};
-use crate::platform::discovery::{host_of, without_cluster_identity};
+use crate::platform::discovery::{LiveAddresses, Trust, host_of, without_cluster_identity};
 use crate::qdrant::other_qdrant;
 use crate::qdrant::{Qdrant, metadata};
 use crate::store::records::{Depth, StoreRecords};
@@ -35,6 +35,7 @@ pub(crate) struct Observer {
     qdrants: Client,
     /// Addresses that the store named last; asked also while the store does not answer.
     known: BTreeSet<IpAddr>,
+    live: LiveAddresses,
     /// When the others were last asked.
     asked: Instant,
 }
@@ -78,6 +79,7 @@ impl Observer {
             own,
             qdrants: qdrant.with_timeout(config.probe_timeout),
             known: BTreeSet::new(),
+            live: LiveAddresses::new(config.loss_timeout),
             asked: Instant::now(),
         })
     }
@@ -109,9 +111,9 @@ impl Observer {
         );
         if let (Observed::Known(store), Depth::Full) = (&store, depth) {
             self.known = addresses_in(store);
+            self.live.observe_heartbeats(&store.members, Instant::now());
         }
-        let mut addresses = self.known.clone();
-        addresses.extend(wanted.knocked);
+        let mut addresses: BTreeSet<IpAddr> = wanted.knocked.iter().copied().collect();
         // Presence in an answer that lacks others is presence all the same.
         addresses.extend(answer.iter().flat_map(Answer::addresses));
         let dns = heard(answer);
@@ -122,7 +124,6 @@ impl Observer {
                     .filter_map(|uri| host_of(uri.address()?)),
             );
         }
-        addresses.remove(&self.own);
         self.asked = Instant::now();
         let peers = self.ask(addresses, wanted).await;
         Observation {
@@ -135,21 +136,47 @@ impl Observer {
         }
     }
 
-    async fn ask(&self, addresses: BTreeSet<IpAddr>, wanted: Wanted<'_>) -> BTreeMap<IpAddr, Seen> {
-        let answers = self
-            .prober
-            .probe_all(addresses, wanted.waits.then_some(self.own))
-            .await;
+    /// Probes the addresses from the store, and the `listed` ones: from DNS, Raft and waiting tasks.
+    async fn ask(
+        &mut self,
+        listed: BTreeSet<IpAddr>,
+        wanted: Wanted<'_>,
+    ) -> BTreeMap<IpAddr, Seen> {
+        let now = Instant::now();
+        let mut targets = BTreeMap::new();
+        for &address in self.known.union(&listed) {
+            let trust = match listed.contains(&address) || self.live.contains(address, now) {
+                true => Trust::Confirmed,
+                false => Trust::RecordOnly,
+            };
+            targets.insert(address, trust);
+        }
+        targets.remove(&self.own);
+        let waits = wanted.waits.then_some(self.own);
+        let probes = self.prober.probe_all(targets.clone(), waits).await;
+        let mut answers = Vec::new();
+        for (address, probe) in probes {
+            let trust = targets.get(&address).copied().unwrap_or(Trust::RecordOnly);
+            // A task that keeps answering stays confirmed while DNS and the store are down.
+            if let (Trust::Confirmed, Probe::Hello(_)) = (trust, &probe) {
+                self.live.confirm(address, now);
+            }
+            answers.push((address, probe, trust));
+        }
+        let observer = &*self;
         futures::stream::iter(answers)
-            .map(|(address, probe)| async move { (address, self.read(address, probe, wanted).await) })
+            .map(|(address, probe, trust)| async move {
+                (address, observer.read(address, probe, trust, wanted).await)
+            })
             .buffer_unordered(PROOFS_AT_ONCE)
             .collect()
             .await
     }
 
-    async fn read(&self, address: IpAddr, probe: Probe, wanted: Wanted<'_>) -> Seen {
+    async fn read(&self, address: IpAddr, probe: Probe, trust: Trust, wanted: Wanted<'_>) -> Seen {
         match probe {
-            Probe::Hello(report) => {
+            // Reading the cluster metadata sends the API key.
+            Probe::Hello(report) if !self.prober.withholds_key(trust) => {
                 let same = wanted.stage.is_some_and(|(stage, generation)| {
                     stage == Stage::Member && report.generation.as_ref() == Some(generation)
                 });
@@ -234,4 +261,77 @@ fn addresses_in(store: &Store) -> BTreeSet<IpAddr> {
     members.sort_by_key(|member| member.state == NodeState::Empty);
     let members = members.into_iter().map(|member| member.address);
     claims.chain(members).take(STORE_ADDRESSES).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::sync::{Arc, Mutex};
+
+    use axum::http::{HeaderMap, StatusCode};
+
+    use super::*;
+
+    const PEER: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    const MEMBER: &str = r#"{"format":1,"service":"vectors","store_id":null,"task":"t","aside":false,
+        "peers":[],"uri":"http://127.0.0.1:6335/","state":"member","generation":null}"#;
+    const WANTED: Wanted<'static> = Wanted {
+        stage: None,
+        settled: false,
+        probe_commit: false,
+        waits: true,
+        all_members: false,
+        knocked: &[],
+    };
+
+    /// For each request, whether it carried the API key.
+    type Requests = Arc<Mutex<Vec<bool>>>;
+
+    /// Answers every request with a member's node report, and returns the port.
+    async fn serve(requests: Requests) -> String {
+        let listener = tokio::net::TcpListener::bind((PEER, 0)).await.unwrap();
+        let port = listener.local_addr().unwrap().port().to_string();
+        let router = axum::Router::new().fallback(move |headers: HeaderMap| {
+            requests
+                .lock()
+                .unwrap()
+                .push(headers.contains_key("api-key"));
+            async { (StatusCode::OK, MEMBER) }
+        });
+        tokio::spawn(async move { axum::serve(listener, router).await });
+        port
+    }
+
+    #[tokio::test]
+    async fn an_address_from_the_store_gets_the_key_only_once_it_is_confirmed() {
+        let requests = Requests::default();
+        let (control, http) = (serve(requests.clone()).await, serve(requests.clone()).await);
+        let env = BTreeMap::from([
+            ("ENTRYPOINT_CONTROL_PORT", control.as_str()),
+            ("QDRANT__SERVICE__HTTP_PORT", http.as_str()),
+            ("QDRANT__SERVICE__API_KEY", "an-api-key-for-this-test"),
+        ]);
+        let config = Config::from_env(&env).unwrap();
+        let own = IpAddr::from([127, 0, 0, 2]);
+        let qdrant = Qdrant::new(&config, own, None).unwrap();
+        let mut observer = Observer::new(&config, own, qdrant.client(), None).unwrap();
+        observer.known.insert(PEER);
+        let take = || std::mem::take(&mut *requests.lock().unwrap());
+
+        // A node report that needed no key confirms nothing.
+        for _ in 0..2 {
+            let peers = observer.ask(BTreeSet::new(), WANTED).await;
+            assert!(matches!(peers[&PEER], Seen::Task { .. }), "{peers:?}");
+            assert_eq!(take(), [false]);
+        }
+        // DNS lists the address once. Both the node report and the cluster identity are read.
+        for listed in [BTreeSet::from([PEER]), BTreeSet::new()] {
+            observer.ask(listed, WANTED).await;
+            let with_key = take();
+            assert!(
+                with_key.len() >= 2 && !with_key.contains(&false),
+                "{with_key:?}"
+            );
+        }
+    }
 }

@@ -1,9 +1,17 @@
 //! Scenarios in which empty tasks form their first cluster, also while the first node fails.
 
+use std::sync::Mutex;
+
 use anyhow::Context;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use tokio::net::TcpListener;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::prelude::*;
 use crate::ecs::task::Pause;
+use crate::lock;
+use crate::world::API_KEY;
 
 /// Proves the main job: identical empty tasks order their own bootstrap and survive the loss of
 /// the first one.
@@ -91,6 +99,7 @@ pub(super) const FOUNDER_DIES: Scenario = Scenario {
         case!("qdrant-up", three_tasks, qdrant_up),
         case!("just-formed", just_formed_setup, just_formed),
         case!("mid-join", mid_join_setup, mid_join),
+        case!("address-taken", just_formed_setup, address_taken),
     ],
 };
 
@@ -196,6 +205,72 @@ async fn mid_join(world: &World) -> Result<(), Failure> {
         .await?;
     world.kill(&founder, "others are joining").await?;
     settled(world).await
+}
+
+/// All tasks die, and an unrelated HTTP server takes the first node's address, which both a claim and
+/// a heartbeat record name. The server must neither block the recovery nor receive the API key.
+async fn address_taken(world: &World) -> Result<(), Failure> {
+    form(world).await?;
+    let (first_node, tasks) = (world.founder()?, world.ecs.running());
+    let shut_zones = |shut| {
+        for task in &tasks {
+            world.ecs.shut_zone(&task.zone, shut);
+        }
+    };
+    shut_zones(true);
+    world.kill_all(&tasks, "all tasks are lost").await?;
+    // From then on DNS lists no task, and the rehearsal no longer sends the key to these addresses.
+    world
+        .until("the end of all tasks", timing::REST, |sample| {
+            let ended = tasks.iter().all(|task| task.ended().is_some());
+            (ended && sample.running().next().is_none())
+                .then_some(())
+                .with_context(|| sample.describe())
+        })
+        .await?;
+
+    let listener = TcpListener::bind((first_node.address, 6336))
+        .await
+        .context("listen on the first node's control port")?;
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let received = requests.clone();
+    let router = axum::Router::new().fallback(move |request: Request| {
+        lock(&received).push(format!("{} {:?}", request.uri(), request.headers()));
+        async { StatusCode::NOT_FOUND }
+    });
+    let server = tokio::spawn(async move { axum::serve(listener, router).await });
+    let _server = AbortOnDropHandle::new(server);
+    world.fault(
+        &[&first_node],
+        "an unrelated server answers 404 at its address",
+    );
+    shut_zones(false);
+    settled(world).await?;
+
+    // The controller probes the address again before it removes the record, after four loss timeouts.
+    let removed = || (!world.efs.members().contains(&first_node.id)).then_some(());
+    world
+        .aim(
+            "the removal of the stale record",
+            timing::LOSS * 10,
+            removed,
+        )
+        .await?;
+    let requests = lock(&requests);
+    if !requests
+        .iter()
+        .any(|request| request.starts_with("/v1/hello"))
+    {
+        let detail = format!("{} received no probe", first_node.address);
+        return Err(Failure::new("a recorded address is probed", detail));
+    }
+    match requests.iter().find(|request| request.contains(API_KEY)) {
+        Some(request) => Err(Failure::new(
+            "a stale address gets no API key",
+            request.clone(),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Starts all tasks and returns the one that claims the first generation, as soon as it does.

@@ -1,13 +1,14 @@
 //! Discovery: who might be there (DNS), and who answers (probes).
 //!
 //! This module owns the observations only. It never decides what an observation means for founding
-//! or joining (that is the planner's), keeps no memory of earlier rounds, and does not know which
-//! address is our own: callers unite answers over rounds and take their own address out.
+//! or joining (that is the planner's), and does not know which address is our own: callers unite
+//! answers over rounds and take their own address out.
 //!
 //! Every way in which a look-up or a probe can fail is its own value, because they do not prove the
 //! same: "the name does not exist" is an arrived answer, a time-out is not.
 
 mod answer;
+mod live_addresses;
 mod node_report;
 mod probe;
 mod resolver;
@@ -17,7 +18,8 @@ pub use answer::Answer;
 use planner::observation::Probe as Seen;
 use std::net::{IpAddr, SocketAddr};
 
-pub(crate) use probe::{Ports, Probe, Prober};
+pub(crate) use live_addresses::LiveAddresses;
+pub(crate) use probe::{Ports, Probe, Prober, Trust};
 pub use resolver::{RecordKind, Resolver, ResolverConfig};
 
 /// Why discovery could not be set up. Running look-ups and probes never fail: their failures are
@@ -70,7 +72,7 @@ pub fn without_cluster_identity(probe: Probe) -> Seen {
             "port {port} of a Qdrant is open and no entrypoint answers"
         )),
         Probe::Unknown(why) => Seen::Unasked(format!("it could not be asked: {why}")),
-        Probe::NoAnswer { .. } => Seen::Silent,
+        Probe::NoAnswer { .. } | Probe::Unrelated => Seen::Silent,
     }
 }
 

@@ -4,6 +4,9 @@
 //! A probe asks only and changes nothing. Someone alive whom we cannot read is never silence: a
 //! 401, a garbled body or an open Qdrant port each is a sign of life. What we could not even ask
 //! ([`Probe::Unknown`]) is no observation of the other side at all.
+//!
+//! An address that only a stale record names ([`Trust::RecordOnly`]) may belong to anything now. It
+//! does not get the API key, and its answer can prove that no task is there ([`Probe::Unrelated`]).
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -43,6 +46,15 @@ pub(crate) struct Ports {
     pub p2p: u16,
 }
 
+/// The evidence that an address belongs to a task of ours.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trust {
+    /// DNS, Raft or a recent sign of life confirms the address.
+    Confirmed,
+    /// Only a record in the store names the address.
+    RecordOnly,
+}
+
 /// What a probe found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
@@ -60,6 +72,9 @@ pub enum Probe {
         /// The port that is open.
         port: u16,
     },
+    /// Another HTTP server has the control port, and no port of Qdrant is open. Only for
+    /// [`Trust::RecordOnly`].
+    Unrelated,
     /// No port takes connections.
     NoAnswer {
         /// What the attempts met.
@@ -89,14 +104,14 @@ impl Probe {
             | Self::Refused { .. }
             | Self::Malformed(_)
             | Self::OpenQdrant { .. } => true,
-            Self::NoAnswer { .. } | Self::Unknown(_) => false,
+            Self::Unrelated | Self::NoAnswer { .. } | Self::Unknown(_) => false,
         }
     }
 
-    /// Whether the address was asked and nobody answered. Not the opposite of
+    /// Whether the address was asked and no task is there. Not the opposite of
     /// [`is_alive`](Self::is_alive): unknown is neither.
     pub fn is_silent(&self) -> bool {
-        matches!(self, Self::NoAnswer { .. })
+        matches!(self, Self::Unrelated | Self::NoAnswer { .. })
     }
 }
 
@@ -115,6 +130,8 @@ pub(crate) struct Prober {
 enum Heard {
     /// Something answered.
     Answer(Probe),
+    /// A status that no version of the entrypoint returns for this route.
+    ForeignStatus,
     /// Nothing did; the reason in one line.
     Nothing(String),
 }
@@ -170,15 +187,20 @@ impl Prober {
         })
     }
 
+    /// Whether requests to an address with this trust must omit a configured API key.
+    pub(crate) fn withholds_key(&self, trust: Trust) -> bool {
+        self.key.is_some() && trust == Trust::RecordOnly
+    }
+
     /// Probes these addresses, at most [`CONCURRENT_PROBES`] at a time. A task that waits for the
     /// controller names its own address in `waits`.
     pub(crate) async fn probe_all(
         &self,
-        addresses: impl IntoIterator<Item = IpAddr>,
+        addresses: impl IntoIterator<Item = (IpAddr, Trust)>,
         waits: Option<IpAddr>,
     ) -> BTreeMap<IpAddr, Probe> {
         stream::iter(addresses)
-            .map(|address| async move { (address, self.ask(address, waits).await) })
+            .map(|(address, trust)| async move { (address, self.ask(address, trust, waits).await) })
             .buffer_unordered(CONCURRENT_PROBES)
             .collect()
             .await
@@ -187,8 +209,8 @@ impl Prober {
     /// Probes one address. Takes at most 1¼ time-outs: the ports are knocked at beside the question
     /// for a node report, but only after a quarter of the time-out or its failure, so that healthy
     /// peers, asked every round, see one connection.
-    pub(crate) async fn probe(&self, address: IpAddr) -> Probe {
-        self.ask(address, None).await
+    pub(crate) async fn probe(&self, address: IpAddr, trust: Trust) -> Probe {
+        self.ask(address, trust, None).await
     }
 
     /// Posts a JSON body to a route of another task's control port.
@@ -209,8 +231,8 @@ impl Prober {
         self.wire.send(request, timeout).await
     }
 
-    async fn ask(&self, address: IpAddr, waits: Option<IpAddr>) -> Probe {
-        let mut report = pin!(self.report(address, waits));
+    async fn ask(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> Probe {
+        let mut report = pin!(self.report(address, trust, waits));
         let (heard, waiting_tasks) = match timeout(self.timeout / 4, &mut report).await {
             Ok(Heard::Answer(probe)) => return probe,
             Ok(nothing) => (nothing, self.ask_all_ports(address).await),
@@ -219,17 +241,27 @@ impl Prober {
         match heard {
             Heard::Answer(probe) => probe,
             Heard::Nothing(why) => self.without_report(&why, waiting_tasks),
+            Heard::ForeignStatus => {
+                // A task with another control port, or behind a proxy, still has Qdrant's ports.
+                let [_control, qdrant_ports @ ..] = waiting_tasks;
+                match self.without_report("it is not an entrypoint", qdrant_ports) {
+                    Probe::NoAnswer { .. } => Probe::Unrelated,
+                    doubtful => doubtful,
+                }
+            }
         }
     }
 
-    async fn report(&self, address: IpAddr, waits: Option<IpAddr>) -> Heard {
+    async fn report(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> Heard {
         let control = SocketAddr::new(address, self.ports.control);
         let mut url = format!("{}://{control}/v1/hello", self.scheme);
         if let Some(ourselves) = waits {
             url.push_str(&format!("?waits={ourselves}"));
         }
         let mut request = Request::get(url);
-        if let Some(key) = &self.key {
+        if let Some(key) = &self.key
+            && !self.withholds_key(trust)
+        {
             request = request.header("api-key", key);
         }
         let answer = match request.body(Bytes::new()) {
@@ -244,6 +276,15 @@ impl Prober {
         let status = answer.code();
         match status {
             200 => {}
+            // Not 400, 408, 429 or 5xx: a task, or a proxy in front of it, can return those.
+            300..=399 | 404 | 405 | 410 if trust == Trust::RecordOnly => {
+                return Heard::ForeignStatus;
+            }
+            401 | 403 if self.withholds_key(trust) => {
+                return Heard::Answer(Probe::Malformed(format!(
+                    "its control port requires an API key (HTTP {status}); the key was not sent, because neither DNS nor a heartbeat confirms this address from the store"
+                )));
+            }
             401 | 403 => return Heard::Answer(Probe::Refused { status }),
             _ => {
                 return Heard::Answer(Probe::Malformed(format!(
@@ -300,7 +341,11 @@ impl Prober {
     }
 
     /// Judges an address that gave no node report (`why`) by what its ports did.
-    fn without_report(&self, why: &str, waiting_tasks: [PortAnswer; 3]) -> Probe {
+    fn without_report(
+        &self,
+        why: &str,
+        waiting_tasks: impl IntoIterator<Item = PortAnswer>,
+    ) -> Probe {
         let mut open = None;
         let mut failed = None;
         let mut silence = Silence::Refused;

@@ -72,7 +72,9 @@ fn impatient(control: u16, http: u16, p2p: u16) -> Prober {
 async fn control(answer: Vec<u8>) -> Probe {
     let (port, _requests) = canned(answer).await;
     let dead = closed().await;
-    prober(port, dead, dead, None).probe(HOST).await
+    prober(port, dead, dead, None)
+        .probe(HOST, Trust::Confirmed)
+        .await
 }
 
 fn malformed(probe: Probe) -> String {
@@ -87,7 +89,9 @@ fn malformed(probe: Probe) -> String {
 async fn a_node_report_is_asked_for_with_the_key_and_read() {
     let (port, mut requests) = canned(http("200 OK", HELLO)).await;
     let dead = closed().await;
-    let probe = prober(port, dead, dead, Some("secret")).probe(HOST).await;
+    let probe = prober(port, dead, dead, Some("secret"))
+        .probe(HOST, Trust::Confirmed)
+        .await;
     match &probe {
         Probe::Hello(report) => assert_eq!(report.state, NodeState::Empty),
         other => panic!("{other:?}"),
@@ -128,11 +132,54 @@ async fn unreadable_answers_are_someone_alive() {
     assert!(what.len() < 300 && !what.contains('\u{7}'), "{what}");
 }
 
+/// Probes an address that only a record names, and checks that the key is not sent.
+async fn record_only(answer: Vec<u8>, qdrant_port: u16) -> Probe {
+    let (port, mut requests) = canned(answer).await;
+    let prober = prober(port, qdrant_port, closed().await, Some("secret"));
+    let probe = prober.probe(HOST, Trust::RecordOnly).await;
+    let request = requests.recv().await.unwrap();
+    assert!(request.starts_with("GET /v1/hello "), "{request}");
+    assert!(!request.contains("secret"), "{request}");
+    probe
+}
+
+#[tokio::test]
+async fn a_foreign_status_is_silence_only_at_an_unconfirmed_address() {
+    for status in ["404 Not Found", "405 Method Not Allowed", "302 Found"] {
+        let probe = record_only(http(status, ""), closed().await).await;
+        assert_eq!(probe, Probe::Unrelated, "{status}");
+        assert!(probe.is_silent() && !probe.is_alive());
+        malformed(control(http(status, "")).await);
+    }
+}
+
+#[tokio::test]
+async fn a_possible_task_at_an_unconfirmed_address_is_alive() {
+    let dead = closed().await;
+    for status in ["401 Unauthorized", "403 Forbidden"] {
+        let what = malformed(record_only(http(status, ""), dead).await);
+        assert!(what.contains("the key was not sent"), "{what}");
+    }
+    for status in ["200 OK", "400 Bad Request", "429 Busy", "503 Busy"] {
+        malformed(record_only(http(status, "<html>"), dead).await);
+    }
+    malformed(record_only(b"SSH-2.0-OpenSSH_9.6\r\n".to_vec(), dead).await);
+    let probe = record_only(http("200 OK", HELLO), dead).await;
+    assert!(matches!(probe, Probe::Hello(_)), "{probe:?}");
+    let (_listener, open) = mute().await;
+    let probe = record_only(http("404 Not Found", ""), open).await;
+    assert_eq!(probe, Probe::OpenQdrant { port: open });
+}
+
 #[tokio::test]
 async fn a_stopped_process_is_someone_alive() {
     let (_listener, port) = mute().await;
     let dead = closed().await;
-    let what = malformed(impatient(port, dead, dead).probe(HOST).await);
+    let what = malformed(
+        impatient(port, dead, dead)
+            .probe(HOST, Trust::Confirmed)
+            .await,
+    );
     assert!(what.contains("takes connections"), "{what}");
 }
 
@@ -141,7 +188,9 @@ async fn an_open_port_of_qdrant_is_someone_alive() {
     let (_listener, open) = mute().await;
     let dead = closed().await;
     for ports in [(dead, open, dead), (dead, dead, open)] {
-        let probe = prober(ports.0, ports.1, ports.2, None).probe(HOST).await;
+        let probe = prober(ports.0, ports.1, ports.2, None)
+            .probe(HOST, Trust::Confirmed)
+            .await;
         assert_eq!(probe, Probe::OpenQdrant { port: open });
         assert!(probe.is_alive());
     }
@@ -150,7 +199,9 @@ async fn an_open_port_of_qdrant_is_someone_alive() {
 #[tokio::test]
 async fn closed_ports_are_silence() {
     let dead = closed().await;
-    let probe = prober(dead, dead, dead, None).probe(HOST).await;
+    let probe = prober(dead, dead, dead, None)
+        .probe(HOST, Trust::Confirmed)
+        .await;
     let why = Silence::Refused;
     assert_eq!(probe, Probe::NoAnswer { why });
     assert!(probe.is_silent() && !probe.is_alive());
@@ -171,9 +222,13 @@ async fn dropped_packets_are_a_time_out_and_outweigh_refusals() {
     }
     let dead = closed().await;
     let why = Silence::Timeout;
-    let probe = impatient(full.port(), dead, dead).probe(HOST).await;
+    let probe = impatient(full.port(), dead, dead)
+        .probe(HOST, Trust::Confirmed)
+        .await;
     assert_eq!(probe, Probe::NoAnswer { why });
-    let probe = impatient(dead, full.port(), dead).probe(HOST).await;
+    let probe = impatient(dead, full.port(), dead)
+        .probe(HOST, Trust::Confirmed)
+        .await;
     assert_eq!(probe, Probe::NoAnswer { why });
 }
 
@@ -181,7 +236,7 @@ async fn dropped_packets_are_a_time_out_and_outweigh_refusals() {
 #[tokio::test]
 async fn no_way_to_the_host_is_unreachable() {
     let probe = prober(6336, 6333, 6335, None)
-        .probe(Ipv4Addr::BROADCAST.into())
+        .probe(Ipv4Addr::BROADCAST.into(), Trust::Confirmed)
         .await;
     let why = Silence::Unreachable;
     assert_eq!(probe, Probe::NoAnswer { why });
@@ -231,7 +286,8 @@ async fn many_addresses_are_probed_side_by_side() {
     let addresses: Vec<IpAddr> = (1..=64)
         .map(|n| IpAddr::V4(Ipv4Addr::new(127, 0, 0, n)))
         .collect();
-    let found = prober.probe_all(addresses.clone(), None).await;
+    let confirmed = addresses.iter().map(|address| (*address, Trust::Confirmed));
+    let found = prober.probe_all(confirmed, None).await;
     assert_eq!(found.len(), addresses.len());
     for (address, probe) in found {
         assert_eq!(probe.is_alive(), address == HOST, "{address}: {probe:?}");
@@ -246,7 +302,7 @@ async fn ipv6_addresses_are_probed() {
     let open = listener.local_addr().unwrap().port();
     let dead = closed().await;
     let probe = prober(dead, open, dead, None)
-        .probe("::1".parse().unwrap())
+        .probe("::1".parse().unwrap(), Trust::Confirmed)
         .await;
     assert_eq!(probe, Probe::OpenQdrant { port: open });
 }

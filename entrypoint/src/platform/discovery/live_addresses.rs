@@ -1,0 +1,126 @@
+//! Tracks the addresses at which a task of ours was recently alive.
+//!
+//! A record in the store outlives its task, and a copy of the store can be started in another
+//! network. A record alone therefore does not show that its address is still ours.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use planner::ids::TaskId;
+use planner::records::{MemberRecord, NodeState};
+
+type Members = BTreeMap<TaskId, MemberRecord>;
+
+#[derive(Debug)]
+pub(crate) struct LiveAddresses {
+    /// How long a sign of life confirms an address.
+    ttl: Duration,
+    last_read: Option<(Instant, Members)>,
+    last_alive: BTreeMap<IpAddr, Instant>,
+}
+
+impl LiveAddresses {
+    pub(crate) fn new(ttl: Duration) -> Self {
+        Self {
+            ttl,
+            last_read: None,
+            last_alive: BTreeMap::new(),
+        }
+    }
+
+    /// Confirms the addresses of the records that were written since the previous read.
+    pub(crate) fn observe_heartbeats(&mut self, members: &Members, now: Instant) {
+        let Some((read_at, previous)) = self.last_read.replace((now, members.clone())) else {
+            return;
+        };
+        for (task, member) in members {
+            let written = match previous.get(task) {
+                Some(earlier) => earlier != member,
+                // A new task must not restart the loss timeout with a 401 until its second
+                // heartbeat. Other records may appear because the store is still being copied.
+                None => member.state == NodeState::Empty,
+            };
+            if written {
+                // The write may be as old as the previous read.
+                self.confirm(member.address, read_at);
+            }
+        }
+    }
+
+    /// Records that a task of ours was alive at `address`.
+    pub(crate) fn confirm(&mut self, address: IpAddr, at: Instant) {
+        self.last_alive
+            .retain(|_, alive| at.saturating_duration_since(*alive) < self.ttl);
+        let alive = self.last_alive.entry(address).or_insert(at);
+        *alive = at.max(*alive);
+    }
+
+    pub(crate) fn contains(&self, address: IpAddr, now: Instant) -> bool {
+        let alive = self.last_alive.get(&address);
+        alive.is_some_and(|alive| now.saturating_duration_since(*alive) < self.ttl)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use planner::records::FORMAT;
+
+    use super::*;
+
+    const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9));
+    const TTL: Duration = Duration::from_secs(240);
+    const STEP: Duration = Duration::from_secs(2);
+
+    fn members(state: NodeState, heartbeat: u64) -> Members {
+        let member = MemberRecord {
+            format: FORMAT,
+            heartbeat,
+            state,
+            address: ADDRESS,
+            generation: None,
+            quarantined: false,
+            peer_id: None,
+            zone: None,
+            revision: None,
+        };
+        [("task".into(), member)].into()
+    }
+
+    /// Whether two reads of the store, `gap` apart, confirm the address.
+    fn confirms(first: &Members, second: &Members, gap: Duration) -> bool {
+        let (mut live, start) = (LiveAddresses::new(TTL), Instant::now());
+        live.observe_heartbeats(first, start);
+        assert!(!live.contains(ADDRESS, start));
+        live.observe_heartbeats(second, start + gap);
+        live.contains(ADDRESS, start + gap)
+    }
+
+    #[test]
+    fn only_a_recent_change_of_the_heartbeat_confirms_an_address() {
+        let member = |heartbeat| members(NodeState::Member, heartbeat);
+        assert!(!confirms(&member(7), &member(7), STEP));
+        assert!(confirms(&member(7), &member(8), STEP));
+        assert!(confirms(&member(7), &member(1), STEP), "a restart");
+        assert!(!confirms(&member(7), &member(8), TTL));
+    }
+
+    #[test]
+    fn a_new_record_confirms_its_address_only_for_an_empty_task() {
+        let (none, empty) = (Members::new(), members(NodeState::Empty, 1));
+        assert!(confirms(&none, &empty, STEP));
+        assert!(!confirms(&empty, &empty, STEP));
+        assert!(!confirms(&none, &members(NodeState::Member, 7), STEP));
+    }
+
+    #[test]
+    fn a_confirmation_expires_after_the_latest_sign_of_life() {
+        let (mut live, start) = (LiveAddresses::new(TTL), Instant::now());
+        live.confirm(ADDRESS, start + STEP);
+        live.confirm(ADDRESS, start);
+        assert!(live.contains(ADDRESS, start + TTL));
+        assert!(!live.contains(ADDRESS, start + TTL + STEP));
+    }
+}
