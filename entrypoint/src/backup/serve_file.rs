@@ -12,6 +12,7 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use planner::backup::folder::RecordRead;
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -170,6 +171,8 @@ impl FileServer {
         let (give, mut pieces) = mpsc::channel(1);
         tokio::spawn(pour(file, give, self.idle));
         let pieces = futures::stream::poll_fn(move |context| pieces.poll_recv(context));
+        let counter = self.backup_store.clone();
+        let pieces = pieces.inspect_ok(move |piece| counter.count_served(piece.len()));
         (head, Body::from_stream(pieces)).into_response()
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ::repository::Pruned;
@@ -70,6 +71,7 @@ struct Shared {
     store: Arc<dyn Store>,
     records: Pool,
     many_records: Pool,
+    served: AtomicU64,
     written: Pool,
     read: Pool,
     restic: Arc<BackupRepository>,
@@ -113,6 +115,7 @@ impl BackupStore {
             store,
             records: Pool::resident("backup-records"),
             many_records: Pool::new("backup-catalog", UNORDERED),
+            served: AtomicU64::new(0),
             written: Pool::new("backup-write", 1),
             read: Pool::new("backup-read", READ),
             snapshots: Pool::new("snapshots", 1),
@@ -464,6 +467,17 @@ impl BackupStore {
         let call = Call::new(Op::Write, FOLDER, patience);
         let restic = Arc::clone(&self.shared.restic);
         self.shared.mending.write(call, move || restic.mend()).await
+    }
+
+    /// The bytes that this task has served to a Qdrant that restores.
+    pub(crate) fn served(&self) -> u64 {
+        self.shared.served.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_served(&self, bytes: usize) {
+        self.shared
+            .served
+            .fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// What backups into the repository have cost on this task.

@@ -166,6 +166,7 @@ impl Task {
             status.details.protection = protection;
             status.details.wanted = wanted;
             status.details.undecided = undecided;
+            status.details.served = Some(self.backup_store.served()).filter(|bytes| *bytes > 0);
             status.hears = hears;
             status.oldest_qdrant = oldest_qdrant;
             let troubles = troubles.iter();

@@ -67,6 +67,9 @@ pub struct NodeDetails {
     /// Its Qdrant has the write fence (patch 0005). Tasks of earlier images do not say it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub write_fence: bool,
+    /// The bytes of backups that it has served since it started, by which the leader follows a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served: Option<u64>,
     /// When ECS created it, in milliseconds since 1970 by the clock of ECS, not of the task.
     #[serde(default)]
     pub created: Option<u64>,

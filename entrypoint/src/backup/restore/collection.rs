@@ -38,6 +38,8 @@ pub(super) struct Making<'a> {
     pub(super) name: &'a CollectionName,
     /// Tells it from a collection that somebody else makes under the same name.
     pub(super) mark: Option<&'a Token>,
+    /// The bytes of the collections that are restored after it.
+    pub(super) later: u64,
 }
 
 impl Making<'_> {
@@ -61,9 +63,13 @@ impl Making<'_> {
         self.describe(description, &uuid).await?;
         site.show(&format!("the copies of {name} are placed"));
         let holders = self.placed().await?;
-        site.show(&format!("{name} is filled from backup {backup}"));
+        let activity = format!("{name} is filled from backup {backup}");
+        site.show(&activity);
         let _alone = Alone::of(&site.board, name);
-        self.fill(&holders, &uuid).await?;
+        tokio::select! {
+            filled = self.fill(&holders, &uuid) => filled?,
+            never = self.show_bytes(&activity, &holders) => match never {},
+        }
         site.show(&format!("the copies of {name} are compared"));
         self.compare(&holders, &uuid).await?;
         // Last: what its owner limits is also what we ask for above. One slow answer must not cost all that was filled.

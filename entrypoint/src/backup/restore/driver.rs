@@ -2,6 +2,7 @@
 //! and in the planner that reads it. Writing the record, deleting and restoring a collection, and counting a bad
 //! backup are the same.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -23,8 +24,8 @@ pub(super) trait RestoreRecord: Serialize + Sized + Send + Sync {
     /// Does what the planner says comes next.
     fn next(restore: &Restore<'_, Self>) -> impl Future<Output = Done<()>> + Send;
 
-    /// Of each collection, whether it is restored.
-    fn restored(&self) -> Vec<bool>;
+    /// Each collection by its name in the backup, and whether it is restored.
+    fn restored(&self) -> BTreeMap<&CollectionName, bool>;
 
     /// The token that its collections carry until it ends.
     fn mark(&self) -> Option<&Token>;
@@ -49,7 +50,8 @@ pub(super) struct Restore<'a, R> {
 impl<R: RestoreRecord> Restore<'_, R> {
     /// An error says, for people, why nothing could be done.
     pub(super) async fn step(&self) -> Result<()> {
-        self.site.show_progress(&self.record.restored());
+        self.site
+            .show_progress(&self.record.restored().into_values().collect::<Vec<_>>());
         match R::next(self).await {
             Ok(()) => Ok(()),
             Err(Failed::Set(backup, why)) => {
@@ -102,7 +104,17 @@ impl<R: RestoreRecord> Restore<'_, R> {
         name: &CollectionName,
         done: impl FnOnce(String) -> R,
     ) -> Done<()> {
+        let restored = self.record.restored();
+        let later = manifest
+            .collections
+            .iter()
+            .filter(|other| other.name != entry.name && restored.get(&other.name) == Some(&false));
+        let later = later
+            .flat_map(|other| &other.files)
+            .map(|file| file.bytes)
+            .sum();
         let making = Making {
+            later,
             site: self.site,
             place: &self.place,
             basis: &self.basis,

@@ -78,10 +78,10 @@ impl RestoreRecord for RestoreProgress {
         }
     }
 
-    fn restored(&self) -> Vec<bool> {
+    fn restored(&self) -> BTreeMap<&CollectionName, bool> {
         self.collections
-            .values()
-            .map(|at| matches!(at, CollectionProgress::Done { .. }))
+            .iter()
+            .map(|(name, at)| (name, matches!(at, CollectionProgress::Done { .. })))
             .collect()
     }
 

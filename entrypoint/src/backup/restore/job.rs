@@ -1,6 +1,8 @@
 //! Carries out a restore that a person asked for, beside the collections that are served.
 //! `planner::backup::restore::job` decides each step.
 
+use std::collections::BTreeMap;
+
 use planner::backup::restore::job::{self, JobStep};
 use planner::ids::Token;
 use planner::names::CollectionName;
@@ -28,10 +30,15 @@ impl RestoreRecord for RestoreJob {
         }
     }
 
-    fn restored(&self) -> Vec<bool> {
+    fn restored(&self) -> BTreeMap<&CollectionName, bool> {
         self.pieces
             .values()
-            .map(|piece| matches!(piece.at, JobCollectionState::Done { .. }))
+            .map(|piece| {
+                (
+                    &piece.from,
+                    matches!(piece.at, JobCollectionState::Done { .. }),
+                )
+            })
             .collect()
     }
 

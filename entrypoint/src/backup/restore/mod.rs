@@ -10,6 +10,7 @@
 //! | [`aliases_and_quotas`] | what comes back beside the collections |
 //! | [`missing_data`] | what is not in the store, and what could not be brought back |
 //! | [`context`] | the cluster, the backups, and the record that a step goes by |
+//! | [`progress`] | bytes, rate and time left |
 //! | [`lapse`] | how long a lead may be unseen before what is half made is given up |
 //! | [`outcome`] | how a step came to nothing |
 
@@ -23,6 +24,7 @@ mod job;
 mod lapse;
 mod missing_data;
 mod outcome;
+mod progress;
 
 use std::time::{Duration, Instant};
 
