@@ -293,7 +293,7 @@ impl BlobReader for Reader {
 
 /// Tells the kernel to write out and drop the cached pages of a range (0 long: to the end). Only
 /// advice: where it is not taken, more memory is used and a read may be answered from the cache.
-fn forget(file: &File, from: u64, length: u64) {
+pub(super) fn forget(file: &File, from: u64, length: u64) {
     if let (Ok(from), Ok(length)) = (i64::try_from(from), i64::try_from(length)) {
         let _ = posix_fadvise(file, from, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }

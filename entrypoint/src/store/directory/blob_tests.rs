@@ -34,6 +34,31 @@ fn names(dir: &std::path::Path) -> Vec<String> {
     names
 }
 
+/// The bytes that this thread has fetched from a disk. On tmpfs there are none.
+fn fetched() -> u64 {
+    let io = fs::read_to_string("/proc/thread-self/io").unwrap();
+    let mut lines = io.lines();
+    let bytes = lines.find_map(|line| line.strip_prefix("read_bytes: "));
+    bytes.unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_piece_does_not_stay_in_the_page_cache() {
+    const SIZE: usize = 4 << 20;
+    let (_dir, store) = place();
+    write(&store, "restic/pack", &vec![7; SIZE]).unwrap();
+    let fetches = || {
+        let before = fetched();
+        store.piece(&key("restic/pack"), 0, SIZE).unwrap().unwrap();
+        fetched() - before
+    };
+    let (first, second) = (fetches(), fetches());
+    assert!(
+        second + SIZE as u64 / 2 >= first.min(SIZE as u64),
+        "{first} {second}"
+    );
+}
+
 #[test]
 fn files_are_readable_by_the_group_and_have_one_name() {
     use std::os::unix::fs::MetadataExt as _;

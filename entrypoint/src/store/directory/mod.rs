@@ -244,7 +244,11 @@ impl Store for DirectoryStore {
             return Ok(None);
         };
         let mut piece = vec![0; length];
-        match file.read_exact_at(&mut piece, offset) {
+        let read = file.read_exact_at(&mut piece, offset);
+        // From the start of the file, because the kernel keeps pages that a range covers only in part.
+        // What it has read ahead stays for the next piece.
+        blob::forget(&file, 0, offset.saturating_add(length as u64));
+        match read {
             Ok(()) => Ok(Some(piece)),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
             Err(error) => Err(StoreError::of(OP, self.place(key), error)),
