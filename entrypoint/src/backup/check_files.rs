@@ -13,6 +13,7 @@ use crate::store::Sum;
 
 /// How long a file is waited for while others are being read.
 const WAIT: Duration = Duration::from_secs(600);
+const MISSING: &str = "it is not there";
 
 /// What one check of a backup came to.
 #[derive(Debug, Default, serde::Serialize)]
@@ -79,12 +80,20 @@ impl ListedFile<'_> {
         backup_store: &BackupStore,
         throttle: &mut ReadThrottle,
     ) -> Result<Finding, FileError> {
-        match self.read(backup_store, throttle).await {
-            // It ends before the size that the store tells, or something of it is gone.
-            Err(FileError::Store(error)) if error.is_damage() => {
-                Ok((VerificationLevel::L0, Some(chain(&error))))
-            }
-            read => read,
+        damage_is_a_finding(self.read(backup_store, throttle).await)
+    }
+
+    /// The same, but in the repository it skips the chunks that this task has verified `within` so long
+    /// and that are not doubted since.
+    pub(super) async fn check_new_chunks(
+        &self,
+        backup_store: &BackupStore,
+        within: Duration,
+        throttle: &mut ReadThrottle,
+    ) -> Result<Finding, FileError> {
+        match self.file.tree {
+            None => self.check(backup_store, throttle).await,
+            Some(_) => damage_is_a_finding(self.read_chunks(backup_store, within, throttle).await),
         }
     }
 
@@ -97,7 +106,7 @@ impl ListedFile<'_> {
         let wrong = |why: String| Ok((VerificationLevel::L0, Some(why)));
         let opened = backup_store.open(self.backup, self.collection.index, file, WAIT);
         let Some(mut reader) = opened.await? else {
-            return wrong("it is not there".to_owned());
+            return wrong(MISSING.to_owned());
         };
         let (mut verifier, mut sum) = (Verifier::new(), Sum::default());
         let mut archive = Ok(());
@@ -127,17 +136,13 @@ impl ListedFile<'_> {
         Ok((VerificationLevel::L1, why))
     }
 
-    /// Whether it is in the repository, and those of its chunks are as they were written that this task has not read
-    /// `within` so long. That they are an archive was checked then.
-    pub(super) async fn new_chunks_are_good(
+    /// That the chunks are an archive was checked when they were written.
+    async fn read_chunks(
         &self,
         backup_store: &BackupStore,
         within: Duration,
         throttle: &mut ReadThrottle,
-    ) -> Result<bool, FileError> {
-        if self.file.tree.is_none() {
-            return Ok(false);
-        }
+    ) -> Result<Finding, FileError> {
         let opened = backup_store.open_unverified(
             self.backup,
             self.collection.index,
@@ -146,11 +151,21 @@ impl ListedFile<'_> {
             Some(within),
         );
         let Some(mut reader) = opened.await? else {
-            return Ok(false);
+            return Ok((VerificationLevel::L0, Some(MISSING.to_owned())));
         };
         while let Some(bytes) = reader.piece().await? {
             throttle.pass(bytes.len()).await;
         }
-        Ok(true)
+        Ok((VerificationLevel::L1, None))
+    }
+}
+
+fn damage_is_a_finding(read: Result<Finding, FileError>) -> Result<Finding, FileError> {
+    match read {
+        // It ends before the size that the store tells, or something of it is gone.
+        Err(FileError::Store(error)) if error.is_damage() => {
+            Ok((VerificationLevel::L0, Some(chain(&error))))
+        }
+        read => read,
     }
 }

@@ -496,7 +496,7 @@ impl BackupStore {
         begun.await.map_err(|why| call.not_begun(why))
     }
 
-    async fn ask<T: Send + 'static>(
+    pub(super) async fn ask<T: Send + 'static>(
         &self,
         op: Op,
         path: String,

@@ -56,6 +56,8 @@ impl Task {
         ] {
             alarms.extend(wrong.iter().map(|text| Raised::new(name, text)));
         }
+        let attention = status.verification.attention.iter();
+        alarms.extend(attention.map(|text| Raised::new(AlarmName::BackupsNeedAttention, text)));
         if let Some(exit) = self.qdrant.crash_loop() {
             let text = format!("Qdrant ends again and again: {exit}");
             alarms.push(Raised::new(AlarmName::QdrantRestarts, text));

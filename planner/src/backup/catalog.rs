@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use crate::backup::schedule::ScheduledBackups;
+use crate::backup::verify::findings::Findings;
 use crate::ids::GenerationId;
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
@@ -94,9 +95,6 @@ impl BackedUpCollection {
 impl BackupContents {
     /// What a manifest says, and what was found about its files. `running` is the version of Qdrant
     /// that a restore would use.
-    ///
-    /// A file that was found to be bad once stays bad, for its bytes are never written again. Only
-    /// that a Qdrant could not restore it says nothing about another version.
     pub fn of(
         manifest: &BackupManifest,
         verifications: &[VerificationRecord],
@@ -106,16 +104,12 @@ impl BackupContents {
             .iter()
             .filter(|p| p.backup == manifest.backup)
             .collect();
+        let repository = manifest.format == REPOSITORY_FORMAT;
         let standing = |entry: &CollectionEntry| BackedUpCollection {
             complete: entry.complete,
-            failed: verifications.iter().any(|verification| {
-                let binding =
-                    verification.level < VerificationLevel::L2 || verification.qdrant == running;
-                let own = verification
-                    .checked
-                    .iter()
-                    .filter(|c| c.index == entry.index);
-                binding && own.filter(|c| c.wrong.is_some()).count() > 0
+            failed: entry.files.iter().any(|file| {
+                Findings::of(verifications.iter().copied(), entry.index, file.shard)
+                    .is_failed(repository, running)
             }),
             verified: verified(entry, &verifications),
             restored: restored(entry, &verifications, running),
@@ -136,7 +130,7 @@ impl BackupContents {
                 .collect(),
             deleted: manifest.deleted.clone(),
             bytes: entries.flat_map(|e| &e.files).map(|f| f.bytes).sum(),
-            repository: manifest.format == REPOSITORY_FORMAT,
+            repository,
             seconds: manifest
                 .ended
                 .unix()

@@ -9,7 +9,9 @@ use planner::backup::restore::everything::empty;
 use planner::names::ShardId;
 use planner::records::CollectionProgress;
 use planner::records::backup::ids::CollectionIndex;
-use planner::records::backup::{BackupOrigin, CheckedFile, VerificationLevel, VerificationRecord};
+use planner::records::backup::{
+    BackupOrigin, CheckedFile, REPOSITORY_FORMAT, VerificationLevel, VerificationRecord,
+};
 
 use crate::sample::{
     SLOT, at, backup_id, contents, generation, manifest, name, names, planned, seen, standing,
@@ -71,7 +73,7 @@ fn a_collection_is_proven_when_each_of_its_files_is() {
 }
 
 #[test]
-fn what_was_found_bad_once_stays_bad() {
+fn an_archive_that_was_found_bad_once_stays_bad() {
     let bad = verification(
         VerificationLevel::L0,
         "1.18.3",
@@ -84,6 +86,34 @@ fn what_was_found_bad_once_stays_bad() {
     assert!(there.collections[&name("notes")].is_good());
     assert!(!there.is_complete() && there.has_complete());
     assert_eq!(there.verified(), None);
+}
+
+#[test]
+fn in_the_repository_a_later_read_overrules_only_missing_data() {
+    use VerificationLevel::{L0, L1, L2};
+    let complete = |format, records: &[(VerificationLevel, u64, bool)]| {
+        let mut manifest = manifest();
+        manifest.format = format;
+        let records = records.iter().map(|(level, second, good)| {
+            let wrong = (!good).then_some("wrong");
+            let mut record = verification(*level, "1.19.0", &[(0, 1, wrong)]);
+            record.at = record.at.plus(std::time::Duration::from_secs(*second));
+            record
+        });
+        BackupContents::of(&manifest, &records.collect::<Vec<_>>(), "1.19.0").is_complete()
+    };
+    let repaired = [(L1, 2, true), (L0, 1, false)];
+    assert!(complete(REPOSITORY_FORMAT, &repaired));
+    assert!(!complete(1, &repaired));
+    for records in [
+        [(L1, 1, true), (L0, 2, false)],
+        [(L1, 1, true), (L0, 1, false)],
+        // The hashes were right in these, so no pack can repair them.
+        [(L1, 2, true), (L1, 1, false)],
+        [(L1, 2, true), (L2, 1, false)],
+    ] {
+        assert!(!complete(REPOSITORY_FORMAT, &records), "{records:?}");
+    }
 }
 
 #[test]

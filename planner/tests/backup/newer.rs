@@ -197,7 +197,7 @@ fn it_is_tested_by_a_task_that_runs_the_qdrant_in_question() {
         }
         view
     };
-    let chosen = |view| choose_verifier(&view, Some(1000), OLDER, &BTreeMap::new());
+    let chosen = |view| choose_verifier(&view, Some(1000), OLDER, &BTreeMap::new(), None);
     assert_eq!(chosen(with(Some("1.19.0"), Some(OLDER))), Ok(PeerId(3)));
     assert_eq!(chosen(with(None, Some(OLDER))), Ok(PeerId(2)));
     assert!(chosen(with(Some("1.19.0"), Some("1.19.0"))).is_err());

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use planner::backup::verify::plan::{
     VerifiableBackup, VerifiableFile, Verification, VerificationAnswer, VerificationOrder,
-    VerificationPace, VerificationProgress, choose_verifier, due_verification, room,
+    VerificationPace, VerificationProgress, choose_verifier, due_verification, last_by,
     verification_ages,
 };
+use planner::backup::verify::room::{MemoryExceeded, OversizedShards, room};
+use planner::backup::verify::suspects::Suspects;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::observed::Observed;
@@ -41,6 +43,7 @@ fn file(shard: u32) -> VerifiableFile {
 fn of(id: &str) -> VerifiableBackup {
     VerifiableBackup {
         backup: backup_id(id),
+        repository: false,
         files: vec![file(0), file(1)],
         verifications: Vec::new(),
     }
@@ -75,6 +78,7 @@ fn next(backups: &[VerifiableBackup]) -> Option<Verification> {
     due_verification(
         &pace(),
         backups,
+        &BTreeSet::new(),
         RUNNING,
         at(NOW),
         u64::MAX,
@@ -226,6 +230,7 @@ fn what_does_not_fit_or_was_tried_is_passed_over() {
         due_verification(
             &pace(),
             std::slice::from_ref(&new),
+            &BTreeSet::new(),
             RUNNING,
             at(NOW),
             room,
@@ -271,7 +276,7 @@ const HUNG: Liveness = Liveness::Hung {
 };
 
 fn chosen(view: &ClusterView) -> Option<u64> {
-    choose_verifier(view, Some(1000), "1.19.0", &BTreeMap::new())
+    choose_verifier(view, Some(1000), "1.19.0", &BTreeMap::new(), None)
         .ok()
         .map(|peer| peer.0)
 }
@@ -280,10 +285,42 @@ fn chosen(view: &ClusterView) -> Option<u64> {
 fn a_task_that_is_not_busy_does_it_and_they_take_turns() {
     assert_eq!(chosen(&view()), Some(2));
     let last = |two: &str, three: &str| BTreeMap::from([(task(2), at(two)), (task(3), at(three))]);
-    let turn = |last| choose_verifier(&view(), None, "1.19.0", &last).unwrap();
+    let turn = |last| choose_verifier(&view(), Some(1000), "1.19.0", &last, None).unwrap();
     assert_eq!(turn(last(NOW, "2026-02-28T11:00:00Z")), PeerId(3));
     assert_eq!(turn(last("2026-02-28T11:00:00Z", NOW)), PeerId(2));
     assert_eq!(turn(BTreeMap::from([(task(2), at(NOW))])), PeerId(3));
+}
+
+#[test]
+fn reads_stay_with_the_task_that_read_last() {
+    let mut new = of(NEW);
+    for (level, time, by) in [
+        (VerificationLevel::L1, "2026-02-28T10:00:00Z", 2),
+        (VerificationLevel::L1, "2026-02-28T11:00:00Z", 3),
+        (VerificationLevel::L2, NOW, 2),
+    ] {
+        new.verifications.push(VerificationRecord {
+            task: task(by),
+            ..verification(level, time, &[(0, true)])
+        });
+    }
+    let last = last_by(&[new], &reading(NEW).unwrap());
+    let choose = |view: &ClusterView, bytes, failed: Option<u64>| {
+        let chosen = choose_verifier(view, bytes, RUNNING, &last, failed.map(PeerId));
+        chosen.unwrap().0
+    };
+    let mut view = view();
+    view.peers
+        .get_mut(&PeerId(3))
+        .unwrap()
+        .details
+        .verification
+        .room = 0;
+    assert_eq!(choose(&view, None, None), 3);
+    assert_eq!(choose(&view, Some(1000), None), 2, "a restore needs room");
+    assert_eq!(choose(&view, None, Some(3)), 2);
+    view.peers.get_mut(&PeerId(2)).unwrap().details.ending = true;
+    assert_eq!(choose(&view, None, Some(3)), 3, "no other task can");
 }
 
 #[test]
@@ -376,20 +413,170 @@ fn a_cluster_of_one_has_nobody_else() {
     assert_eq!(chosen(&view), Some(1));
 }
 
+const GIB: u64 = 1 << 30;
+
 #[test]
-fn half_of_disk_and_memory_is_left_alone() {
-    const GIB: u64 = 1 << 30;
-    assert_eq!(room(0, u64::MAX), 0);
-    assert_eq!(room(u64::MAX, 0), 0);
+fn the_disk_alone_bounds_the_size_of_a_test_restore() {
+    assert_eq!(room(0, u64::MAX, None), 0);
+    assert_eq!(room(u64::MAX, GIB / 4, None), 0, "no Qdrant fits");
     assert_eq!(
-        room(GIB / 2, 100 * GIB),
+        room(GIB / 2, 100 * GIB, None),
         0,
-        "nothing but what a Qdrant needs"
+        "nothing but a Qdrant fits"
     );
-    let fits = room(20 * GIB, 100 * GIB);
+    let fits = room(20 * GIB, 100 * GIB, None);
     assert!(3 * fits <= 10 * GIB && fits > 3 * GIB, "{fits}");
-    let fits = room(2000 * GIB, 8 * GIB);
-    assert!(2 * fits <= 4 * GIB && fits > GIB, "{fits}");
+    assert!(room(2000 * GIB, GIB, None) > 300 * GIB);
+}
+
+#[test]
+fn a_size_that_exceeded_the_memory_limit_waits_for_more_memory() {
+    let exceeded = Some(MemoryExceeded {
+        bytes: 50 * GIB,
+        limit: GIB,
+    });
+    assert_eq!(room(2000 * GIB, 3 * GIB, exceeded), 50 * GIB - 1);
+    assert!(room(2000 * GIB, 4 * GIB, exceeded) > 300 * GIB);
+    assert!(room(20 * GIB, 2 * GIB, exceeded) < 4 * GIB);
+}
+
+#[test]
+fn an_alarm_names_the_shards_that_have_fit_nowhere_for_an_hour() {
+    let mut new = of(NEW);
+    new.files[1].bytes = 10 * GIB;
+    let backups = [new, of(OLD)];
+    let mut oversized = OversizedShards::default();
+    let mut alarm =
+        |room, minute: u64| oversized.observe(&backups, room, Duration::from_secs(60 * minute));
+    assert_eq!(alarm(0, 0), None, "not measured yet");
+    assert_eq!(alarm(10 * GIB, 1), None);
+    assert_eq!(alarm(GIB, 100), None);
+    assert_eq!(alarm(GIB, 159), None);
+    let text = alarm(GIB, 160).unwrap();
+    assert!(
+        text.contains("restore of shard 1 of articles, so"),
+        "{text}"
+    );
+    assert!(text.contains("61 GiB of free disk"), "{text}");
+    assert_eq!(alarm(10 * GIB, 161), None);
+}
+
+/// Two backups in the repository of which nothing is due.
+fn verified_in_repository() -> [VerifiableBackup; 2] {
+    [OLD, NEW].map(|id| {
+        let mut backup = of(id);
+        backup.repository = true;
+        read(&mut backup, "2026-02-28T10:00:00Z");
+        let both = [(0, true), (1, true)];
+        let restored = verification(VerificationLevel::L2, "2026-02-28T10:01:00Z", &both);
+        backup.verifications.push(restored);
+        backup
+    })
+}
+
+fn fail_read(backup: &mut VerifiableBackup, time: &str) {
+    backup.verifications.extend([
+        verification(VerificationLevel::L0, time, &[(0, false)]),
+        verification(VerificationLevel::L1, time, &[(1, true)]),
+    ]);
+}
+
+/// What is due once the leader has listed these doubted packs.
+fn next_with(
+    suspects: &mut Suspects,
+    doubted: &[&str],
+    backups: &[VerifiableBackup],
+) -> Option<Verification> {
+    let doubted = doubted.iter().map(|pack| (*pack).to_owned()).collect();
+    let listed = BTreeSet::from([backup_id(OLD), backup_id(NEW)]);
+    suspects.observe(doubted, &listed, backups);
+    let (unread, none) = (suspects.unread(backups), BTreeSet::new());
+    due_verification(&pace(), backups, &unread, RUNNING, at(NOW), u64::MAX, &none)
+}
+
+#[test]
+fn a_lost_pack_makes_backups_suspect_and_a_repair_makes_them_good() {
+    let mut backups = verified_in_repository();
+    let suspects = &mut Suspects::default();
+    assert_eq!(next_with(suspects, &[], &backups), None);
+    assert_eq!(suspects.alarm(&backups), None);
+
+    assert_eq!(next_with(suspects, &["a"], &backups), reading(NEW));
+    assert!(suspects.alarm(&backups).unwrap().contains("read again"));
+    // By a task whose clock is behind.
+    read(&mut backups[1], "2026-02-28T09:59:00Z");
+    assert_eq!(next_with(suspects, &["a"], &backups), reading(OLD));
+    fail_read(&mut backups[0], "2026-02-28T11:58:00Z");
+    assert_eq!(next_with(suspects, &["a"], &backups), None);
+    assert!(
+        suspects
+            .alarm(&backups)
+            .unwrap()
+            .contains("cannot be restored")
+    );
+    assert!(backups[0].is_bad(RUNNING) && !backups[1].is_bad(RUNNING));
+
+    assert_eq!(next_with(suspects, &[], &backups), reading(OLD));
+    read(&mut backups[0], "2026-02-28T11:59:00Z");
+    assert_eq!(next_with(suspects, &[], &backups), None);
+    assert_eq!(suspects.alarm(&backups), None);
+    assert!(verification_ages(&backups, RUNNING).bad.is_empty());
+}
+
+#[test]
+fn suspects_come_first_and_are_only_in_the_repository() {
+    let [old, _] = verified_in_repository();
+    let due = |old| next_with(&mut Suspects::default(), &["a"], &[old, of(NEW)]);
+    assert_eq!(due(old.clone()), reading(OLD));
+    let archive = VerifiableBackup {
+        repository: false,
+        ..old
+    };
+    assert_eq!(due(archive), reading(NEW));
+}
+
+#[test]
+fn a_backup_that_was_unreadable_when_the_pack_was_lost_is_suspect_too() {
+    let backups = verified_in_repository();
+    let suspects = &mut Suspects::default();
+    next_with(suspects, &["a"], &backups[1..]);
+    next_with(suspects, &["a"], &backups);
+    assert!(suspects.unread(&backups).contains(&backup_id(OLD)));
+}
+
+#[test]
+fn a_corrupt_backup_in_the_repository_is_read_again_with_backoff() {
+    let due = |repository, failures: &[&str]| {
+        let mut backups = verified_in_repository();
+        backups[0].repository = repository;
+        for time in failures {
+            fail_read(&mut backups[0], &format!("2026-02-28T{time}:00Z"));
+        }
+        next(&backups)
+    };
+    assert_eq!(due(true, &["11:51"]), None);
+    assert_eq!(due(true, &["11:50"]), reading(OLD));
+    assert_eq!(due(true, &["10:10", "11:30"]), None);
+    assert_eq!(due(true, &["10:10", "11:20"]), reading(OLD));
+    assert_eq!(due(false, &["10:10"]), None);
+}
+
+#[test]
+fn a_read_overrules_the_record_of_a_clock_that_is_ahead() {
+    let [mut backup, _] = verified_in_repository();
+    read(&mut backup, "2027-01-01T00:00:00Z");
+    for good in [false, false, true, true, false] {
+        let level = match good {
+            true => VerificationLevel::L1,
+            false => VerificationLevel::L0,
+        };
+        let agrees = backup.is_bad(RUNNING) != good;
+        let mut record = verification(level, NOW, &[(0, good)]);
+        record.at = backup.time_for(&record, at(NOW));
+        assert_eq!(record.at == at(NOW), agrees);
+        backup.verifications.push(record);
+        assert_eq!(backup.is_bad(RUNNING), !good);
+    }
 }
 
 #[test]
@@ -471,6 +658,7 @@ fn stores() -> impl Strategy<Value = Vec<VerifiableBackup>> {
                         });
                 VerifiableBackup {
                     backup: id,
+                    repository: false,
                     files: (0..u32::from(files)).map(file).collect(),
                     verifications: verifications.collect(),
                 }
@@ -510,7 +698,7 @@ proptest! {
     fn a_proof_makes_sense(backups in stores(), room in 0_u64..2000, skip in any::<bool>()) {
         let mut tried = BTreeSet::new();
         for _ in 0..40 {
-            let Some(work) = due_verification(&pace(), &backups, RUNNING, at(NOW), room, &tried) else { break };
+            let Some(work) = due_verification(&pace(), &backups, &BTreeSet::new(), RUNNING, at(NOW), room, &tried) else { break };
             prop_assert!(!tried.contains(&work));
             let backup = backups.iter().find(|backup| backup.backup == work.backup()).unwrap();
             if let Verification::Restore { shard, .. } = &work {
@@ -535,7 +723,7 @@ proptest! {
         let mut now = at(NOW);
         for round in 0.. {
             let none = BTreeSet::new();
-            let Some(work) = due_verification(&pace(), &backups, RUNNING, now, u64::MAX, &none) else { break };
+            let Some(work) = due_verification(&pace(), &backups, &BTreeSet::new(), RUNNING, now, u64::MAX, &none) else { break };
             prop_assert!(round < 60, "{work}");
             now = now.plus(Duration::from_secs(60));
             backups = after(&backups, &work, now);

@@ -1,14 +1,24 @@
 //! Reading a backup for a verification: what is found, at which level, and what is no finding.
 
-use planner::records::backup::{BackupManifest, VerificationLevel};
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use planner::backup::verify::plan::VerifiableBackup;
+use planner::names::ShardId;
+use planner::records::backup::ids::CollectionIndex;
+use planner::records::backup::{BackupManifest, REPOSITORY_FORMAT, VerificationLevel};
 use serde_json::json;
 
 use super::sample;
 use super::{Bench, LONG, bench};
 use crate::backup::archive::tests::small;
 use crate::backup::verify::read::{Reading, read, records};
+use crate::backup::verify::restore::copy;
 use crate::backup::verify::throttle::ReadThrottle;
-use crate::store::sha256;
+use crate::backup::{BackupRepository, OPEN};
+use crate::store::{DirectoryStore, sha256};
 
 const FILE: &str = "c000/s0-1.shard";
 
@@ -33,6 +43,7 @@ async fn reading(bench: &Bench, manifest: &BackupManifest) -> Reading {
     read(
         &bench.backup_store,
         manifest,
+        &VerifiableBackup::of(manifest, Vec::new()),
         LONG,
         &mut ReadThrottle::open(),
     )
@@ -123,4 +134,103 @@ async fn a_description_that_is_not_understood_speaks_against_no_file() {
     let records = records(reading.checked, of);
     assert_eq!(records.len(), 1);
     assert_eq!(records[0].level, VerificationLevel::L0);
+}
+
+/// A verified backup in the repository, and its pack of data, which has one byte changed since.
+async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) {
+    let bytes = small(300_000);
+    let (backup, index) = (sample::backup(sample::SET), CollectionIndex(0));
+    let store = &bench.backup_store;
+    let file = store.file(
+        backup,
+        index,
+        ShardId(0),
+        sample::PEER,
+        Some("nowhere".into()),
+    );
+    let mut file = file.await.unwrap();
+    file.push(Bytes::copy_from_slice(&bytes)).await.unwrap();
+    let kept = file.finish().await.unwrap();
+    let mut manifest = of(&bytes);
+    manifest.format = REPOSITORY_FORMAT;
+    let file = &mut manifest.collections[0].files[0];
+    (file.tree, file.bytes, file.sha256) = (kept.tree, kept.size, None);
+    lay(bench, &manifest);
+    assert_eq!(found(bench, &manifest).await, (VerificationLevel::L1, None));
+
+    // The other pack holds the folder, without which the file does not open.
+    let repository = BackupRepository::new(Arc::new(DirectoryStore::new(bench.dir.path())), OPEN);
+    for pack in bench
+        .files()
+        .iter()
+        .filter(|path| path.starts_with("restic/data/"))
+    {
+        let pack = bench.dir.path().join(pack);
+        let intact = fs::read(&pack).unwrap();
+        let mut corrupt = intact.clone();
+        corrupt[0] ^= 1;
+        fs::write(&pack, corrupt).unwrap();
+        if repository.shard(kept.tree.unwrap()).is_ok() {
+            return (manifest, pack, intact);
+        }
+        fs::write(&pack, intact).unwrap();
+    }
+    panic!("no pack holds data");
+}
+
+#[tokio::test]
+async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
+    let bench = bench(LONG);
+    let (manifest, pack, intact) = with_corrupt_pack(&bench).await;
+    let (store, there) = (&bench.backup_store, &manifest.collections[0]);
+    let (folder, gate) = (tempfile::TempDir::new().unwrap(), &mut ReadThrottle::open());
+    let copied = copy(
+        store,
+        &manifest,
+        there,
+        &there.files[0],
+        folder.path(),
+        gate,
+    );
+    assert!(!copied.await.unwrap());
+    let name = pack.file_name().unwrap().to_str().unwrap();
+    assert!(store.doubted_packs().await.unwrap().contains(name));
+    // A doubted pack is read again although its chunks were verified.
+    let (level, wrong) = found(&bench, &manifest).await;
+    assert!(level == VerificationLevel::L0 && wrong.unwrap().contains(name));
+    fs::write(&pack, intact).unwrap();
+    assert_eq!(
+        found(&bench, &manifest).await,
+        (VerificationLevel::L1, None)
+    );
+}
+
+#[tokio::test]
+async fn chunks_that_were_verified_before_a_failure_do_not_overrule_it() {
+    let bench = bench(LONG);
+    let (manifest, pack, intact) = with_corrupt_pack(&bench).await;
+    let mut failure = sample::verification(VerificationLevel::L0, crate::backup::now().unwrap());
+    failure.checked[0].wrong = Some("corrupt".to_owned());
+    let known = VerifiableBackup::of(&manifest, vec![failure]);
+    let is_good = async || {
+        let gate = &mut ReadThrottle::open();
+        let reading = read(&bench.backup_store, &manifest, &known, LONG, gate).await;
+        reading.checked[0].1.wrong.is_none()
+    };
+    assert!(!is_good().await);
+    fs::write(pack, intact).unwrap();
+    assert!(is_good().await);
+}
+
+#[tokio::test]
+async fn doubted_packs_are_reported_however_many_there_are() {
+    let bench = bench(LONG);
+    let doubted = async || bench.backup_store.doubted_packs().await.unwrap();
+    assert!(doubted().await.is_empty());
+    let folder = bench.dir.path().join("restic/doubted");
+    fs::create_dir_all(&folder).unwrap();
+    for pack in 0..=crate::store::MAX_LISTED {
+        fs::write(folder.join(format!("{pack:064x}")), "").unwrap();
+    }
+    assert!(!doubted().await.is_empty());
 }

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`scheduler`] | beside the controller: orders one verification after the other, and follows it |
 //! | [`before_restore`] | which backup the restore of everything waits for |
+//! | [`doubted_packs`] | which packs of the repository are missing or corrupt |
 //! | [`worker`] | a task's own part: does what it is told, and says how far it is |
 //! | [`read`] | levels 0 and 1: all files of a backup are read |
 //! | [`restore`] | level 2: one file is restored and compared |
@@ -17,8 +18,9 @@
 //! | [`throttle`] | how fast files are read |
 
 mod before_restore;
+mod doubted_packs;
 pub(super) mod read;
-mod restore;
+pub(super) mod restore;
 mod room;
 pub(crate) mod scheduler;
 mod scratch;

@@ -8,14 +8,19 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use planner::backup::verify::plan::VerifiableBackup;
 use planner::records::backup::{
     BackupManifest, CheckedFile, CollectionEntry, VerificationLevel, VerificationRecord,
 };
+use planner::time::Utc;
 use qdrant_api::{PayloadIndex, Recreation};
 
 use super::throttle::ReadThrottle;
-use crate::backup::BackupStore;
 use crate::backup::check_files::{Finding, ListedFile};
+use crate::backup::{BackupStore, FileError, now};
+
+/// Allows for the clock of the task that recorded a failure, and for records having whole seconds.
+const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// What one reading of a backup came to.
 #[derive(Debug, Default)]
@@ -30,6 +35,7 @@ pub(crate) struct Reading {
 pub(crate) async fn read(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
+    known: &VerifiableBackup,
     within: Duration,
     gate: &mut ReadThrottle,
 ) -> Reading {
@@ -42,12 +48,8 @@ pub(crate) async fn read(
                 collection: there,
                 file,
             };
-            let findings = match listed.new_chunks_are_good(backup_store, within, gate).await {
-                Ok(true) => Ok((VerificationLevel::L1, None)),
-                // A reading of all of it says what is wrong.
-                Ok(false) | Err(_) => judged(backup_store, listed, gate).await,
-            };
-            match findings {
+            let failed = known.last_failed_read(there.index, file.shard);
+            match read_file(backup_store, listed, failed, within, gate).await {
                 Err(why) => reading.unread.push(listed.about(&format!("{why:#}"))),
                 Ok((level, wrong)) => {
                     // What this version does not understand speaks against no file.
@@ -71,17 +73,38 @@ pub(crate) async fn read(
     reading
 }
 
-/// Checks one file, and again when it looks wrong. An error says nothing about the file.
+/// `failed` is when it last failed a read, unless a good one has followed.
+async fn read_file(
+    backup_store: &BackupStore,
+    listed: ListedFile<'_>,
+    failed: Option<Utc>,
+    within: Duration,
+    gate: &mut ReadThrottle,
+) -> Result<Finding> {
+    let finding = judged(backup_store, listed, Some(within), gate).await?;
+    let Some(failed) = failed.filter(|_| finding.1.is_none()) else {
+        return Ok(finding);
+    };
+    // The corrupt chunk may be one that this task verified before the failure, in a pack that is no
+    // longer doubted. Only what was read since shows a repair.
+    let since = now().map_or(Duration::ZERO, |now| now.since(failed));
+    let since = since.saturating_sub(CLOCK_SKEW).min(within);
+    judged(backup_store, listed, Some(since), gate).await
+}
+
+/// Checks one file, and again when it looks wrong: all of it, or the chunks that this task has not
+/// verified `within` so long. An error says nothing about the file.
 pub(super) async fn judged(
     backup_store: &BackupStore,
     listed: ListedFile<'_>,
+    within: Option<Duration>,
     gate: &mut ReadThrottle,
 ) -> Result<Finding> {
-    let first = listed.check(backup_store, gate).await?;
+    let first = check(backup_store, listed, within, gate).await?;
     if first.1.is_none() {
         return Ok(first);
     }
-    let second = listed.check(backup_store, gate).await?;
+    let second = check(backup_store, listed, within, gate).await?;
     ensure!(second == first, "two readings of it do not agree");
     // Only what is missing from a backup that still counts is missing from a backup.
     backup_store.expected_manifest(listed.backup).await?;
@@ -90,6 +113,18 @@ pub(super) async fn judged(
         "the backup is being deleted"
     );
     Ok(second)
+}
+
+async fn check(
+    backup_store: &BackupStore,
+    listed: ListedFile<'_>,
+    within: Option<Duration>,
+    gate: &mut ReadThrottle,
+) -> Result<Finding, FileError> {
+    match within {
+        Some(within) => listed.check_new_chunks(backup_store, within, gate).await,
+        None => listed.check(backup_store, gate).await,
+    }
 }
 
 /// The collection could be made again from what is described of it.

@@ -20,9 +20,9 @@ use tokio::io::AsyncWriteExt;
 use super::read::describes;
 use super::scratch::Scratch;
 use super::throttle::ReadThrottle;
-use crate::backup::BackupStore;
 use crate::backup::folder::required;
 use crate::backup::sample_points::{Sampler, is_intact};
+use crate::backup::{BackupStore, FileError};
 use crate::log::chain;
 use crate::store::Sum;
 
@@ -67,9 +67,8 @@ pub(crate) async fn restore(
     let noted = noted(backup_store, manifest, there, file).await?;
     make(scratch, there).await?;
     let folder = scratch.snapshots_of(COLLECTION, 0);
-    match copy(backup_store, manifest, there, file, &folder, gate).await? {
-        true => {}
-        false => return Ok(Restored::OtherBytes),
+    if !copy(backup_store, manifest, there, file, &folder, gate).await? {
+        return Ok(Restored::OtherBytes);
     }
     if let Some(refused) = fill(scratch, file).await? {
         return Ok(Restored::Judged(Comparison::Bad(format!(
@@ -172,8 +171,8 @@ fn of_one_shard(mut with: Recreation) -> Recreation {
 }
 
 /// Brings the file out of the store to where the scratch Qdrant takes it from; says whether it is the one of
-/// the manifest.
-async fn copy(
+/// the manifest. Missing or corrupt data is a matter for `l0`, which a repair can overrule.
+pub(in crate::backup) async fn copy(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
     there: &CollectionEntry,
@@ -187,11 +186,20 @@ async fn copy(
         .await
         .map_err(local)?;
     let opened = backup_store.open(manifest.backup, there.index, file, TURN);
-    let Some(mut reader) = opened.await? else {
-        return Ok(false);
+    let mut reader = match opened.await {
+        Ok(Some(reader)) => reader,
+        Ok(None) => return Ok(false),
+        Err(FileError::Store(error)) if error.is_damage() => return Ok(false),
+        Err(error) => return Err(error.into()),
     };
     let mut sum = Sum::default();
-    while let Some(bytes) = reader.piece().await? {
+    loop {
+        let bytes = match reader.piece().await {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => break,
+            Err(FileError::Store(error)) if error.is_damage() => return Ok(false),
+            Err(error) => return Err(error.into()),
+        };
         gate.pass(bytes.len()).await;
         sum.add(&bytes);
         if sum.size() > file.bytes {

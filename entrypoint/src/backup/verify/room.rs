@@ -2,20 +2,45 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use planner::backup::verify::plan::room;
+use planner::backup::verify::room::{MemoryExceeded, room};
 
 use super::scratch_folder::ScratchFolder;
+use crate::platform::vitals::Process;
+
+/// Between two samples of a scratch Qdrant's memory.
+const SAMPLE: Duration = Duration::from_millis(50);
 
 /// The largest file that may be restored here now.
 ///
 /// # Errors
 /// What could not be found out; for people.
-pub(crate) fn here(site: &ScratchFolder) -> Result<u64> {
-    let disk = site.free()?;
-    let memory = memory(Path::new("/")).context("how much memory is free cannot be read")?;
-    Ok(room(disk, memory))
+pub(crate) fn here(site: &ScratchFolder, exceeded: Option<MemoryExceeded>) -> Result<u64> {
+    Ok(room(site.free()?, free_memory()?, exceeded))
+}
+
+pub(super) fn free_memory() -> Result<u64> {
+    memory(Path::new("/")).context("how much memory is free cannot be read")
+}
+
+/// Returns when the process has more than `limit` bytes of anonymous memory. Its mapped files do not
+/// count, because the kernel reclaims them.
+///
+/// # Errors
+/// Its memory cannot be read, as when it has exited.
+pub(super) async fn until_above(pid: u32, limit: u64) -> Result<()> {
+    let mut samples = tokio::time::interval(SAMPLE);
+    samples.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        samples.tick().await;
+        let used = Process::look(pid.into()).and_then(|process| process.anonymous);
+        let used = used.context("the scratch Qdrant has exited, or its memory cannot be read")?;
+        if used > limit {
+            return Ok(());
+        }
+    }
 }
 
 /// The memory that may be taken: what the machine has, and what the cgroup allows, which in a container is
@@ -73,6 +98,15 @@ mod tests {
         "proc/meminfo",
         "MemTotal: 8000 kB\nMemAvailable:    4000 kB\n",
     );
+
+    #[tokio::test]
+    async fn a_process_is_watched_until_it_exceeds_its_limit() {
+        let us = std::process::id();
+        until_above(us, 1).await.unwrap();
+        let within = tokio::time::timeout(SAMPLE * 3, until_above(us, u64::MAX));
+        assert!(within.await.is_err());
+        assert!(until_above(u32::MAX, u64::MAX).await.is_err());
+    }
 
     #[test]
     fn the_least_of_machine_and_cgroup() {

@@ -4,7 +4,7 @@
 //! What is remembered is in the store. An examiner that is followed by another takes its order along: who was
 //! at it hears no more of it and ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -13,6 +13,9 @@ use planner::backup::verify::plan::{
     VerifiableBackup, Verification, VerificationAges, VerificationOrder, VerificationPace,
     VerificationProgress, choose_verifier, due_verification, last_by, verification_ages,
 };
+use planner::backup::verify::room::OversizedShards;
+use planner::backup::verify::suspects::Suspects;
+use planner::ids::PeerId;
 use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
 use qdrant_api::Client;
@@ -53,6 +56,14 @@ pub(crate) struct VerificationScheduler {
     out: Option<Out>,
     /// When the last verification ended, or none was due.
     rested: Instant,
+    /// Suspects are left after the last verification, so the next one follows without a pause.
+    skips_pause: bool,
+    suspects: Suspects,
+    oversized: OversizedShards,
+    /// The origin of the time that `oversized` is told.
+    started: Instant,
+    /// The peer whose read was the last one, if that had no result.
+    failed_reader: Option<PeerId>,
     said: AnnouncedWait,
 }
 
@@ -101,6 +112,11 @@ impl VerificationScheduler {
             tried: BTreeMap::new(),
             out: None,
             rested: Instant::now(),
+            skips_pause: false,
+            suspects: Suspects::default(),
+            oversized: OversizedShards::default(),
+            started: Instant::now(),
+            failed_reader: None,
             said: AnnouncedWait::default(),
         }
     }
@@ -128,7 +144,8 @@ impl VerificationScheduler {
         if self.out.is_some() {
             return self.follow(&post).await;
         }
-        if self.rested.elapsed() < self.pace.between && awaited.is_none() {
+        let skips_pause = std::mem::take(&mut self.skips_pause) || awaited.is_some();
+        if self.rested.elapsed() < self.pace.between && !skips_pause {
             return Ok(());
         }
         if self.board.borrow().status.backups.running.is_some() {
@@ -140,15 +157,25 @@ impl VerificationScheduler {
         }
         let there = self.backup_store.backups().await?;
         if there.is_empty() {
+            // An operator may have deleted the backups that an alarm is about.
+            self.board.send_if_modified(|board| {
+                !std::mem::take(&mut board.status.verification.attention).is_empty()
+            });
             self.rested = Instant::now();
             return Ok(());
         }
         let whose = self.whose().await?;
         self.backups
-            .read_new(whose.reader(&self.backup_store), there)
+            .read_new(whose.reader(&self.backup_store), there.clone())
             .await;
         let backups = self.backups.verifiable();
-        self.show(&backups, &whose.running);
+        let doubted = match backups.iter().any(|backup| backup.repository) {
+            true => self.backup_store.doubted_packs().await?,
+            false => BTreeSet::new(),
+        };
+        self.suspects.observe(doubted, &there, &backups);
+        let room = largest_room(&post, &self.board.borrow().status.details);
+        self.show(&backups, &whose.running, room);
         let now = now().context("the wall clock says nothing that can be written down")?;
         let again = match awaited {
             None => self.pace.tried_again,
@@ -156,9 +183,19 @@ impl VerificationScheduler {
         };
         self.tried.retain(|_, at| at.elapsed() < again);
         let tried = self.tried.keys().cloned().collect();
-        let room = largest_room(&post, &self.board.borrow().status.details);
         let next = |backups: &[VerifiableBackup]| match &awaited {
-            None => due_verification(&self.pace, backups, &whose.running, now, room, &tried),
+            None => {
+                let suspects = self.suspects.unread(backups);
+                due_verification(
+                    &self.pace,
+                    backups,
+                    &suspects,
+                    &whose.running,
+                    now,
+                    room,
+                    &tried,
+                )
+            }
             Some(Awaited { backup, running }) => test_due(backups, *backup, running, room, &tried),
         };
         let Some(work) = next(&backups) else {
@@ -185,7 +222,8 @@ impl VerificationScheduler {
         let bytes = bytes(&backups, &work);
         let needs = matches!(work, Verification::Restore { .. }).then_some(bytes);
         let running = awaited.map_or(whose.running, |awaited| awaited.running);
-        let peer = choose_verifier(&view, needs, &running, &last_by(&backups));
+        let last = last_by(&backups, &work);
+        let peer = choose_verifier(&view, needs, &running, &last, self.failed_reader);
         let peer = peer.map_err(|why| anyhow!("{work} waits: {why:#}"))?;
         let order = VerificationOrder {
             work,
@@ -234,6 +272,9 @@ impl VerificationScheduler {
         match stands {
             Some(VerificationProgress::Recorded) => {
                 let backup = out.order.work.backup();
+                if matches!(out.order.work, Verification::Read { .. }) {
+                    self.failed_reader = None;
+                }
                 self.out = None;
                 self.rested = Instant::now();
                 let whose = self.whose().await?;
@@ -241,7 +282,8 @@ impl VerificationScheduler {
                     .reload_one(whose.reader(&self.backup_store), backup)
                     .await;
                 let backups = self.backups.verifiable();
-                self.show(&backups, &whose.running);
+                self.skips_pause = !self.suspects.unread(&backups).is_empty();
+                self.show(&backups, &whose.running, largest_room(post, &ours));
                 Ok(())
             }
             Some(VerificationProgress::Nothing(why)) => self.abandon(why).await,
@@ -267,6 +309,9 @@ impl VerificationScheduler {
             return Ok(());
         };
         let work = out.order.work;
+        if matches!(work, Verification::Read { .. }) {
+            self.failed_reader = Some(out.order.peer);
+        }
         self.rested = Instant::now();
         self.tried.insert(work.clone(), Instant::now());
         // Some of its files may have been looked at.
@@ -290,13 +335,21 @@ impl VerificationScheduler {
         }
     }
 
-    /// Publishes how old the verifications are.
-    fn show(&self, backups: &[VerifiableBackup], running: &str) {
+    /// Publishes how old the verifications are, and their alarms.
+    fn show(&mut self, backups: &[VerifiableBackup], running: &str, room: u64) {
         let known = Some(verification_ages(backups, running));
         let wrong = alarm(backups, running);
+        let corrupt = self.suspects.alarm(backups).map(str::to_owned);
+        let oversized = self
+            .oversized
+            .observe(backups, room, self.started.elapsed());
+        let attention: Vec<_> = corrupt.into_iter().chain(oversized).collect();
         self.board.send_if_modified(|board| {
             let status = &mut board.status;
-            let changed = status.verification.ages != known || status.verification.alarm != wrong;
+            let changed = status.verification.ages != known
+                || status.verification.alarm != wrong
+                || status.verification.attention != attention;
+            status.verification.attention = attention;
             status.verification.ages = known;
             status.verification.alarm = wrong;
             changed

@@ -162,6 +162,10 @@ impl Scratch {
         &self.client
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.pid()
+    }
+
     /// It runs.
     pub(crate) fn is_alive(&self) -> bool {
         self.child.exited().is_none()
@@ -254,6 +258,8 @@ fn own_env(
             "QDRANT__STORAGE__PERFORMANCE__OPTIMIZER_CPU_BUDGET",
             text("1"),
         ),
+        // Segments stay on disk, whatever storage type they were saved with.
+        ("QDRANT__STORAGE__LOW_MEMORY_MODE", text("no_populate")),
         ("QDRANT__TELEMETRY_DISABLED", text("true")),
         ("QDRANT__LOG_LEVEL", text("WARN")),
         ("QDRANT_INIT_FILE_PATH", path("initialized")),
@@ -333,6 +339,13 @@ mod tests {
         assert!(why.contains("no such file"), "{why}");
         // What a start left that came to nothing goes before the next one.
         assert!(site.clear().unwrap());
+    }
+
+    #[test]
+    fn segments_are_not_loaded_into_memory() {
+        let mut env = own_env(Path::new("/scratch"), [1, 2, 3], "key", 7);
+        let mode = env.find(|(name, _)| *name == "QDRANT__STORAGE__LOW_MEMORY_MODE");
+        assert_eq!(mode.unwrap().1, "no_populate");
     }
 
     #[test]

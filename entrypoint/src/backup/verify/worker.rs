@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use planner::backup::verify::plan::{
-    Verification, VerificationAnswer, VerificationOrder, VerificationProgress,
+    VerifiableBackup, Verification, VerificationAnswer, VerificationOrder, VerificationProgress,
 };
+use planner::backup::verify::room::{MemoryExceeded, memory_limit};
 use planner::backup::verify::samples::Comparison;
 use planner::ids::TaskId;
+use planner::observed::Observed;
 use planner::records::backup::{
     BackupManifest, CheckedFile, CollectionEntry, FORMAT, FileEntry, VerificationLevel,
     VerificationRecord,
@@ -35,10 +37,8 @@ use crate::store::Created;
 const MEASURE: Duration = Duration::from_secs(20);
 /// A room that differs by less is the same.
 const STEP: u64 = 64 << 20;
-/// A name in the store is taken for a second at most.
-const NAME: Duration = Duration::from_secs(1);
-/// So many seconds are tried.
-const NAMES: usize = 5;
+/// A record is named after its second. This many seconds are tried.
+const NAMES: u64 = 5;
 
 /// Does what is ordered.
 pub(crate) struct Verifier {
@@ -53,6 +53,8 @@ pub(crate) struct Verifier {
     program: Program,
     /// A chunk of the repository is read again after this.
     chunk_again: Duration,
+    /// The last test restore that was cancelled at its memory limit.
+    exceeded: channel::Sender<Option<MemoryExceeded>>,
 }
 
 impl Verifier {
@@ -79,6 +81,7 @@ impl Verifier {
             site,
             program,
             chunk_again,
+            exceeded: channel::Sender::new(None),
         }
     }
 
@@ -157,10 +160,18 @@ impl Verifier {
             .await?;
         let qdrant = self.client.version().await?;
         let mut gate = ReadThrottle::slow(self.calls.clone());
-        let reading = read(&self.backup_store, &manifest, self.chunk_again, &mut gate).await;
+        let known = self.known(&manifest).await?;
+        let reading = read(
+            &self.backup_store,
+            &manifest,
+            &known,
+            self.chunk_again,
+            &mut gate,
+        )
+        .await;
         let of = |level, checked| self.record(&manifest, level, &qdrant, checked);
         for record in records(reading.checked, of) {
-            self.put(&manifest, record).await?;
+            self.put(&manifest, &known, record).await?;
         }
         match reading.unread.first() {
             None => Ok(()),
@@ -178,21 +189,32 @@ impl Verifier {
             .expected_manifest(order.work.backup())
             .await?;
         let (there, file) = file_of(&manifest, &order.work)?;
-        let room = room::here(&self.site)?;
+        let known = self.known(&manifest).await?;
+        let room = room::here(&self.site, *self.exceeded.borrow())?;
         if file.bytes > room {
             bail!("it has {} bytes, there is room for {room}", file.bytes);
         }
         let mut gate = ReadThrottle::slow(self.calls.clone());
         let qdrant = scratch.client().version().await?;
-        let restored = restore(
+        let limit = memory_limit(room::free_memory()?);
+        let restoring = restore(
             &self.backup_store,
             scratch,
             &manifest,
             there,
             file,
             &mut gate,
-        )
-        .await?;
+        );
+        let restored = tokio::select! {
+            biased;
+            restored = restoring => restored?,
+            above = room::until_above(scratch.pid(), limit) => {
+                above.map_err(|why| anyhow!("{why:#}{}", scratch.last_lines()))?;
+                let bytes = file.bytes;
+                self.exceeded.send_replace(Some(MemoryExceeded { bytes, limit }));
+                bail!("the scratch Qdrant needs more than {} MiB, half of the free memory", limit >> 20);
+            }
+        };
         let (level, wrong) = match restored {
             Restored::Judged(Comparison::Good) => (VerificationLevel::L2, None),
             Restored::Judged(Comparison::Bad(why)) => (VerificationLevel::L2, Some(why)),
@@ -205,6 +227,7 @@ impl Verifier {
                         collection: there,
                         file,
                     },
+                    None,
                     &mut gate,
                 )
                 .await?
@@ -216,7 +239,20 @@ impl Verifier {
             wrong,
         }];
         let record = self.record(&manifest, level, &qdrant, checked);
-        self.put(&manifest, record).await
+        self.put(&manifest, &known, record).await
+    }
+
+    /// The backup with what earlier verifications have found.
+    async fn known(&self, manifest: &BackupManifest) -> Result<VerifiableBackup> {
+        match self
+            .backup_store
+            .folder(manifest.backup)
+            .await
+            .verifications
+        {
+            Observed::Known(records) => Ok(VerifiableBackup::of(manifest, records)),
+            Observed::Unknown(why) => Err(anyhow!(why)),
+        }
     }
 
     fn record(
@@ -239,20 +275,26 @@ impl Verifier {
     }
 
     /// Puts a record beside the backup, unless the backup is being deleted.
-    async fn put(&self, manifest: &BackupManifest, mut record: VerificationRecord) -> Result<()> {
+    async fn put(
+        &self,
+        manifest: &BackupManifest,
+        known: &VerifiableBackup,
+        mut record: VerificationRecord,
+    ) -> Result<()> {
         ensure!(
             self.backup_store.deletion(manifest.backup).await?.is_none(),
             "the backup is being deleted"
         );
-        for _ in 0..NAMES {
-            record.at = now().context("the wall clock says nothing that can be written down")?;
+        let earliest = known.time_for(&record, now().context("System time is out of range")?);
+        for seconds in 0..NAMES {
+            record.at = earliest.plus(Duration::from_secs(seconds));
             match self.backup_store.create(&record).await {
                 Ok(Created::Ours) => {
                     tell(manifest, &record);
                     return Ok(());
                 }
                 // Another verification of this level has the name of this second.
-                Ok(Created::Exists(_)) => tokio::time::sleep(NAME).await,
+                Ok(Created::Exists(_)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -276,7 +318,8 @@ impl Verifier {
         let mut said = None;
         loop {
             let site = self.site.clone();
-            let measured = tokio::task::spawn_blocking(move || room::here(&site)).await;
+            let exceeded = *self.exceeded.borrow();
+            let measured = tokio::task::spawn_blocking(move || room::here(&site, exceeded)).await;
             let measured = measured.map_err(anyhow::Error::from);
             let (room, why) = match measured.and_then(|room| room) {
                 Ok(room) => (room / STEP * STEP, None),

@@ -134,6 +134,9 @@ pub struct VerificationStatus {
     /// The text of `verification_fails`.
     #[serde(skip)]
     pub alarm: Option<String>,
+    /// Its texts of `backups_need_attention`.
+    #[serde(skip)]
+    pub attention: Vec<String>,
 }
 
 /// Written by the canary.

@@ -2,6 +2,9 @@
 //! means.
 
 pub mod before_restore;
+pub(crate) mod findings;
 pub mod plan;
+pub mod room;
 pub mod samples;
 pub mod scratch;
+pub mod suspects;

@@ -1,11 +1,10 @@
 //! Decides which backup is verified next, and which task does it.
 //!
-//! The newest backup is read first (its hashes, then its archives: one reading verifies both
-//! levels), then single shards of it are restored, those first whose restore was verified longest
-//! ago; then older backups that were never read; and at last all of them again, for what is kept
-//! for a year must be readable in a year. At most one is out at a time, with a pause between. A
-//! verification decides nothing about what is deleted; what it finds is on record beside the
-//! backup.
+//! Backups that may need a lost pack are read first. Then the newest backup is read (one read verifies
+//! `l0` and `l1`), and single shards of it are restored, those first whose restore was verified longest
+//! ago. Then come older backups that were never read, corrupt ones that may have been repaired, and at
+//! last all of them again: what is kept for a year must be readable in a year. At most one
+//! verification runs at a time. It deletes nothing; what it finds is recorded beside the backup.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::verify::findings::Findings;
 use crate::ids::{PeerId, TaskId};
 use crate::names::{CollectionName, ShardId};
 use crate::records::backup::ids::{BackupId, CollectionIndex};
-use crate::records::backup::{BackupManifest, VerificationLevel, VerificationRecord};
+use crate::records::backup::{
+    BackupManifest, REPOSITORY_FORMAT, VerificationLevel, VerificationRecord,
+};
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::liveness::Liveness;
 use crate::time::Utc;
@@ -136,6 +138,8 @@ pub struct VerificationReport {
 pub struct VerifiableBackup {
     /// Which.
     pub backup: BackupId,
+    /// Its files are in the backup repository.
+    pub repository: bool,
     /// Its files.
     pub files: Vec<VerifiableFile>,
     /// What was found so far.
@@ -169,6 +173,7 @@ impl VerifiableBackup {
         }
         Self {
             backup: manifest.backup,
+            repository: manifest.format == REPOSITORY_FORMAT,
             files,
             verifications,
         }
@@ -179,12 +184,39 @@ impl VerifiableBackup {
         &self,
         file: &VerifiableFile,
     ) -> impl Iterator<Item = (&VerificationRecord, bool)> {
-        let (index, shard) = (file.index, file.shard);
-        self.verifications.iter().filter_map(move |verification| {
-            let mut checked = verification.checked.iter();
-            let own = checked.find(|c| c.index == index && c.shard == shard)?;
-            Some((verification, own.wrong.is_some()))
-        })
+        Findings::of(&self.verifications, file.index, file.shard).all()
+    }
+
+    /// The times at which a file in the repository has failed a read since its last good one.
+    fn read_failures(&self, index: CollectionIndex, shard: ShardId) -> Vec<Utc> {
+        let findings = Findings::of(&self.verifications, index, shard);
+        let failures = findings.standing_failures();
+        failures.filter(|_| self.repository).collect()
+    }
+
+    /// When a file in the repository last failed a read, unless a good one has followed.
+    pub fn last_failed_read(&self, index: CollectionIndex, shard: ShardId) -> Option<Utc> {
+        self.read_failures(index, shard).into_iter().max()
+    }
+
+    /// Since when data that it needs is missing from the repository or corrupt there.
+    pub(super) fn corrupt_since(&self) -> Option<Utc> {
+        let files = self.files.iter();
+        let failures = files.flat_map(|file| self.read_failures(file.index, file.shard));
+        failures.min()
+    }
+
+    /// The time for a new record: `now`, or just after the records that it overrules. Those may be from
+    /// a task whose clock is ahead.
+    pub fn time_for(&self, record: &VerificationRecord, now: Utc) -> Utc {
+        if !self.repository || record.level == VerificationLevel::L2 {
+            return now;
+        }
+        let earliest = record.checked.iter().filter_map(|checked| {
+            Findings::of(&self.verifications, checked.index, checked.shard)
+                .overruled_from(checked.wrong.is_some())
+        });
+        earliest.fold(now, Utc::max)
     }
 
     /// When all of it was last looked at; `None` while a file never was.
@@ -200,32 +232,27 @@ impl VerifiableBackup {
 
     /// A file that was read and found to be good, and that nothing speaks against where `running` runs.
     fn is_trusted(&self, file: &VerifiableFile, running: &str) -> bool {
-        let mut read = false;
-        for (verification, wrong) in self.findings(file) {
-            let binding =
-                verification.level < VerificationLevel::L2 || verification.qdrant == running;
-            if wrong && binding {
-                return false;
-            }
-            read |= !wrong;
-        }
-        read
+        self.findings(file).any(|(_, wrong)| !wrong) && !self.is_failed(file, running)
+    }
+
+    fn is_failed(&self, file: &VerifiableFile, running: &str) -> bool {
+        Findings::of(&self.verifications, file.index, file.shard)
+            .is_failed(self.repository, running)
     }
 
     /// Something was found to be wrong with it where `running` runs.
     pub fn is_bad(&self, running: &str) -> bool {
-        let mut all = self.files.iter().flat_map(|file| self.findings(file));
-        all.any(|(verification, wrong)| {
-            wrong && (verification.level < VerificationLevel::L2 || verification.qdrant == running)
-        })
+        self.files.iter().any(|file| self.is_failed(file, running))
     }
 }
 
 /// The verification that is due; `None`: none is. `room` is the largest file that anybody would
-/// restore, `tried` what could not be done lately.
+/// restore, `tried` what could not be done lately, `suspects` the backups that may need a pack that
+/// was lost or put back since they were read.
 pub fn due_verification(
     pace: &VerificationPace,
     backups: &[VerifiableBackup],
+    suspects: &BTreeSet<BackupId>,
     running: &str,
     now: Utc,
     room: u64,
@@ -240,6 +267,12 @@ pub fn due_verification(
         backup: backup.backup,
     };
     let free = |work: &Verification| !tried.contains(work);
+    let suspect = newest_first
+        .iter()
+        .filter(|backup| suspects.contains(&backup.backup));
+    if let Some(work) = suspect.map(|backup| read(backup)).find(free) {
+        return Some(work);
+    }
     let newest = newest_first.first()?;
     if newest.read_at().is_none() && free(&read(newest)) {
         return Some(read(newest));
@@ -255,11 +288,18 @@ pub fn due_verification(
     }
     let old = newest_first.iter().filter_map(|backup| {
         let at = backup.read_at()?;
-        (now.since(at) >= pace.read_again).then_some((at, read(backup)))
+        let corrupt = backup.corrupt_since();
+        // The backoff grows with the age of the failure, because each read adds a record.
+        let again = corrupt.map_or(pace.read_again, |since| {
+            (at.since(since) / 2)
+                .max(pace.tried_again)
+                .min(pace.read_again)
+        });
+        (now.since(at) >= again).then_some((corrupt.is_none(), at, read(backup)))
     });
-    old.filter(|(_, work)| free(work))
+    old.filter(|(_, _, work)| free(work))
         .min()
-        .map(|(_, work)| work)
+        .map(|(_, _, work)| work)
 }
 
 /// Of each shard of the newest backup the newest file that is trusted; of those the one whose shard
@@ -332,9 +372,11 @@ fn restore_due(
 pub type NoVerifier = String;
 
 /// Who does a verification of a file of so many bytes (none: it only reads): a task that does not
-/// lead, is not being stopped or emptied, and whose copies are calm; of those the one that verified
-/// longest ago. A cluster of one has nobody else. What is found counts where `running` runs, so
-/// that is what its task must run, as far as it says.
+/// lead, is not being stopped or emptied, and whose copies are calm. A cluster of one has nobody else.
+/// What is found counts where `running` runs, so that is what its task must run, as far as it says.
+///
+/// Test restores rotate. Reads stay with the task that read last, because only that one can skip the
+/// chunks that it has verified, unless its last read `failed`.
 ///
 /// # Errors
 /// Why there is nobody now.
@@ -343,6 +385,7 @@ pub fn choose_verifier(
     bytes: Option<u64>,
     running: &str,
     last: &BTreeMap<TaskId, Utc>,
+    failed: Option<PeerId>,
 ) -> Result<PeerId, NoVerifier> {
     if let Some((_, why)) = view.unknown() {
         return Err(format!("the copies cannot be read: {why}"));
@@ -371,7 +414,11 @@ pub fn choose_verifier(
                 .is_none_or(|runs| runs == running)
     });
     let able = able.filter_map(|(id, peer)| Some((last.get(peer.task.as_ref()?), *id)));
-    let chosen = able.min().map(|(_, id)| id);
+    let chosen = match bytes {
+        Some(_) => able.min(),
+        None => able.min_by_key(|(at, id)| (failed == Some(*id), core::cmp::Reverse(*at), *id)),
+    };
+    let chosen = chosen.map(|(_, id)| id);
     chosen.ok_or_else(|| "no task has the time and the room for it".to_owned())
 }
 
@@ -390,17 +437,6 @@ fn is_calm(view: &ClusterView, peer: PeerId) -> bool {
         let mut copies = there.shards.values().filter_map(|s| s.copies.get(&peer));
         !moved && copies.all(|copy| copy.is_active())
     })
-}
-
-/// What a scratch Qdrant needs whatever it holds.
-const BASE: u64 = 256 << 20;
-
-/// The largest file that may be restored where so much disk and memory is free. Half of both is left alone.
-/// On the disk it is there packed and unpacked, and its Qdrant may write as much again.
-pub fn room(disk: u64, memory: u64) -> u64 {
-    let of_disk = (disk / 2).saturating_sub(BASE) / 3;
-    let of_memory = (memory / 2).saturating_sub(BASE) / 2;
-    of_disk.min(of_memory)
 }
 
 /// How old the verifications are: what a person and a meter look at.
@@ -446,10 +482,12 @@ pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> Verific
     ages
 }
 
-/// When each task last verified anything.
-pub fn last_by(backups: &[VerifiableBackup]) -> BTreeMap<TaskId, Utc> {
+/// When each task last did a verification of the same kind as `work`.
+pub fn last_by(backups: &[VerifiableBackup], work: &Verification) -> BTreeMap<TaskId, Utc> {
+    let restores = matches!(work, Verification::Restore { .. });
+    let all = backups.iter().flat_map(|backup| &backup.verifications);
     let mut last = BTreeMap::new();
-    for verification in backups.iter().flat_map(|backup| &backup.verifications) {
+    for verification in all.filter(|record| (record.level == VerificationLevel::L2) == restores) {
         let known = last
             .entry(verification.task.clone())
             .or_insert(verification.at);

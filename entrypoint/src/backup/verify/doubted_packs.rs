@@ -1,0 +1,24 @@
+//! Lists the packs of the repository that any task has found missing or corrupt.
+
+use std::collections::BTreeSet;
+
+use ::repository::Kind;
+
+use crate::backup::BackupStore;
+use crate::backup::repository::FOLDER;
+use crate::store::{Op, Prefix, StoreError};
+
+impl BackupStore {
+    /// The files in `restic/doubted/`. Where they are too many to list, the folder stands for all of them:
+    /// such a loss must not stop verification.
+    pub(in crate::backup) async fn doubted_packs(&self) -> Result<BTreeSet<String>, StoreError> {
+        let folder = format!("{FOLDER}/{}", Kind::Doubt.folder());
+        let prefix = Prefix::new(&folder)?;
+        let listed = self.ask(Op::List, folder.clone(), move |store| store.list(&prefix));
+        match listed.await {
+            Ok(keys) => Ok(keys.iter().map(|key| key.name().to_owned()).collect()),
+            Err(StoreError::TooMany { .. }) => Ok(BTreeSet::from([folder])),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Decides what the verification records of one file add up to.
+//!
+//! A backup in the repository can be repaired: a lost pack is put back, or a later backup writes its
+//! chunks again. So there a later read overrules a failure at `l0`. No other failure is overruled: an
+//! archive file is never written again, and `l1` and `l2` only fail on bytes whose hashes are right.
+
+use core::time::Duration;
+
+use crate::names::ShardId;
+use crate::records::backup::ids::CollectionIndex;
+use crate::records::backup::{VerificationLevel, VerificationRecord};
+use crate::time::Utc;
+
+/// The records that name one file, each with whether the file failed in it.
+pub(crate) struct Findings<'a>(Vec<(&'a VerificationRecord, bool)>);
+
+impl<'a> Findings<'a> {
+    pub(crate) fn of(
+        records: impl IntoIterator<Item = &'a VerificationRecord>,
+        index: CollectionIndex,
+        shard: ShardId,
+    ) -> Self {
+        let all = records.into_iter().flat_map(|record| {
+            let checked = record.checked.iter();
+            let own = checked.filter(move |c| c.index == index && c.shard == shard);
+            own.map(move |c| (record, c.wrong.is_some()))
+        });
+        Self(all.collect())
+    }
+
+    pub(super) fn all(self) -> impl Iterator<Item = (&'a VerificationRecord, bool)> {
+        self.0.into_iter()
+    }
+
+    /// Whether the file cannot be restored by Qdrant `running`. That one version could not restore it
+    /// says nothing about another.
+    pub(crate) fn is_failed(&self, repository: bool, running: &str) -> bool {
+        let mut failures = self.0.iter().filter(|(_, failed)| *failed);
+        failures.any(|(record, _)| match record.level {
+            VerificationLevel::L0 => !repository || self.standing_failures().next().is_some(),
+            VerificationLevel::L1 => true,
+            VerificationLevel::L2 => record.qdrant == running,
+        })
+    }
+
+    /// The times of the failures at `l0` that no good read has followed. In a tie the failure counts.
+    pub(super) fn standing_failures(&self) -> impl Iterator<Item = Utc> {
+        let good = self.last_good_read();
+        let failures = self.0.iter().filter(move |(record, failed)| {
+            *failed && record.level == VerificationLevel::L0 && Some(record.at) >= good
+        });
+        failures.map(|(record, _)| record.at)
+    }
+
+    /// The earliest time at which a read that `failed`, or did not, overrules the present result;
+    /// `None` if they agree.
+    pub(super) fn overruled_from(&self, failed: bool) -> Option<Utc> {
+        let present = match (self.standing_failures().max(), failed) {
+            (Some(failure), false) => Some(failure),
+            (None, true) => self.last_good_read(),
+            (Some(_), true) | (None, false) => None,
+        };
+        present.map(|at| at.plus(Duration::from_secs(1)))
+    }
+
+    fn last_good_read(&self) -> Option<Utc> {
+        let reads = self.0.iter();
+        let good = reads.filter(|(record, failed)| !failed && record.level < VerificationLevel::L2);
+        good.map(|(record, _)| record.at).max()
+    }
+}

@@ -1,0 +1,79 @@
+//! Tracks which backups must be read again because packs of the repository were lost or put back.
+//!
+//! Only a read tells which backups need a pack, so a newly doubted pack makes all of them suspect. A
+//! suspect is cleared by records that it did not have before, so no clocks are compared. Nothing is
+//! stored: to a new leader every doubted pack is new.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::backup::verify::plan::VerifiableBackup;
+use crate::records::backup::VerificationLevel;
+use crate::records::backup::ids::BackupId;
+use crate::time::Utc;
+
+const SUSPECT: &str = "packs of the backup repository are missing or corrupt (restic/doubted/ in the store lists \
+    them), and the backups are being read again to find those that need them; put the packs back into \
+    restic/data/ from a copy of the store, then delete their files in restic/doubted/";
+const CORRUPT: &str = "backups cannot be restored because data of the backup repository is missing or corrupt \
+    (`entrypoint backup list` shows which); put the packs that restic/doubted/ lists back into restic/data/ \
+    from a copy of the store and delete their files in restic/doubted/, or delete those backups' folders in sets/";
+
+/// The records of a backup, by what names them in the store.
+type RecordNames = BTreeSet<(VerificationLevel, Utc)>;
+
+/// What the leader remembers between two listings of `restic/doubted/`.
+#[derive(Debug, Default)]
+pub struct Suspects {
+    doubted: BTreeSet<String>,
+    /// The records that each suspect had when it became one; `None` until they can be read.
+    earlier: BTreeMap<BackupId, Option<RecordNames>>,
+}
+
+impl Suspects {
+    /// Takes a listing of the doubted packs, made while no verification runs. `listed` are all
+    /// backups in the store, `backups` those that could be read.
+    pub fn observe(
+        &mut self,
+        doubted: BTreeSet<String>,
+        listed: &BTreeSet<BackupId>,
+        backups: &[VerifiableBackup],
+    ) {
+        self.earlier.retain(|backup, _| listed.contains(backup));
+        if !doubted.is_subset(&self.doubted) {
+            self.earlier = listed.iter().map(|backup| (*backup, None)).collect();
+        } else if doubted != self.doubted {
+            let corrupt = backups.iter().filter(|b| b.corrupt_since().is_some());
+            self.earlier.extend(corrupt.map(|b| (b.backup, None)));
+        }
+        self.doubted = doubted;
+        for backup in backups {
+            if let Some(earlier @ None) = self.earlier.get_mut(&backup.backup) {
+                let records = backup.verifications.iter();
+                *earlier = Some(records.map(|record| (record.level, record.at)).collect());
+            }
+        }
+    }
+
+    /// The suspects that have a file which was not read since.
+    pub fn unread(&self, backups: &[VerifiableBackup]) -> BTreeSet<BackupId> {
+        let is_unread = |backup: &&VerifiableBackup| {
+            let Some(Some(earlier)) = self.earlier.get(&backup.backup) else {
+                return false;
+            };
+            backup.files.iter().any(|file| {
+                let mut findings = backup.findings(file);
+                findings.all(|(record, _)| earlier.contains(&(record.level, record.at)))
+            })
+        };
+        let in_repository = backups.iter().filter(|backup| backup.repository);
+        in_repository.filter(is_unread).map(|b| b.backup).collect()
+    }
+
+    /// The text of the alarm while backups lack data of the repository, or may.
+    pub fn alarm(&self, backups: &[VerifiableBackup]) -> Option<&'static str> {
+        if backups.iter().any(|b| b.corrupt_since().is_some()) {
+            return Some(CORRUPT);
+        }
+        (!self.doubted.is_empty() && !self.unread(backups).is_empty()).then_some(SUSPECT)
+    }
+}
