@@ -15,8 +15,9 @@ const SUSPECT: &str = "packs of the backup repository are missing or corrupt (re
     them), and the backups are being read again to find those that need them; put the packs back into \
     restic/data/ from a copy of the store, then delete their files in restic/doubted/";
 const CORRUPT: &str = "backups cannot be restored because data of the backup repository is missing or corrupt \
-    (`entrypoint backup list` shows which); put the packs that restic/doubted/ lists back into restic/data/ \
-    from a copy of the store and delete their files in restic/doubted/, or delete those backups' folders in sets/";
+    (`proofs.bad` in `entrypoint status --json` on the leader lists them); put the packs that restic/doubted/ \
+    lists back into restic/data/ from a copy of the store and delete their files in restic/doubted/, or \
+    delete those backups' folders in sets/";
 
 /// The records of a backup, by what names them in the store.
 type RecordNames = BTreeSet<(VerificationLevel, Utc)>;
