@@ -85,4 +85,22 @@ pub trait Files: Send + Sync + 'static {
     /// # Errors
     /// Those of the place.
     fn remove(&self, kind: Kind, id: Id) -> Result<(), Fault>;
+
+    /// The packs whose ID begins with this byte, which share a folder, with their sizes. `None`, the default:
+    /// packs can only be listed all at once.
+    ///
+    /// # Errors
+    /// As [`Files::list`].
+    fn list_pack_folder(&self, _first_byte: u8) -> Result<Option<Vec<(Id, u64)>>, Fault> {
+        Ok(None)
+    }
+
+    /// Makes the file `locks/<id>` hold these bytes, unless it does already. The default writes nothing, so
+    /// nothing stops `restic prune`.
+    ///
+    /// # Errors
+    /// Those of the place.
+    fn ensure_lock(&self, _id: Id, _bytes: &[u8]) -> Result<(), Fault> {
+        Ok(())
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::Read as _;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use super::pack::Packed;
 use super::{Error, Id, Kind, Repository};
 
 /// An index file that vanishes while it is read was written anew by whoever prunes: so often that is believed.
-const TRIES: u32 = 10;
+pub(crate) const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The first byte of an index or a snapshot that is packed smaller; others begin as JSON does.
 const SMALL: u8 = 2;
@@ -20,12 +21,22 @@ const SMALL: u8 = 2;
 #[derive(Default)]
 pub(crate) struct Known {
     read: BTreeSet<Id>,
-    packs: Vec<Id>,
+    packs: Vec<KnownPack>,
+    /// The position of each in `packs`.
+    numbers: HashMap<Id, u32>,
     chunks: HashMap<Id, Chunk>,
     /// Where some of them are as well.
     twice: HashMap<Id, Vec<Chunk>>,
     /// Packs on which nothing new may rely.
     doubted: BTreeSet<Id>,
+}
+
+struct KnownPack {
+    id: Id,
+    /// The end of its last chunk.
+    end: u64,
+    /// It is marked for deletion: it can still be read, and nothing new may rely on it.
+    marked: bool,
 }
 
 /// Where a chunk is.
@@ -36,11 +47,13 @@ pub(crate) struct Chunk {
     pub(crate) length: u32,
     /// 0: it was not packed smaller.
     raw: u32,
-    /// Its pack is marked for deletion: it can still be read, and nothing new may rely on it.
-    marked: bool,
 }
 
 impl Chunk {
+    pub(crate) fn end(self) -> u64 {
+        u64::from(self.offset) + u64::from(self.length)
+    }
+
     pub(crate) fn raw(self) -> Option<u32> {
         Some(self.raw).filter(|raw| *raw > 0)
     }
@@ -59,86 +72,121 @@ impl Known {
     /// Whether something new may rely on this chunk.
     pub(crate) fn holds(&self, id: Id) -> bool {
         let mut places = self.places(id);
-        places.any(|(pack, chunk)| !chunk.marked && !self.doubted.contains(&pack))
+        places.any(|(_, chunk)| self.pack(chunk).is_some_and(|pack| self.is_reliable(pack)))
+    }
+
+    fn pack(&self, chunk: Chunk) -> Option<&KnownPack> {
+        self.packs.get(chunk.pack as usize)
+    }
+
+    fn is_reliable(&self, pack: &KnownPack) -> bool {
+        !pack.marked && !self.doubted.contains(&pack.id)
+    }
+
+    /// Where a read of it most likely succeeds.
+    pub(crate) fn best_place(&self, id: Id) -> Option<(Id, Chunk)> {
+        let places = self.places(id);
+        places.min_by_key(|(pack, _)| self.doubted.contains(pack))
     }
 
     /// Everywhere where it is.
     pub(crate) fn places(&self, id: Id) -> impl Iterator<Item = (Id, Chunk)> {
         let others = self.twice.get(&id).into_iter().flatten();
         let all = self.chunks.get(&id).into_iter().chain(others);
-        all.filter_map(|chunk| Some((*self.packs.get(chunk.pack as usize)?, *chunk)))
+        all.filter_map(|chunk| Some((self.pack(*chunk)?.id, *chunk)))
     }
 
     /// The packs of which it is known what they hold.
     pub(crate) fn packs(&self) -> BTreeSet<Id> {
-        self.packs.iter().copied().collect()
+        self.packs.iter().map(|pack| pack.id).collect()
     }
 
     /// The packs on which something new may rely, each with the end of its last chunk.
-    pub(crate) fn pack_ends(&self) -> HashMap<Id, u64> {
-        let mut ends = HashMap::new();
-        for (pack, chunk) in self.chunks.keys().flat_map(|id| self.places(*id)) {
-            if !chunk.marked && !self.doubted.contains(&pack) {
-                let end: &mut u64 = ends.entry(pack).or_default();
-                *end = (*end).max(u64::from(chunk.offset) + u64::from(chunk.length));
-            }
-        }
-        ends
+    pub(crate) fn pack_ends(&self) -> Vec<(Id, u64)> {
+        let reliable = self.packs.iter().filter(|pack| self.is_reliable(pack));
+        reliable.map(|pack| (pack.id, pack.end)).collect()
     }
 
+    /// A pack that is known already costs no memory. It is marked only if every listing says so.
     pub(crate) fn add(&mut self, packs: Vec<Packed>, marked: bool) {
         for pack in packs.into_iter().filter(|pack| !pack.blobs.is_empty()) {
+            let number = self.numbers.get(&pack.id);
+            if let Some(known) = number.and_then(|number| self.packs.get_mut(*number as usize)) {
+                known.marked &= marked;
+                continue;
+            }
             let Ok(number) = u32::try_from(self.packs.len()) else {
                 return;
             };
-            self.packs.push(pack.id);
+            let (id, mut end) = (pack.id, 0);
             for blob in pack.blobs {
                 let chunk = Chunk {
                     pack: number,
                     offset: blob.offset,
                     length: blob.length,
                     raw: blob.uncompressed_length.unwrap_or_default(),
-                    marked,
                 };
+                end = chunk.end().max(end);
                 if let Some(before) = self.chunks.insert(blob.id, chunk) {
                     self.twice.entry(blob.id).or_default().push(before);
                 }
             }
+            self.numbers.insert(id, number);
+            self.packs.push(KnownPack { id, end, marked });
         }
     }
+
+    fn add_file(&mut self, id: Id, index: Index) {
+        self.read.insert(id);
+        self.add(index.packs, false);
+        self.add(index.packs_to_delete, true);
+    }
+}
+
+pub(crate) fn being_rewritten() -> Error {
+    Error::Files("the index of the backup repository is being rewritten; try again".into())
 }
 
 impl Repository {
     /// Reads what others have written since the last time.
     pub(crate) fn refresh(&self) -> Result<(), Error> {
+        let refreshing = self.refreshing.lock();
+        let _refreshing = refreshing.unwrap_or_else(PoisonError::into_inner);
         for _ in 0..TRIES {
-            let there: BTreeSet<Id> = self.list(Kind::Index)?.into_iter().collect();
-            let doubted = self.list(Kind::Doubt)?.into_iter().collect();
-            let before = self.known().read.clone();
-            let anew = !before.is_subset(&there);
-            let new = there.iter().filter(|id| anew || !before.contains(id));
-            // Not while anybody else waits for what is known: the place may hang.
-            let loaded = new.map(|id| Ok((*id, self.index(*id)?)));
-            let loaded: Vec<_> = loaded.collect::<Result<_, Error>>()?;
-            if loaded.iter().any(|(_, index)| index.is_none()) {
-                std::thread::sleep(PAUSE);
+            if self.try_refresh()? {
+                return Ok(());
+            }
+            std::thread::sleep(PAUSE);
+        }
+        Err(being_rewritten())
+    }
+
+    /// Holds one index file in memory at a time; `false`: one has vanished.
+    fn try_refresh(&self) -> Result<bool, Error> {
+        let before = self.known().read.clone();
+        let there = self.list_index(&before)?;
+        let doubted = self.list(Kind::Doubt)?.into_iter().collect();
+        // After a prune the index is rebuilt aside, so that other threads never see a part of it.
+        let mut rebuilt = (!before.is_subset(&there)).then(Known::default);
+        for id in there {
+            if rebuilt.is_none() && before.contains(&id) {
                 continue;
             }
-            let mut known = self.known();
-            if anew {
-                *known = Known::default();
+            // Not while anybody else waits for what is known: the place may hang.
+            let Some(index) = self.index(id)? else {
+                return Ok(false);
+            };
+            match &mut rebuilt {
+                Some(rebuilt) => rebuilt.add_file(id, index),
+                None => self.known().add_file(id, index),
             }
-            known.doubted = doubted;
-            for (id, index) in loaded {
-                if let Some(index) = index.filter(|_| known.read.insert(id)) {
-                    known.add(index.packs, false);
-                    known.add(index.packs_to_delete, true);
-                }
-            }
-            return Ok(());
         }
-        let why = "the index of the backup repository is being written anew; try again";
-        Err(Error::Files(why.into()))
+        let mut known = self.known();
+        if let Some(rebuilt) = rebuilt {
+            *known = rebuilt;
+        }
+        known.doubted = doubted;
+        Ok(true)
     }
 
     /// Reads an index; `None`: it is not there any more. A damaged one lists nothing: its packs say themselves
@@ -157,17 +205,14 @@ impl Repository {
 
     /// Puts on record what packs hold. Before that they count for nothing.
     pub(crate) fn record(&self, packs: Vec<Packed>) -> Result<(), Error> {
-        if packs.is_empty() {
-            return Ok(());
-        }
         let index = Index {
             packs,
             packs_to_delete: Vec::new(),
         };
-        let id = self.save(Kind::Index, &index)?;
-        let mut known = self.known();
-        known.add(index.packs, false);
-        known.read.insert(id);
+        for part in index.split() {
+            let id = self.save(Kind::Index, &part)?;
+            self.known().add_file(id, part);
+        }
         Ok(())
     }
 
@@ -211,5 +256,33 @@ impl Repository {
     /// Whether a chunk is on record.
     pub(crate) fn has(&self, id: Id) -> bool {
         self.known().holds(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pack::{Blob, Of};
+
+    #[test]
+    fn a_pack_that_many_index_files_list_is_held_once() {
+        let chunk = Id([1; 32]);
+        let pack = Packed {
+            id: Id([2; 32]),
+            blobs: vec![Blob {
+                id: chunk,
+                of: Of::Data,
+                offset: 0,
+                length: 40,
+                uncompressed_length: None,
+            }],
+            time: None,
+        };
+        let mut known = Known::default();
+        for (marked, reliable) in [(true, false), (true, false), (false, true), (true, true)] {
+            known.add(vec![pack.clone()], marked);
+            assert_eq!(known.holds(chunk), reliable);
+            assert_eq!((known.packs.len(), known.places(chunk).count()), (1, 1));
+        }
     }
 }

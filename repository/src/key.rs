@@ -3,6 +3,8 @@
 //! Who gives no password gets [`crate::OPEN`]'s: the key lies beside the data then, and is protected as the
 //! data is. restic opens it all the same.
 
+use std::collections::BTreeSet;
+
 use aes256ctr_poly1305aes::aead::AeadInPlace as _;
 use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Nonce, Tag};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -20,8 +22,12 @@ pub(crate) const OVERHEAD: usize = NONCE + TAG;
 
 /// scrypt's cost as `(log N, p)`, with and without a password that is worth guessing. The first takes 32 MiB
 /// for a moment.
-const DEAR: (u32, u32) = (15, 4);
-const CHEAP: (u32, u32) = (10, 1);
+const DEAR: (u32, u64) = (15, 4);
+const CHEAP: (u32, u64) = (10, 1);
+/// The limits on what a key file may ask of scrypt. A failed allocation aborts the process.
+const MAX_MIB: u128 = 256;
+const MAX_R: u64 = 32;
+const MAX_P: u64 = 16;
 
 /// An irreducible polynomial, as restic wants one in every configuration. Our chunks are cut without it; it is
 /// the one of restic's own documentation.
@@ -45,18 +51,28 @@ struct Mac {
 struct Locked {
     kdf: String,
     #[serde(rename = "N")]
-    n: u32,
-    r: u32,
-    p: u32,
+    n: u64,
+    r: u64,
+    p: u64,
     salt: String,
     data: String,
+    /// The key files of earlier passwords. restic and older releases ignore it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    replaces: BTreeSet<Id>,
 }
 
 impl Locked {
+    fn is_within_limits(&self) -> bool {
+        self.r <= MAX_R
+            && self.p <= MAX_P
+            && 128 * u128::from(self.n) * u128::from(self.r) <= MAX_MIB << 20
+    }
+
     /// What opens it, by this password.
     fn lock(&self, password: &str) -> Option<Key> {
         let cost = u8::try_from(self.n.checked_ilog2()?).ok()?;
-        let cost = scrypt::Params::new(cost, self.r, self.p).ok()?;
+        let cost =
+            scrypt::Params::new(cost, self.r.try_into().ok()?, self.p.try_into().ok()?).ok()?;
         let salt = BASE64_STANDARD.decode(&self.salt).ok()?;
         let mut key = [0; 64];
         scrypt::scrypt(password.as_bytes(), &salt, &cost, &mut key).ok()?;
@@ -74,7 +90,7 @@ impl Locked {
 }
 
 /// Seals and opens everything but the key files.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Key([u8; 64]);
 
 /// The hash of some bytes, by which restic names everything.
@@ -93,6 +109,15 @@ impl Key {
     pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {
         let mut nonce = Nonce::default();
         rand::rng().fill_bytes(&mut nonce);
+        self.seal_with(nonce, plain)
+    }
+
+    /// Gives the same bytes each time. The nonce is the hash of `plain`, which must not be a secret.
+    pub(crate) fn seal_deterministically(&self, plain: &[u8]) -> Vec<u8> {
+        self.seal_with(*Nonce::from_slice(hash(plain).0.split_at(NONCE).0), plain)
+    }
+
+    fn seal_with(&self, nonce: Nonce, plain: &[u8]) -> Vec<u8> {
         let mut sealed = Vec::with_capacity(plain.len() + OVERHEAD);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
@@ -117,10 +142,66 @@ impl Key {
 }
 
 /// The key of a repository, and the file that held it.
-pub(crate) type Unlocked = (Key, Vec<u8>);
+pub(crate) type Unlocked = (Key, KeyFile);
 
-/// The key of the repository that is there; `None`: there is none.
-pub(crate) fn find(files: &dyn Files, password: &str) -> Result<Option<Unlocked>, Error> {
+/// A key file as it is stored.
+#[derive(Clone)]
+pub(crate) struct KeyFile {
+    bytes: Vec<u8>,
+    pub(crate) replaces: BTreeSet<Id>,
+}
+
+/// What a password opens.
+pub(crate) struct Keys {
+    pub(crate) opened: Vec<Unlocked>,
+    /// Why a key file was not tried.
+    refused: Option<String>,
+}
+
+/// Tries the password on every key file. Keys count only if `is_ours`: tasks that lost the race to create
+/// the repository may have left a key that opens nothing.
+pub(crate) fn unlock(
+    files: &dyn Files,
+    password: &str,
+    is_ours: impl Fn(&Key) -> bool,
+) -> Result<Keys, Error> {
+    let (mut opened, mut refused, mut tried) = (Vec::new(), None, BTreeSet::new());
+    for (id, _) in files.list(Kind::Key)? {
+        let Some(file) = files.read(Kind::Key, id)?.filter(|file| hash(file) == id) else {
+            continue;
+        };
+        let bytes = file.trim_ascii_end().to_vec();
+        let Ok(locked) = serde_json::from_slice::<Locked>(&bytes) else {
+            continue;
+        };
+        if !locked.is_within_limits() {
+            let (path, place) = (Kind::Key.path(id), files.describe());
+            let Locked { n, r, p, .. } = locked;
+            refused = Some(format!(
+                "the password opens no key file of the backup repository {place}, and {path} was not tried: \
+                 its scrypt parameters (N={n}, r={r}, p={p}) exceed the limits ({MAX_MIB} MiB, r={MAX_R}, \
+                 p={MAX_P}); check the password, or restore keys/ from a copy of the store"
+            ));
+        } else if tried.insert(hash(&bytes))
+            && let Some(key) = locked.open(password).filter(&is_ours)
+        {
+            let replaces = locked.replaces;
+            opened.push((key, KeyFile { bytes, replaces }));
+        }
+    }
+    Ok(Keys { opened, refused })
+}
+
+/// The latest of some key files: each one replaces all that its predecessor replaces, and that one.
+pub(crate) fn newest<T>(
+    candidates: impl Iterator<Item = T>,
+    file: impl Fn(&T) -> &KeyFile,
+) -> Option<T> {
+    candidates.max_by_key(|it| file(it).replaces.len())
+}
+
+/// The key of the repository that is there, by the first password that opens it; `None`: there is none.
+pub(crate) fn find(files: &dyn Files, passwords: &[&str]) -> Result<Option<Unlocked>, Error> {
     let config = files.read(Kind::Config, NO_ID)?;
     let mut sealed: Vec<_> = config.into_iter().collect();
     // The configuration may be lost or damaged. These tell as well that there is a repository, and its key.
@@ -133,29 +214,22 @@ pub(crate) fn find(files: &dyn Files, password: &str) -> Result<Option<Unlocked>
     if sealed.is_empty() {
         return Ok(None);
     }
-    for (id, _) in files.list(Kind::Key)? {
-        // A damaged one could ask scrypt for any amount of memory.
-        let Some(file) = files.read(Kind::Key, id)?.filter(|file| hash(file) == id) else {
-            continue;
-        };
-        let locked = serde_json::from_slice::<Locked>(&file).ok();
-        let Some(key) = locked.and_then(|locked| locked.open(password)) else {
-            continue;
-        };
-        // Others who made it at the same time, and were later, may have left a key that opens nothing.
-        if sealed.iter().any(|sealed| key.open(sealed).is_some()) {
-            return Ok(Some((key, file)));
+    let is_ours = |key: &Key| sealed.iter().any(|sealed| key.open(sealed).is_some());
+    let mut refused = None;
+    for password in passwords {
+        let keys = unlock(files, password, is_ours)?;
+        if let Some(unlocked) = newest(keys.opened.into_iter(), |(_, file)| file) {
+            return Ok(Some(unlocked));
         }
+        refused = keys.refused;
     }
-    Err(Error::Password {
-        place: files.describe(),
+    Err(match refused {
+        // Not `Damaged`: that would count against the backups, which may be intact.
+        Some(why) => Error::Files(why.into()),
+        None => Error::Password {
+            place: files.describe(),
+        },
     })
-}
-
-/// A key file twice, under two names: without one nothing can be read.
-pub(crate) fn both_copies(file: &[u8]) -> [Vec<u8>; 2] {
-    let file = file.trim_ascii_end();
-    [file.to_vec(), [file, b"\n"].concat()]
 }
 
 /// A configuration for restic. Nothing else depends on what it says.
@@ -168,26 +242,31 @@ pub(crate) fn new_config(key: &Key) -> Vec<u8> {
 /// What the configuration is called, of which there is one.
 pub(crate) const NO_ID: Id = Id([0; 32]);
 
-/// Makes the repository. Its configuration is what decides who does.
-pub(crate) fn make(files: &dyn Files, password: &str) -> Result<Unlocked, Error> {
-    let (file, key) = locked(password).ok_or_else(|| Error::Damaged {
+/// Makes the repository. Its configuration is what decides who does; the others open it by `passwords`.
+pub(crate) fn make(
+    files: &dyn Files,
+    password: &str,
+    passwords: &[&str],
+) -> Result<Unlocked, Error> {
+    let key = Key(random());
+    let file = KeyFile::new(&key, password, BTreeSet::new()).ok_or_else(|| Error::Damaged {
         place: files.describe(),
         what: "a key that was made just now".to_owned(),
     })?;
-    let copies = both_copies(&file);
+    let copies = file.copies();
     // First, so that nobody finds a repository without its key.
-    for copy in &copies {
-        files.write(Kind::Key, hash(copy), copy)?;
+    for (id, copy) in &copies {
+        files.write(Kind::Key, *id, copy)?;
     }
     let config = new_config(&key);
     let written = files.write(Kind::Config, NO_ID, &config);
     match files.read(Kind::Config, NO_ID)? {
         Some(there) if there == config => Ok((key, file)),
         Some(_) => {
-            for copy in &copies {
-                files.remove(Kind::Key, hash(copy))?;
+            for (id, _) in &copies {
+                files.remove(Kind::Key, *id)?;
             }
-            find(files, password)?.ok_or_else(|| Error::Damaged {
+            find(files, passwords)?.ok_or_else(|| Error::Damaged {
                 place: files.describe(),
                 what: "the configuration".to_owned(),
             })
@@ -208,33 +287,49 @@ fn random() -> [u8; 64] {
     random
 }
 
-/// A new key, and the file that holds it.
-fn locked(password: &str) -> Option<(Vec<u8>, Key)> {
-    let key = Key(random());
-    let (cost, p) = match password == crate::OPEN {
-        true => CHEAP,
-        false => DEAR,
-    };
-    let mut file = Locked {
-        kdf: "scrypt".to_owned(),
-        n: 1 << cost,
-        r: 8,
-        p,
-        salt: BASE64_STANDARD.encode(random()),
-        data: String::new(),
-    };
-    let (encrypt, mac) = key.0.split_at(32);
-    let (k, r) = mac.split_at(16);
-    let master = Master {
-        mac: Mac {
-            k: BASE64_STANDARD.encode(k),
-            r: BASE64_STANDARD.encode(r),
-        },
-        encrypt: BASE64_STANDARD.encode(encrypt),
-    };
-    let sealed = file
-        .lock(password)?
-        .seal(&serde_json::to_vec(&master).ok()?);
-    file.data = BASE64_STANDARD.encode(sealed);
-    Some((serde_json::to_vec(&file).ok()?, key))
+impl KeyFile {
+    /// It is stored twice, under two names: without one nothing can be read.
+    pub(crate) fn copies(&self) -> [(Id, Vec<u8>); 2] {
+        let copies = [self.bytes.clone(), [self.bytes.as_slice(), b"\n"].concat()];
+        copies.map(|copy| (hash(&copy), copy))
+    }
+
+    /// Its own names, and those that it replaces.
+    pub(crate) fn lineage(&self) -> Vec<Id> {
+        let own = self.copies().map(|(id, _)| id);
+        self.replaces.iter().copied().chain(own).collect()
+    }
+
+    pub(crate) fn new(key: &Key, password: &str, replaces: BTreeSet<Id>) -> Option<Self> {
+        let (cost, p) = match password == crate::OPEN {
+            true => CHEAP,
+            false => DEAR,
+        };
+        let mut file = Locked {
+            kdf: "scrypt".to_owned(),
+            n: 1 << cost,
+            r: 8,
+            p,
+            salt: BASE64_STANDARD.encode(random()),
+            data: String::new(),
+            replaces,
+        };
+        let (encrypt, mac) = key.0.split_at(32);
+        let (k, r) = mac.split_at(16);
+        let master = Master {
+            mac: Mac {
+                k: BASE64_STANDARD.encode(k),
+                r: BASE64_STANDARD.encode(r),
+            },
+            encrypt: BASE64_STANDARD.encode(encrypt),
+        };
+        let sealed = file
+            .lock(password)?
+            .seal(&serde_json::to_vec(&master).ok()?);
+        file.data = BASE64_STANDARD.encode(sealed);
+        Some(Self {
+            bytes: serde_json::to_vec(&file).ok()?,
+            replaces: file.replaces,
+        })
+    }
 }

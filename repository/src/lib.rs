@@ -8,12 +8,18 @@
 //! It must not know what a file means. Every call blocks, possibly for ever.
 
 mod files;
+mod in_flight;
 mod index;
+mod index_files;
 mod key;
+mod lock;
 mod mend;
 mod pack;
+mod packer;
+mod password;
 mod prune;
 mod read;
+mod read_ahead;
 mod snapshot;
 mod tree;
 mod write;
@@ -27,6 +33,7 @@ pub use planner::records::backup::ids::Sha256 as Id;
 pub use self::files::{Fault, Files, Kind};
 use self::index::Known;
 use self::key::Key;
+use self::password::Credentials;
 pub use self::prune::{Patience, Pruned};
 pub use self::read::Reader;
 pub use self::snapshot::{Node, Snapshot};
@@ -63,10 +70,12 @@ pub enum Error {
 pub struct Repository {
     files: Arc<dyn Files>,
     key: Key,
-    key_file: Vec<u8>,
+    credentials: Mutex<Credentials>,
     /// When each chunk was last read for a verification.
     verified: Mutex<HashMap<Id, Instant>>,
     known: Mutex<Known>,
+    /// Held while index files are read, so that threads do not each build an index of their own.
+    refreshing: Mutex<()>,
 }
 
 impl Repository {
@@ -76,14 +85,35 @@ impl Repository {
     /// # Errors
     /// [`Error::Password`]: there is one, and it stays as it is; [`Error::Files`].
     pub fn open(files: Arc<dyn Files>, password: &str) -> Result<Self, Error> {
-        let (key, key_file) = match key::find(files.as_ref(), password)? {
+        Self::open_with_previous(files, password, None)
+    }
+
+    /// The same during a password change: `previous` opens it too. [`Repository::mend`] then adds a key file
+    /// for `password`, and removes those of `previous` once the repository is opened without it.
+    ///
+    /// # Errors
+    /// As [`Repository::open`].
+    pub fn open_with_previous(
+        files: Arc<dyn Files>,
+        password: &str,
+        previous: Option<&str>,
+    ) -> Result<Self, Error> {
+        let previous = previous.filter(|previous| *previous != password);
+        let passwords: Vec<&str> = [password].into_iter().chain(previous).collect();
+        let (key, file) = match key::find(files.as_ref(), &passwords)? {
             Some(unlocked) => unlocked,
-            None => key::make(files.as_ref(), password)?,
+            None => key::make(files.as_ref(), password, &passwords)?,
+        };
+        let credentials = Credentials {
+            file,
+            pending: previous.map(|previous| (password.to_owned(), previous.to_owned())),
+            keeps_previous: previous.is_some(),
         };
         Ok(Self {
             files,
             key,
-            key_file,
+            credentials: Mutex::new(credentials),
+            refreshing: Mutex::default(),
             verified: Mutex::default(),
             known: Mutex::default(),
         })

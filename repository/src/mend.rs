@@ -1,14 +1,22 @@
 //! One lost file must not cost everything: finds what is gone, and brings back what can be.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
-use super::key::{NO_ID, both_copies, hash, new_config};
+use super::in_flight::InFlight;
+use super::key::{NO_ID, new_config};
 use super::pack::{Packed, read_contents};
 use super::{Error, Id, Kind, Repository};
+
+/// Up to so many packs, one listing of all is cheaper than one for each of their 256 folders.
+const FEW_PACKS: usize = 4096;
+/// The most folders that are listed at once.
+const LISTINGS: usize = 16;
 
 impl Repository {
     /// Writes the configuration and both key files again where they are lost or damaged, and doubts the packs
     /// that are gone or cut short, so that the next writer does not rely on them. Gives the files concerned.
+    /// It also keeps the lock that stops `restic prune`, and takes the next step of a password change.
     ///
     /// # Errors
     /// Those of the place; [`Error::Password`] when another repository is there now.
@@ -23,27 +31,61 @@ impl Repository {
             }
             mended.push(self.write_again(Kind::Config, NO_ID, &new_config(&self.key))?);
         }
-        for copy in both_copies(&self.key_file) {
-            let id = hash(&copy);
-            if self.files.read(Kind::Key, id)?.as_ref() != Some(&copy) {
-                mended.push(self.write_again(Kind::Key, id, &copy)?);
-            }
-        }
-        // Before the list: a pack is written before it is on record.
-        let ends = self.known().pack_ends();
-        let sizes: HashMap<Id, u64> = self.files.list(Kind::Pack)?.into_iter().collect();
-        for (pack, end) in ends {
-            let listed = sizes.get(&pack).is_some_and(|size| *size > end);
-            // A list may be behind.
-            if !listed && self.files.piece(pack, end, 1)?.is_none() {
-                self.doubt(pack)?;
-                mended.push(Kind::Pack.path(pack));
-            }
-        }
+        mended.extend(self.mend_keys()?);
+        mended.extend(self.doubt_lost_packs()?);
+        self.ensure_lock()?;
         Ok(mended)
     }
 
-    fn write_again(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<String, Error> {
+    /// Checks every pack on which a writer may rely: it deduplicates against all of them.
+    fn doubt_lost_packs(&self) -> Result<Vec<String>, Error> {
+        // Before the list: a pack is written before it is on record.
+        let ends = self.known().pack_ends();
+        let by_folder = match ends.len() > FEW_PACKS {
+            true => self.suspects_by_folder(&ends)?,
+            false => None,
+        };
+        let suspects = match by_folder {
+            Some(suspects) => suspects,
+            None => suspects(ends, self.files.list(Kind::Pack)?),
+        };
+        let mut lost = Vec::new();
+        for (pack, end) in suspects {
+            // A list may be behind.
+            if self.files.piece(pack, end, 1)?.is_none() {
+                self.doubt(pack)?;
+                lost.push(Kind::Pack.path(pack));
+            }
+        }
+        Ok(lost)
+    }
+
+    /// `None`: the store cannot list single folders.
+    fn suspects_by_folder(&self, ends: &[(Id, u64)]) -> Result<Option<Vec<(Id, u64)>>, Error> {
+        let mut folders: BTreeMap<u8, Vec<(Id, u64)>> = BTreeMap::new();
+        for &(pack @ Id([folder, ..]), end) in ends {
+            folders.entry(folder).or_default().push((pack, end));
+        }
+        let (mut listings, mut all) = (InFlight::new(), Vec::new());
+        loop {
+            while listings.len() < LISTINGS
+                && let Some((folder, ends)) = folders.pop_first()
+            {
+                let files = Arc::clone(&self.files);
+                listings.start(move || {
+                    let listed = files.list_pack_folder(folder);
+                    listed.map(|listed| Some(suspects(ends, listed?)))
+                })?;
+            }
+            match listings.wait().transpose()? {
+                Some(Some(suspects)) => all.extend(suspects),
+                Some(None) => return Ok(None),
+                None => return Ok(Some(all)),
+            }
+        }
+    }
+
+    pub(crate) fn write_again(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<String, Error> {
         self.files.remove(kind, id)?;
         self.files.write(kind, id, bytes)?;
         Ok(kind.path(id))
@@ -76,4 +118,11 @@ impl Repository {
             time: None,
         })
     }
+}
+
+/// The packs that are not listed, or end before their last chunk does.
+fn suspects(mut ends: Vec<(Id, u64)>, listed: Vec<(Id, u64)>) -> Vec<(Id, u64)> {
+    let sizes: HashMap<Id, u64> = listed.into_iter().collect();
+    ends.retain(|(pack, end)| sizes.get(pack).is_none_or(|size| size <= end));
+    ends
 }

@@ -57,6 +57,10 @@ impl Pack {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.blobs.is_empty()
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.bytes.len() >= FULL
     }
@@ -79,13 +83,12 @@ impl Pack {
         self.bytes.extend_from_slice(&sealed);
     }
 
-    /// Writes it, unless nothing is in it, and leaves an empty one.
-    pub(crate) fn flush(&mut self, key: &Key, files: &dyn Files) -> Result<Option<Packed>, Error> {
-        let Self { of, bytes, blobs } = std::mem::replace(self, Self::new(self.of));
-        if blobs.is_empty() {
-            return Ok(None);
-        }
-        let mut bytes = bytes;
+    pub(crate) fn write(self, key: &Key, files: &dyn Files) -> Result<Packed, Error> {
+        let Self {
+            of,
+            mut bytes,
+            blobs,
+        } = self;
         let mut list = Vec::new();
         for blob in &blobs {
             let kind = match (of, blob.uncompressed_length) {
@@ -106,11 +109,11 @@ impl Pack {
         bytes.extend_from_slice(&short(list.len()).to_le_bytes());
         let id = hash(&bytes);
         files.write(Kind::Pack, id, &bytes)?;
-        Ok(Some(Packed {
+        Ok(Packed {
             id,
             blobs,
             time: Some(jiff::Timestamp::now()),
-        }))
+        })
     }
 }
 

@@ -12,8 +12,8 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::index::Index;
 use super::pack::Packed;
+use super::packer::Packer;
 use super::snapshot::Record;
-use super::write::Packer;
 use super::{Error, Id, Kind, Repository};
 
 /// What a prune goes by.
@@ -36,6 +36,16 @@ impl Default for Patience {
 
 /// A pack is written anew when less than one part in so many of it is needed.
 const WASTE: u64 = 2;
+
+/// A time that is further ahead comes from a wrong clock, not from skew.
+const MAX_SKEW: SignedDuration = SignedDuration::from_hours(24);
+
+/// The time since a pack was written or marked. A missing time, or one from a clock that was ahead, becomes `now`.
+fn age(pack: &mut Packed, now: Timestamp) -> SignedDuration {
+    pack.time
+        .take_if(|time| time.duration_since(now) > MAX_SKEW);
+    now.duration_since(*pack.time.get_or_insert(now))
+}
 
 /// What a prune came to, in packs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,7 +96,7 @@ impl Repository {
         let needed = match self.needed() {
             // Nothing may go, perhaps for months. Every backup adds index files meanwhile, and all are listed.
             Err(damage @ Error::Damaged { .. }) => {
-                self.replace(&read, &all)?;
+                self.replace_index(&read, all)?;
                 return Err(damage);
             }
             needed => needed?,
@@ -112,22 +122,14 @@ impl Repository {
         all.packs_to_delete
             .sort_by_key(|pack| doubted.contains(&pack.id));
         let mut plan = Plan::default();
-        let mut known = BTreeSet::new();
         let mut there = HashSet::new();
         for pack in all.packs {
-            // An index that was being rewritten lists some twice.
-            if !known.insert(pack.id) {
-                continue;
-            }
             there.extend(pack.blobs.iter().map(|blob| blob.id));
             self.judge(pack, &needed, now, patience, packer.as_mut(), &mut plan)?;
         }
         for mut pack in all.packs_to_delete {
-            if !known.insert(pack.id) {
-                continue;
-            }
             let missed = |id| needed.contains(&id) && !there.contains(&id);
-            let since = now.duration_since(*pack.time.get_or_insert(now));
+            let since = age(&mut pack, now);
             if pack.blobs.iter().any(|blob| missed(blob.id)) {
                 if !doubted.contains(&pack.id) {
                     there.extend(pack.blobs.iter().map(|blob| blob.id));
@@ -146,7 +148,7 @@ impl Repository {
             packs: plan.packs,
             packs_to_delete: plan.marked,
         };
-        self.replace(&read, &index)?;
+        self.replace_index(&read, index)?;
         for id in plan.gone {
             self.files.remove(Kind::Pack, id)?;
             self.files.remove(Kind::Doubt, id)?;
@@ -177,7 +179,7 @@ impl Repository {
         packer: Option<&mut Packer>,
         plan: &mut Plan,
     ) -> Result<(), Error> {
-        let since = now.duration_since(*pack.time.get_or_insert(now));
+        let since = age(&mut pack, now);
         let size = |all: bool| -> u64 {
             let blobs = pack
                 .blobs
@@ -211,29 +213,6 @@ impl Repository {
         plan.pruned.marked += 1;
         plan.marked.push(pack);
         Ok(())
-    }
-
-    /// Puts one index in the place of all that were read. Until the last of them is gone some things are on record
-    /// twice.
-    fn replace(&self, read: &[Id], by: &Index) -> Result<(), Error> {
-        self.save(Kind::Index, by)?;
-        for id in read {
-            self.files.remove(Kind::Index, *id)?;
-        }
-        Ok(())
-    }
-
-    /// Every index file, and what all of them say. One that vanishes was written anew: the next try reads that.
-    fn every_index(&self) -> Result<(Vec<Id>, Index), Error> {
-        let mut all = Index::default();
-        let read = self.list(Kind::Index)?;
-        for id in &read {
-            let index = self.index(*id)?;
-            let index = index.ok_or_else(|| self.damaged(Kind::Index.path(*id)))?;
-            all.packs.extend(index.packs);
-            all.packs_to_delete.extend(index.packs_to_delete);
-        }
-        Ok((read, all))
     }
 
     /// The names of all chunks that a snapshot needs. What cannot be read ends it: it would hide what is needed.

@@ -5,14 +5,14 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::pack::{plain_length, unpack};
+use super::read_ahead::ReadAhead;
 use super::{Error, Id, Repository};
 
 /// A file that is being read, from its beginning to its end.
 pub struct Reader {
     repository: Arc<Repository>,
     size: u64,
-    /// What comes next, the last first.
-    content: Vec<Id>,
+    content: ReadAhead,
     chunk: Vec<u8>,
     /// So much of it was given.
     given: usize,
@@ -27,16 +27,19 @@ impl Repository {
     /// [`Error::Damaged`] when something of it is not there.
     pub fn read(self: &Arc<Self>, tree: Id) -> Result<Reader, Error> {
         self.refresh()?;
-        let (size, mut content) = self.file(tree)?;
-        content.reverse();
-        Ok(Reader {
+        let (size, content) = self.file(tree)?;
+        Ok(self.reader(size, content, false))
+    }
+
+    fn reader(self: &Arc<Self>, size: u64, content: Vec<Id>, verifies: bool) -> Reader {
+        Reader {
             repository: Arc::clone(self),
             size,
-            content,
+            content: ReadAhead::new(Arc::clone(self), content),
             chunk: Vec::new(),
             given: 0,
-            verifies: false,
-        })
+            verifies,
+        }
     }
 
     /// Opens those chunks of a file of `size` bytes that were not read in this way `within` so long, or are doubted
@@ -50,19 +53,15 @@ impl Repository {
         size: u64,
         within: Duration,
     ) -> Result<Reader, Error> {
-        let mut reader = self.read(tree)?;
+        self.refresh()?;
+        let (stored, mut content) = self.file(tree)?;
         let mut verified = self.verified();
         verified.retain(|_, at| at.elapsed() < within);
-        reader
-            .content
-            .retain(|id| !(verified.contains_key(id) && self.has(*id)));
+        content.retain(|id| !(verified.contains_key(id) && self.has(*id)));
         drop(verified);
-        let left = self
-            .size_of(&reader.content)?
-            .filter(|_| reader.size == size);
-        reader.size = left.ok_or_else(|| self.damaged(format!("the file in the folder {tree}")))?;
-        reader.verifies = true;
-        Ok(reader)
+        let left = self.size_of(&content)?.filter(|_| stored == size);
+        let left = left.ok_or_else(|| self.damaged(format!("the file in the folder {tree}")))?;
+        Ok(self.reader(left, content, true))
     }
 
     fn verified(&self) -> MutexGuard<'_, HashMap<Id, Instant>> {
@@ -152,11 +151,11 @@ impl Reader {
     /// After any error this can only be dropped.
     pub fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
         while self.given == self.chunk.len() {
-            let Some(next) = self.content.pop() else {
+            (self.chunk, self.given) = (Vec::new(), 0);
+            let Some((next, chunk)) = self.content.next_chunk()? else {
                 return Ok(0);
             };
-            self.chunk = self.repository.sure(next)?;
-            self.given = 0;
+            self.chunk = chunk;
             if self.verifies {
                 self.repository.verified().insert(next, Instant::now());
             }

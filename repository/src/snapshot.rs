@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::pack::Of;
+use super::packer::Packer;
 use super::tree::Entry;
-use super::write::Packer;
 use super::{Error, Id, Kind, Repository};
 
 /// What a snapshot says of itself.

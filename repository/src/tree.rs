@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::pack::Of;
-use super::write::Packer;
+use super::packer::Packer;
 use super::{Error, Id, Repository};
 
 /// A folder. restic wants its entries in the order of their names.

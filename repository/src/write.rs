@@ -1,13 +1,12 @@
 //! One file on its way into the repository: cut into chunks where its content says so, so that what has not
 //! changed is cut as before and found again.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use fastcdc::v2020::FastCDC;
 
-use super::key::hash;
-use super::pack::{Of, Pack, Packed};
+use super::pack::Of;
+use super::packer::Packer;
 use super::tree::Entry;
 use super::{Error, Id, Repository};
 
@@ -16,8 +15,8 @@ const SMALLEST: u32 = 512 * 1024;
 const USUAL: u32 = 1024 * 1024;
 const LARGEST: u32 = 4 * 1024 * 1024;
 
-/// A file that is being written. Dropped before [`Writer::finish`] it leaves what nobody refers to, and what the
-/// next prune removes.
+/// A file that is being written. If it is dropped before [`Writer::finish`], the next writer reuses most of what
+/// it has uploaded. A prune marks the rest once it is no longer young.
 pub struct Writer {
     repository: Arc<Repository>,
     /// Not cut yet.
@@ -47,68 +46,6 @@ pub struct Written {
     pub added: u64,
 }
 
-/// Chunks on their way into packs.
-pub(crate) struct Packer {
-    data: Pack,
-    trees: Pack,
-    /// In this pack or an earlier one of ours: no index lists them yet.
-    new: HashSet<Id>,
-    done: Vec<Packed>,
-}
-
-impl Packer {
-    pub(crate) fn new() -> Self {
-        Self {
-            data: Pack::new(Of::Data),
-            trees: Pack::new(Of::Tree),
-            new: HashSet::new(),
-            done: Vec::new(),
-        }
-    }
-
-    /// Adds a chunk that is not there yet; gives its name.
-    pub(crate) fn add(&mut self, to: &Repository, of: Of, plain: &[u8]) -> Result<Id, Error> {
-        let id = hash(plain);
-        if !to.has(id) {
-            self.again(to, of, id, plain)?;
-        }
-        Ok(id)
-    }
-
-    /// Adds a chunk whether it is there or not, but not twice.
-    pub(crate) fn again(
-        &mut self,
-        to: &Repository,
-        of: Of,
-        id: Id,
-        plain: &[u8],
-    ) -> Result<(), Error> {
-        if !self.new.insert(id) {
-            return Ok(());
-        }
-        let pack = match of {
-            Of::Data => &mut self.data,
-            Of::Tree => &mut self.trees,
-        };
-        pack.add(&to.key, id, plain);
-        if pack.is_full() {
-            self.done.extend(pack.flush(&to.key, to.files.as_ref())?);
-        }
-        Ok(())
-    }
-
-    /// Writes what is left, and then the index. Gives how much was new.
-    pub(crate) fn finish(mut self, to: &Repository) -> Result<u64, Error> {
-        for pack in [&mut self.data, &mut self.trees] {
-            self.done.extend(pack.flush(&to.key, to.files.as_ref())?);
-        }
-        let blobs = self.done.iter().flat_map(|pack| &pack.blobs);
-        let added = blobs.map(|blob| u64::from(blob.length)).sum();
-        to.record(self.done)?;
-        Ok(added)
-    }
-}
-
 impl Repository {
     /// Begins to write a file.
     ///
@@ -122,7 +59,7 @@ impl Repository {
             size: 0,
             content: Vec::new(),
             span: (0, 0),
-            packer: Packer::new(),
+            packer: Packer::resumable(),
         })
     }
 }

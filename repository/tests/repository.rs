@@ -8,6 +8,10 @@
 )]
 
 mod common;
+#[path = "repository/keys.rs"]
+mod keys;
+#[path = "repository/size.rs"]
+mod size;
 
 use std::fs;
 use std::path::Path;
@@ -506,4 +510,41 @@ fn what_was_lost_is_written_again_by_the_next_backup() {
     prune(&ours, 80);
     assert!(read(&open(dir.path()), written.tree).unwrap() == content);
     restic(dir.path(), &["check", "--read-data"]);
+}
+
+#[test]
+fn a_time_from_a_clock_that_was_ahead_does_not_keep_a_pack() {
+    let dir = TempDir::new().unwrap();
+    let ours = open(dir.path());
+    write(&ours, &noise(23, 10));
+    assert_eq!(prune(&ours, 10_000).marked, 2);
+    assert_eq!(prune(&ours, 1).removed, 0);
+    assert_eq!(prune(&ours, 48).removed, 0);
+    assert_eq!(prune(&ours, 50).removed, 2);
+}
+
+#[test]
+fn a_lock_stops_restic_prune() {
+    let dir = TempDir::new().unwrap();
+    let ours = open(dir.path());
+    write(&ours, &noise(24, 10));
+    ours.mend().unwrap();
+    open(dir.path()).mend().unwrap();
+    assert_eq!(fs::read_dir(dir.path().join("locks")).unwrap().count(), 1);
+    if restic(dir.path(), &["unlock"]).is_none() {
+        return;
+    }
+    let full = size(dir.path());
+    let pruned = std::process::Command::new("restic")
+        .args(["--no-cache", "prune", "--repo"])
+        .arg(dir.path())
+        .env("RESTIC_PASSWORD", OPEN)
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&pruned.stderr);
+    assert!(
+        !pruned.status.success() && said.contains("already locked"),
+        "{said}"
+    );
+    assert_eq!(size(dir.path()), full);
 }

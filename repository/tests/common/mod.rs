@@ -81,6 +81,15 @@ impl Files for Folder {
     fn remove(&self, kind: Kind, id: Id) -> Result<(), Fault> {
         there(fs::remove_file(self.at(kind, id))).map(drop)
     }
+
+    fn list_pack_folder(&self, first_byte: u8) -> Result<Option<Vec<(Id, u64)>>, Fault> {
+        files(&self.0.join(format!("data/{first_byte:02x}"))).map(Some)
+    }
+
+    fn ensure_lock(&self, id: Id, bytes: &[u8]) -> Result<(), Fault> {
+        fs::create_dir_all(self.0.join("locks"))?;
+        Ok(fs::write(self.0.join(format!("locks/{id}")), bytes)?)
+    }
 }
 
 /// The same, where something comes before each change: a kill, or a long wait.

@@ -1,0 +1,48 @@
+//! Overlaps blocking calls to the store, so that their latency is not paid one after the other.
+
+use std::collections::VecDeque;
+use std::thread::{Builder, JoinHandle};
+
+use super::Error;
+
+/// Calls that run on threads of their own. Their results come in the order in which they started.
+///
+/// Dropping it waits for all of them, so a store that hangs blocks the owner's thread, which has a
+/// timeout, and threads do not pile up unnoticed.
+pub(crate) struct InFlight<T>(VecDeque<JoinHandle<T>>);
+
+impl<T: Send + 'static> InFlight<T> {
+    pub(crate) fn new() -> Self {
+        Self(VecDeque::new())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn start(&mut self, call: impl FnOnce() -> T + Send + 'static) -> Result<(), Error> {
+        let thread = Builder::new().name("repository-io".to_owned()).spawn(call);
+        let failed = |error| format!("cannot start a thread for the backup repository: {error}");
+        let thread = thread.map_err(|error| Error::Files(failed(error).into()))?;
+        self.0.push_back(thread);
+        Ok(())
+    }
+
+    /// Whether [`InFlight::wait`] has a result at once.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.0.front().is_some_and(JoinHandle::is_finished)
+    }
+
+    /// The result of the oldest call; `None`: there is no call.
+    pub(crate) fn wait(&mut self) -> Option<T> {
+        let result = self.0.pop_front()?.join();
+        Some(result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    }
+}
+
+impl<T> Drop for InFlight<T> {
+    fn drop(&mut self) {
+        // The owner has failed or was cancelled, and nothing relies on these results.
+        self.0.drain(..).for_each(|thread| drop(thread.join()));
+    }
+}

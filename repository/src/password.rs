@@ -1,0 +1,71 @@
+//! Changes the password in two steps, so that old and new tasks can run side by side.
+//!
+//! A task that has both passwords adds a key file for the new one, which names the key files that it
+//! replaces. A task that has only the new password removes those. A key file can only name older ones,
+//! so tasks with different passwords never remove the newest.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+
+use super::key::{Key, KeyFile, newest, unlock};
+use super::{Error, Id, Kind, Repository};
+
+/// The key file of this task's password.
+pub(crate) struct Credentials {
+    /// Until `pending` is done, it may be that of the previous password.
+    pub(crate) file: KeyFile,
+    /// The new password and the previous one, until the new one is known to have its key file.
+    pub(crate) pending: Option<(String, String)>,
+    /// Tasks with the previous password may still start.
+    pub(crate) keeps_previous: bool,
+}
+
+impl Repository {
+    /// Restores the key files of this task's password and takes the next step of a password change.
+    /// Gives the files that were lost or damaged.
+    pub(crate) fn mend_keys(&self) -> Result<Vec<String>, Error> {
+        let credentials = self.credentials.lock();
+        let mut credentials = credentials.unwrap_or_else(PoisonError::into_inner);
+        if let Some((password, previous)) = &credentials.pending {
+            credentials.file = self.add_password(password, previous)?;
+            credentials.pending = None;
+        }
+        let mut mended = Vec::new();
+        for (id, copy) in credentials.file.copies() {
+            if self.files.read(Kind::Key, id)?.as_ref() != Some(&copy) {
+                mended.push(self.write_again(Kind::Key, id, &copy)?);
+            }
+        }
+        // Last: both copies of ours were just read back.
+        if !credentials.keeps_previous && !credentials.file.replaces.is_empty() {
+            for id in self.list(Kind::Key)? {
+                if credentials.file.replaces.contains(&id) {
+                    self.files.remove(Kind::Key, id)?;
+                }
+            }
+        }
+        Ok(mended)
+    }
+
+    /// A key file for `password` that replaces all those of `previous`. It is written unless it exists.
+    fn add_password(&self, password: &str, previous: &str) -> Result<KeyFile, Error> {
+        let opened_by = |password| -> Result<Vec<KeyFile>, Error> {
+            let is_ours = |key: &Key| *key == self.key;
+            let opened = unlock(self.files.as_ref(), password, is_ours)?.opened;
+            Ok(opened.into_iter().map(|(_, file)| file).collect())
+        };
+        let (current, old) = (opened_by(password)?, opened_by(previous)?);
+        let mut replaces: BTreeSet<Id> = old.iter().flat_map(KeyFile::lineage).collect();
+        let is_complete = |file: &&KeyFile| replaces.is_subset(&file.replaces);
+        if let Some(file) = newest(current.iter(), |file| file).filter(is_complete) {
+            return Ok(file.clone());
+        }
+        replaces.extend(current.iter().flat_map(KeyFile::lineage));
+        let file = KeyFile::new(&self.key, password, replaces)
+            .ok_or_else(|| self.damaged("a key that was made just now"))?;
+        for (id, copy) in file.copies() {
+            self.files.write(Kind::Key, id, &copy)?;
+        }
+        Ok(file)
+    }
+}
