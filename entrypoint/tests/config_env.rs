@@ -842,6 +842,14 @@ fn a_task_definition_of_the_first_release_keeps_backups_that_it_reads() {
 }
 
 #[test]
+fn the_previous_password_of_backups_needs_a_new_one() {
+    let previous = ("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS", "old");
+    assert!(error(&[previous]).contains("without a new password"));
+    let config = read(&[previous, ("ENTRYPOINT_BACKUP_PASSWORD", "new")]);
+    assert_eq!(config.backup_password_previous.unwrap().expose(), "old");
+}
+
+#[test]
 fn the_password_of_backups_may_be_in_a_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let named = (

@@ -14,17 +14,19 @@ use super::increment::{Increment, Remembered};
 use crate::events;
 use crate::log::chain;
 use crate::runtime::status::BackupBytes;
-use crate::store::{
-    BlobReader, Key, Prefix, Store, StoreError, read_through, remove_leftovers, sha256,
-};
+use crate::store::{BlobReader, Key, Prefix, Store, StoreError, remove_leftovers};
 
 /// Its folder in the store.
 pub(super) const FOLDER: &str = "restic";
+
+/// How much of a file is read at once.
+const BUFFER: usize = 256 * 1024;
 
 /// The repository of one store, opened when it is needed. All calls block.
 pub struct BackupRepository {
     store: Arc<dyn Store>,
     password: String,
+    previous_password: Option<String>,
     open: Mutex<Option<Arc<Repository>>>,
     remembered: Mutex<HashMap<PathBuf, Remembered>>,
     bytes: Mutex<BackupBytes>,
@@ -37,9 +39,18 @@ impl BackupRepository {
         Self {
             store,
             password: password.to_owned(),
+            previous_password: None,
             open: Mutex::default(),
             remembered: Mutex::default(),
             bytes: Mutex::default(),
+        }
+    }
+
+    /// During a password change, `previous` opens the repository too.
+    pub(super) fn with_previous_password(self, previous: Option<&str>) -> Self {
+        Self {
+            previous_password: previous.map(str::to_owned),
+            ..self
         }
     }
 
@@ -52,7 +63,9 @@ impl BackupRepository {
             return Ok(Arc::clone(there));
         }
         let place = Arc::new(Place(Arc::clone(&self.store)));
-        let opened = Repository::open(place, &self.password).map_err(translated)?;
+        let previous = self.previous_password.as_deref();
+        let opened =
+            Repository::open_with_previous(place, &self.password, previous).map_err(translated)?;
         Ok(Arc::clone(open.insert(Arc::new(opened))))
     }
 
@@ -178,6 +191,57 @@ fn key(kind: Kind, id: Id) -> Result<Key, StoreError> {
 /// The store as the repository sees it.
 struct Place(Arc<dyn Store>);
 
+impl Place {
+    fn list_folder(&self, folder: &str) -> Result<Vec<(Id, u64)>, StoreError> {
+        let prefix = Prefix::new(format!("{FOLDER}/{folder}"))?;
+        let mut found = Vec::new();
+        self.0.blobs(&prefix, &mut |listed| {
+            // What is not named like one is none.
+            found.extend(listed.key.name().parse().ok().map(|id| (id, listed.size)));
+            ControlFlow::Continue(())
+        })?;
+        Ok(found)
+    }
+
+    /// Shows `each` all bytes of a file without hashing them; `false`: the file does not exist.
+    fn stream(&self, key: &Key, mut each: impl FnMut(&[u8])) -> Result<bool, StoreError> {
+        let Some(mut reader) = self.0.blob(key)? else {
+            return Ok(false);
+        };
+        let mut buffer = vec![0; BUFFER];
+        loop {
+            match reader.read(&mut buffer)? {
+                0 => return Ok(true),
+                length => each(buffer.get(..length).unwrap_or_default()),
+            }
+        }
+    }
+
+    fn load(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut content = Vec::new();
+        let exists = self.stream(key, |bytes| content.extend_from_slice(bytes))?;
+        Ok(exists.then_some(content))
+    }
+
+    /// Writes a file and compares what the store returns with it: whatever is added later refers to it.
+    fn create(&self, key: &Key, bytes: &[u8]) -> Result<(), StoreError> {
+        let mut writer = self.0.begin(key)?;
+        writer.write(bytes)?;
+        writer.finish()?;
+        let (mut unread, mut found) = (Some(bytes), 0);
+        let exists = self.stream(key, |read| {
+            unread = unread.and_then(|unread| unread.strip_prefix(read));
+            found += read.len() as u64;
+        })?;
+        let (path, size) = (key.to_string(), bytes.len() as u64);
+        match (exists, unread) {
+            (false, _) => Err(StoreError::Vanished { path }),
+            (true, Some([])) => Ok(()),
+            (true, _) => Err(StoreError::Incomplete { path, size, found }),
+        }
+    }
+}
+
 impl Files for Place {
     fn describe(&self) -> String {
         format!("{}/{FOLDER}", self.0.describe().trim_end_matches('/'))
@@ -189,26 +253,16 @@ impl Files for Place {
             let config = self.0.blob(&key(kind, id)?)?;
             return Ok(config.map(|there| (id, there.size())).into_iter().collect());
         }
-        let prefix = Prefix::new(format!("{FOLDER}/{}", kind.folder()))?;
-        let mut found = Vec::new();
-        self.0.blobs(&prefix, &mut |listed| {
-            // What is not named like one is none.
-            found.extend(listed.key.name().parse().ok().map(|id| (id, listed.size)));
-            ControlFlow::Continue(())
-        })?;
-        Ok(found)
+        Ok(self.list_folder(kind.folder())?)
+    }
+
+    fn list_pack_folder(&self, first_byte: u8) -> Result<Option<Vec<(Id, u64)>>, Fault> {
+        let folder = format!("{}/{first_byte:02x}", Kind::Pack.folder());
+        Ok(Some(self.list_folder(&folder)?))
     }
 
     fn read(&self, kind: Kind, id: Id) -> Result<Option<Vec<u8>>, Fault> {
-        let Some(mut reader) = self.0.blob(&key(kind, id)?)? else {
-            return Ok(None);
-        };
-        let mut content = Vec::new();
-        let _ = read_through(reader.as_mut(), |bytes| {
-            content.extend_from_slice(bytes);
-            Ok::<_, StoreError>(())
-        })?;
-        Ok(Some(content))
+        Ok(self.load(&key(kind, id)?)?)
     }
 
     fn piece(&self, pack: Id, offset: u64, length: usize) -> Result<Option<Vec<u8>>, Fault> {
@@ -220,22 +274,22 @@ impl Files for Place {
         if kind == Kind::Pack {
             self.0.reserve()?;
         }
-        let mut writer = self.0.begin(&key)?;
-        writer.write(bytes)?;
-        let written = writer.finish()?;
-        // Whatever is added later refers to it: it has to be what was written.
-        let mut reader = self.0.blob(&key)?.ok_or_else(|| StoreError::Vanished {
-            path: key.to_string(),
-        })?;
-        let read = read_through(reader.as_mut(), |_| Ok::<_, StoreError>(()))?;
-        match read == written && written.sha256 == sha256(bytes) {
-            true => Ok(()),
-            false => Err(StoreError::Incomplete {
-                path: key.to_string(),
-                size: written.size,
-                found: read.size,
+        Ok(self.create(&key, bytes)?)
+    }
+
+    fn ensure_lock(&self, id: Id, bytes: &[u8]) -> Result<(), Fault> {
+        let key = Key::new(format!("{FOLDER}/locks/{id}")).map_err(StoreError::from)?;
+        match self.load(&key)? {
+            Some(stored) if stored == bytes => return Ok(()),
+            Some(_) => {
+                self.0.remove_blob(&key)?;
             }
-            .into()),
+            None => {}
+        }
+        match self.create(&key, bytes) {
+            // Another task has just written the same bytes.
+            Err(StoreError::AlreadyThere { .. }) => Ok(()),
+            created => Ok(created?),
         }
     }
 

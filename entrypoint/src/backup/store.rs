@@ -97,21 +97,33 @@ impl BackupStore {
     /// The backups of this configuration in `store`.
     pub fn of(config: &Config, store: Arc<dyn Store>) -> Self {
         let password = config.backup_password.as_ref().map(Secret::expose);
-        Self::new(
+        let previous = config.backup_password_previous.as_ref().map(Secret::expose);
+        let restic =
+            BackupRepository::new(Arc::clone(&store), password.unwrap_or(::repository::OPEN));
+        Self::with_repository(
             store,
             config.store_timeout,
-            password.unwrap_or(::repository::OPEN),
+            restic.with_previous_password(previous),
         )
     }
 
     /// Every call is answered within about `patience`, and a file is given up when nothing of it has moved for so
     /// long, or for as long as the store wants for files.
     pub fn new(store: Arc<dyn Store>, patience: Duration, password: &str) -> Self {
+        let restic = BackupRepository::new(Arc::clone(&store), password);
+        Self::with_repository(store, patience, restic)
+    }
+
+    fn with_repository(
+        store: Arc<dyn Store>,
+        patience: Duration,
+        restic: BackupRepository,
+    ) -> Self {
         let shared = Shared {
             place: store.describe(),
             patience,
             files: patience.max(store.patience()),
-            restic: Arc::new(BackupRepository::new(Arc::clone(&store), password)),
+            restic: Arc::new(restic),
             store,
             records: Pool::resident("backup-records"),
             many_records: Pool::new("backup-catalog", UNORDERED),

@@ -32,6 +32,17 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
             }),
         }
     }
+    // A forgotten variable must not change the password to the public default.
+    if config.backup_password_previous.is_some()
+        && config.backup_password.is_none()
+        && config.backup_password_file.is_none()
+    {
+        reader.errors.push(ConfigError::Missing {
+            variable: vars::BACKUP_PASSWORD.name,
+            problem: "ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS is set without a new password".into(),
+            advice: "set the new password, or remove the previous one".into(),
+        });
+    }
     // A task definition of the first release may go back to it, and that reads archives alone.
     if reader.holds(SETS)
         && !reader.holds(vars::BACKUP_FORMAT.name)

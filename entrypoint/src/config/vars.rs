@@ -117,10 +117,13 @@ variables! {
     backup_format: BackupFormat = BACKUP_FORMAT var("ENTRYPOINT_BACKUP_FORMAT", Group::Usual, || BackupFormat::Restic,
         "restic reads and writes what has changed; archives copies every shard each time, as the first release does.");
     backup_password: Option<Secret> = BACKUP_PASSWORD Var { group: Group::Usual, ..key("ENTRYPOINT_BACKUP_PASSWORD",
-        "Encrypts the restic repository. It cannot be added or changed later, and no backup is restored without it.") };
+        "Encrypts the restic repository. No backup is restored without it.") };
     backup_password_file: Option<PathBuf> =
         BACKUP_PASSWORD_FILE var("ENTRYPOINT_BACKUP_PASSWORD_FILE", Group::Usual, || None,
         "A file that holds that password instead.");
+    backup_password_previous: Option<Secret> =
+        BACKUP_PASSWORD_PREVIOUS Var { group: Group::Usual, ..key("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
+        "The previous password, during a [password change](backups.md#only-what-has-changed). It stops working with the first backup after this variable is removed.") };
     verification: Period =
         BACKUP_VERIFY var("ENTRYPOINT_BACKUP_VERIFY", Group::Usual, || Period::Every(Duration::from_secs(60)),
         "The pause between two [verifications](backups.md#verification).");

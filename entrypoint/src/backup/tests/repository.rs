@@ -133,3 +133,44 @@ async fn another_password_is_told_and_changes_nothing() {
     assert!(take(&other, &small(10)).await.is_err());
     assert_eq!(bench.files(), before);
 }
+
+#[tokio::test]
+async fn the_previous_password_works_until_a_task_without_it_prepares_a_backup() {
+    let bench = bench(LONG);
+    let kept = take(&bench.backup_store, &small(10)).await.unwrap();
+    let task = |env: &[(&'static str, &'static str)]| {
+        let env: BTreeMap<_, _> = env.iter().copied().collect();
+        let store = Arc::new(DirectoryStore::new(bench.dir.path()));
+        BackupStore::of(&Config::from_env(&env).unwrap(), store)
+    };
+    let new = ("ENTRYPOINT_BACKUP_PASSWORD", "new");
+    let previous = ("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS", crate::backup::OPEN);
+    // Without a timeout that matters: scrypt is slow in a debug build.
+    task(&[new, previous]).lost_files(30 * LONG).await.unwrap();
+    bench.other().mend(LONG).await.unwrap();
+    let changed = task(&[new]);
+    changed.lost_files(30 * LONG).await.unwrap();
+    assert_eq!(take(&changed, &small(10)).await.unwrap().size, kept.size);
+    let refused = bench.other().mend(30 * LONG).await.unwrap_err();
+    assert!(refused.is_wrong_password(), "{refused}");
+}
+
+#[tokio::test]
+async fn all_tasks_keep_the_same_lock_and_restore_it() {
+    let bench = bench(LONG);
+    let locks = || {
+        let mut files = bench.files();
+        files.retain(|path| path.starts_with("restic/locks/"));
+        files
+    };
+    bench.backup_store.mend(LONG).await.unwrap();
+    let lock = bench.dir.path().join(&locks()[0]);
+    let content = fs::read(&lock).unwrap();
+    fs::remove_file(&lock).unwrap();
+    fs::write(&lock, "corrupt").unwrap();
+    for _ in 0..2 {
+        assert_eq!(bench.other().lost_files(LONG).await.unwrap(), [""; 0]);
+        assert_eq!(locks().len(), 1);
+        assert_eq!(fs::read(&lock).unwrap(), content);
+    }
+}
