@@ -42,6 +42,11 @@ pub struct SegmentManifest {
 }
 
 impl SegmentManifest {
+    /// The paths of its files, relative to the segment's folder.
+    pub fn files(&self) -> impl Iterator<Item = &str> {
+        self.file_versions.keys().map(String::as_str)
+    }
+
     /// The version of a file; `None`: this is another segment, or it has no such file.
     #[must_use]
     pub fn version(&self, segment: &str, file: &str) -> Option<u64> {

@@ -7,7 +7,7 @@
 //! A file is taken for unchanged by two witnesses: its version in Qdrant, and the file on this disk. Versions alone
 //! would not do: a copy that is replaced or restored has the same segments, and counts its versions anew.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -84,6 +84,8 @@ struct Composer {
     offered: Contents,
     /// Of the segment that is being read.
     manifest: SegmentManifest,
+    /// The files of that segment that were sent or reused.
+    present: BTreeSet<PathBuf>,
     entry: Entry,
     contents: Contents,
     rest: Sum,
@@ -114,6 +116,7 @@ impl Increment {
             writer,
             offered,
             manifest: SegmentManifest::default(),
+            present: BTreeSet::new(),
             entry: Entry::Small,
             contents: Contents::new(),
             rest: Sum::default(),
@@ -220,10 +223,14 @@ impl Composer {
             None if path.starts_with("wal/") => return Ok(Entry::Log),
             None => {}
             Some((_, MANIFEST)) => return Ok(Entry::Manifest(Vec::new())),
-            Some((segment, STATE)) => self.add_unchanged(segment)?,
+            Some((segment, STATE)) => {
+                self.add_unchanged(segment)?;
+                self.check_complete(segment)?;
+            }
             Some((segment, file)) => {
                 let name = (segment.to_owned(), file.to_owned());
                 self.offered.remove(&name);
+                self.present.insert(file.into());
                 if let Some(version) = self
                     .manifest
                     .version(segment, file)
@@ -246,11 +253,32 @@ impl Composer {
                 return Err(not_understood(&format!("segment {segment} has none")));
             }
             if let Some(version) = self.manifest.version(segment, &name.1) {
+                // A lower version alone proves nothing: Qdrant forgets some versions when it restarts.
+                if version < file.version && on_disk(&self.folder, &name) != file.on_disk {
+                    let line = format!(
+                        "{} of segment {segment} was replaced during the backup; the next backup reads the whole shard",
+                        name.1
+                    );
+                    return Err(Error::Files(line.into()));
+                }
                 self.writer.reuse(&file.span)?;
+                self.present.insert(PathBuf::from(&name.1));
                 self.contents.insert(name, LargeFile { version, ..file });
             }
         }
         self.writer.end_span().map(drop)
+    }
+
+    /// Verification hashes chunks, so nothing else notices a segment with a file missing.
+    fn check_complete(&mut self, segment: &str) -> Result<(), Error> {
+        let present = std::mem::take(&mut self.present);
+        let is_missing = |file: &&str| !present.contains(Path::new(file));
+        match self.manifest.files().find(is_missing) {
+            Some(file) if self.manifest.segment_id == segment => Err(not_understood(&format!(
+                "it lists {file} of segment {segment}, which Qdrant did not send"
+            ))),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -13,8 +13,10 @@ use tempfile::TempDir;
 use super::repository::{manifest, read};
 use super::sample::{PEER, SET, backup};
 use super::{Bench, LONG, bench};
+use crate::backup::FileError;
 use crate::backup::archive::verify;
-use crate::backup::file::Kept;
+use crate::backup::file::{FileWriter, Kept};
+use crate::log::chain;
 
 const SEGMENT: &str = "00000000-0000-4000-8000-000000000001";
 const SIZE: u64 = 100_001;
@@ -70,25 +72,18 @@ impl Shard {
         all
     }
 
+    async fn begin(&self, bench: &Bench) -> FileWriter {
+        let folder = Some(self.folder.path().to_owned());
+        let store = &bench.backup_store;
+        let file = store.file(backup(SET), CollectionIndex(0), ShardId(0), PEER, folder);
+        file.await.unwrap()
+    }
+
     /// Backs it up, and sees that another task reads a full snapshot of it.
     async fn back_up(&self, bench: &Bench) -> Kept {
-        let folder = Some(self.folder.path().to_owned());
-        let file =
-            bench
-                .backup_store
-                .file(backup(SET), CollectionIndex(0), ShardId(0), PEER, folder);
-        let mut file = file.await.unwrap();
-        let mut tar = tar::Builder::new(Vec::new());
-        for (path, content) in self.entries(file.known().unwrap()) {
-            let mut header = tar::Header::new_gnu();
-            header.set_size(content.len() as u64);
-            header.set_mtime(rand::random::<u32>().into());
-            tar.append_data(&mut header, path, &content[..]).unwrap();
-        }
-        for piece in tar.into_inner().unwrap().chunks(777) {
-            file.push(piece.to_vec().into()).await.unwrap();
-        }
-        let kept = file.finish().await.unwrap();
+        let file = self.begin(bench).await;
+        let entries = self.entries(file.known().unwrap());
+        let kept = send(file, entries).await.unwrap();
         let full = read(&bench.other(), &manifest(&kept).collections[0].files[0])
             .await
             .unwrap()
@@ -106,6 +101,45 @@ impl Shard {
         assert!(found == wanted);
         kept
     }
+}
+
+async fn send(mut file: FileWriter, entries: Vec<(String, Vec<u8>)>) -> Result<Kept, FileError> {
+    let mut tar = tar::Builder::new(Vec::new());
+    for (path, content) in entries {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mtime(rand::random::<u32>().into());
+        tar.append_data(&mut header, path, &content[..]).unwrap();
+    }
+    for piece in tar.into_inner().unwrap().chunks(777) {
+        file.push(piece.to_vec().into()).await?;
+    }
+    file.finish().await
+}
+
+#[tokio::test]
+async fn a_file_of_the_manifest_that_is_neither_sent_nor_reused_fails_the_backup() {
+    let (bench, shard) = (bench(LONG), Shard::of(&["a", "b"]));
+    let mut entries = shard.entries(&KnownFiles::new());
+    entries.retain(|(path, _)| !path.ends_with("/files/b"));
+    let why = chain(&send(shard.begin(&bench).await, entries).await.unwrap_err());
+    assert!(why.contains("it lists b of segment"), "{why}");
+}
+
+#[tokio::test]
+async fn a_replica_that_is_replaced_as_the_stream_begins_is_not_mixed_with_the_old_one() {
+    let (bench, mut shard) = (bench(LONG), Shard::of(&["b"]));
+    shard.put("a", 5, SIZE);
+    shard.back_up(&bench).await;
+    // A restart of Qdrant lowers the version of an unchanged file.
+    shard.files.get_mut("a").unwrap().0 = 4;
+    assert_eq!(shard.back_up(&bench).await.read / SIZE, 0);
+    let file = shard.begin(&bench).await;
+    shard.put("a", 3, SIZE);
+    let entries = shard.entries(file.known().unwrap());
+    let why = chain(&send(file, entries).await.unwrap_err());
+    assert!(why.contains("was replaced during the backup"), "{why}");
+    assert_eq!(shard.back_up(&bench).await.read / SIZE, 2);
 }
 
 #[tokio::test]
