@@ -1,6 +1,6 @@
 //! Prunes from the backup repository what no backup needs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use ::repository::Pruned;
@@ -31,6 +31,8 @@ pub(super) struct RepositoryPruning {
     under_way: Option<oneshot::Receiver<Result<Pruned, StoreError>>>,
     /// Why the last one failed, where only a person can help.
     stuck: Option<String>,
+    /// Since when each backup that has a snapshot has been seen without its folder.
+    missing_since: BTreeMap<BackupId, Instant>,
 }
 
 impl RepositoryPruning {
@@ -41,6 +43,7 @@ impl RepositoryPruning {
             after: FIRST,
             under_way: None,
             stuck: None,
+            missing_since: BTreeMap::new(),
         }
     }
 
@@ -56,6 +59,9 @@ impl RepositoryPruning {
         backups: &[KnownBackup],
         is_put_off: impl FnOnce(Duration) -> bool,
     ) -> Result<()> {
+        for backup in backups {
+            self.missing_since.remove(&backup.id);
+        }
         match self.under_way.as_mut().map(oneshot::Receiver::try_recv) {
             None => {}
             Some(Err(TryRecvError::Empty)) => return Ok(()),
@@ -72,7 +78,7 @@ impl RepositoryPruning {
         let Some(there) = there? else {
             return Ok(());
         };
-        match next_repository_step(backups, &there) {
+        match next_repository_step(backups, &there, &self.missing_for(backups, &there)) {
             RepositoryStep::Wait(why) => bail!(why),
             RepositoryStep::Keep(backup) => return self.again(backup).await,
             RepositoryStep::Forget(backup) => {
@@ -84,6 +90,20 @@ impl RepositoryPruning {
         let begun = self.backup_store.begin_prune().await;
         self.under_way = Some(begun.context("nothing is pruned")?.answer);
         Ok(())
+    }
+
+    fn missing_for(
+        &mut self,
+        backups: &[KnownBackup],
+        snapshots: &BTreeSet<BackupId>,
+    ) -> BTreeMap<BackupId, Duration> {
+        self.missing_since.retain(|id, _| snapshots.contains(id));
+        let folders: BTreeSet<BackupId> = backups.iter().map(|backup| backup.id).collect();
+        let since = |id: &BackupId| {
+            let since = self.missing_since.entry(*id).or_insert_with(Instant::now);
+            (*id, since.elapsed())
+        };
+        snapshots.difference(&folders).map(since).collect()
     }
 
     fn ended(&mut self, pruned: Result<Pruned, StoreError>) -> Result<()> {

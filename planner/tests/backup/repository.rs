@@ -86,9 +86,16 @@ fn a_shard_that_was_taken_in_another_way_does_not_count() {
     assert!(matches!(lacks, MissingReason::Stray { .. }), "{lacks:?}");
 }
 
-/// With a snapshot of each of these.
+/// With a snapshot of each of these. Folders that are missing have been so for two days.
 fn after(backups: &[KnownBackup], kept: &[&str]) -> RepositoryStep {
-    next_repository_step(backups, &kept.iter().map(|id| backup_id(id)).collect())
+    after_hours(48, backups, kept)
+}
+
+fn after_hours(hours: u64, backups: &[KnownBackup], kept: &[&str]) -> RepositoryStep {
+    let snapshots: BTreeSet<_> = kept.iter().map(|id| backup_id(id)).collect();
+    let time = Duration::from_secs(hours * 3600);
+    let missing_for = snapshots.iter().map(|id| (*id, time)).collect();
+    next_repository_step(backups, &snapshots, &missing_for)
 }
 
 fn in_repository(id: &str) -> KnownBackup {
@@ -149,6 +156,17 @@ fn the_snapshot_of_a_backup_that_was_removed_by_hand_goes_after_a_day() {
     assert_eq!(kept("20260227T093000Z"), RepositoryStep::Prune);
     // Where no backup is seen nothing is known.
     assert_eq!(after(&[], &["20250101T000000Z"]), RepositoryStep::Prune);
+}
+
+#[test]
+fn an_old_backup_keeps_its_snapshot_until_its_folder_has_been_missing_for_a_day() {
+    let kept = ["20260101T000000Z", "20260201T000000Z", SLOT];
+    let backups = [in_repository(kept[0]), in_repository(SLOT)];
+    for hours in [0, 23] {
+        assert_eq!(after_hours(hours, &backups, &kept), RepositoryStep::Prune);
+    }
+    let forget = RepositoryStep::Forget(backup_id(kept[1]));
+    assert_eq!(after_hours(25, &backups, &kept), forget);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! backup that counts has none, or while one could not be read: it may count.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backup::catalog::{BackupState, KnownBackup};
 use crate::backup::schedule::Interval;
@@ -37,9 +37,11 @@ pub enum RepositoryStep {
 }
 
 /// What may be done, by all backups that there are and the snapshots in the repository.
+/// `missing_for`: how long each backup that has a snapshot has been observed without its folder.
 pub fn next_repository_step(
     backups: &[KnownBackup],
     snapshots: &BTreeSet<BackupId>,
+    missing_for: &BTreeMap<BackupId, Duration>,
 ) -> RepositoryStep {
     for backup in backups {
         match &backup.state {
@@ -57,14 +59,16 @@ pub fn next_repository_step(
             _ => {}
         }
     }
-    // A folder that is not shown for a moment comes back before a day is over; and while nothing is made, nothing goes.
+    // While no backups are made, nothing goes.
     let newest = backups.iter().map(|backup| backup.id).max();
     let is_old = |id: &BackupId| newest.is_some_and(|newest| newest.time().since(id.time()) > DAY);
     let is_dead = |id: &&BackupId| !backups.iter().any(|backup| backup.id == **id);
+    // A folder that a listing misses for a moment is back within a day.
+    let stays_away = |id: &BackupId| missing_for.get(id).is_some_and(|time| *time > DAY);
     // What is older than every folder may be of folders that somebody has moved away to keep them.
     let is_among = |id: &&BackupId| backups.iter().any(|backup| backup.id < **id);
     let mut dead = snapshots.iter().filter(is_dead).filter(is_among);
-    match dead.find(|id| is_old(id)) {
+    match dead.find(|id| is_old(id) && stays_away(id)) {
         Some(dead) => RepositoryStep::Forget(*dead),
         None => RepositoryStep::Prune,
     }
