@@ -114,6 +114,11 @@ impl BackupRun<'_> {
             Trigger::Shutdown(closed) => {
                 order.origin = BackupOrigin::Stop;
                 order.shut.clone_from(closed);
+                // There is no time for a source that did not deliver last time.
+                let cut_off = order.previous.iter().filter(|(_, (_, bytes))| *bytes == 0);
+                order
+                    .failed_before
+                    .extend(cut_off.map(|(of, (peer, _))| (of.clone(), *peer)));
             }
         }
         let plan = plan_backup(&order, &seen.view, &seen.described)

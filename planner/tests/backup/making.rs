@@ -255,29 +255,42 @@ fn a_backup_in_which_nothing_is_complete_is_none() {
 }
 
 /// `articles` is deleted during the backup, after its alias was switched to `target`.
-fn switched_to(target: &str) -> BackupManifest {
+fn switched_to(alias: &str, target: &str) -> BackupManifest {
     let mut scene = Scene::new();
     let Observed::Known(all) = &mut scene.view.collections else {
         panic!("known");
     };
     all.remove(&name("articles"));
     scene.described.remove(&name("articles"));
-    let aliased = Observed::Known(crate::sample::description(1, &["main"]));
+    let aliased = Observed::Known(crate::sample::description(1, &[alias]));
     scene.described.insert(name(target), aliased);
     scene.assemble().unwrap()
 }
 
 #[test]
 fn an_alias_that_is_switched_during_a_backup_follows_to_its_new_collection() {
-    let manifest = switched_to("notes");
+    let manifest = switched_to("main", "notes");
     assert_eq!(manifest.named("main").unwrap().name, name("notes"));
     assert!(manifest.deleted.contains_key(&name("articles")));
 }
 
 #[test]
 fn a_deleted_collection_is_kept_while_the_backup_lacks_its_successor() {
-    let manifest = switched_to("created-after-the-plan");
+    let manifest = switched_to("main", "created-after-the-plan");
     let kept = manifest.named("main").unwrap();
     assert_eq!((&kept.name, kept.complete), (&name("articles"), false));
     assert!(manifest.deleted.is_empty());
+}
+
+#[test]
+fn a_name_that_becomes_an_alias_during_a_backup_still_leads_somewhere() {
+    let leads_to = |target| {
+        switched_to("articles", target)
+            .named("articles")
+            .unwrap()
+            .name
+            .clone()
+    };
+    assert_eq!(leads_to("notes"), name("notes"));
+    assert_eq!(leads_to("created-after-the-plan"), name("articles"));
 }

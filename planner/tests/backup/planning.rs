@@ -358,3 +358,21 @@ fn the_final_backup_keeps_the_sources_only_where_every_node_has_the_write_fence(
     assert_eq!(final_sources(0), sources(&planned()));
     assert!(final_sources(3).values().all(|peer| *peer == 1));
 }
+
+#[test]
+fn sources_leave_an_overloaded_task_one_at_a_time_and_then_stay() {
+    let mut order = as_last_time();
+    order
+        .previous
+        .values_mut()
+        .for_each(|(peer, _)| *peer = PeerId(1));
+    let mut on_the_first = Vec::new();
+    for _ in 0..4 {
+        let sources = sources(&plan_backup(&order, &cluster(), &described()).unwrap());
+        for (of, (peer, _)) in &mut order.previous {
+            *peer = PeerId(sources[&format!("{}/{}", of.collection, of.shard)]);
+        }
+        on_the_first.push(sources.values().filter(|peer| **peer == 1).count());
+    }
+    assert_eq!(on_the_first, [2, 1, 1, 1]);
+}

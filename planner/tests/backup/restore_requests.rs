@@ -331,3 +331,23 @@ fn the_longest_name_is_restored_under_one_that_qdrant_takes() {
     let name = &pieces.keys().next().unwrap().0;
     assert!(name.len() <= 255 && name.ends_with(sample::SLOT), "{name}");
 }
+
+#[test]
+fn an_alias_that_was_switched_since_the_backup_stands_for_its_present_collection() {
+    let mut manifest = manifest();
+    manifest.collections[0]
+        .description
+        .as_mut()
+        .unwrap()
+        .aliases = ["live".to_owned()].into();
+    let ask = RestoreRequest {
+        replace: true,
+        ..of(Some("live"), None)
+    };
+    let pieces = job_collections(&ask, &manifest, &there(&["films", "books"])).unwrap();
+    let piece = pieces.values().next().unwrap();
+    assert_eq!(
+        (piece.from.0.as_str(), piece.subject().0.as_str()),
+        ("films", "films")
+    );
+}

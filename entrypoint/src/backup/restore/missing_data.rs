@@ -100,16 +100,20 @@ impl Restore<'_, RestoreProgress> {
             .await
             .map_err(|error| wait(&error))?;
         let mut catalog = BackupCatalog::default();
-        // The older ones matter only if something is missing.
-        for backups in [all.range(chosen..).copied().collect(), all] {
-            catalog.read_new(reader, backups).await;
-            if let Some(why) = catalog.unread() {
-                return Err(Failed::Wait(why));
-            }
-            if fallback::shortfalls(catalog.seen(), record, decided).is_empty() {
-                return Ok(());
-            }
+        let newer = all
+            .range(chosen..)
+            .copied()
+            .filter(|id| !decided || *id == chosen);
+        catalog.read_new(reader, newer.collect()).await;
+        // It may be the newest. A person who names a backup has decided to do without what cannot be read.
+        if let Some(why) = catalog.unread().filter(|_| !decided) {
+            return Err(Failed::Wait(why));
         }
+        if fallback::shortfalls(catalog.seen(), record, decided).is_empty() {
+            return Ok(());
+        }
+        // An older one may hold what is left out.
+        catalog.read_new(reader, all).await;
         for (backup, mut all) in fallback::shortfalls(catalog.seen(), record, decided) {
             tracing::error!(
                 event = events::RESTORE_SKIPPED,

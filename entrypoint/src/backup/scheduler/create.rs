@@ -187,7 +187,8 @@ impl BackupScheduler {
         {
             bail!("waits for what {what}");
         }
-        let all = plan.scope == BackupScope::All;
+        // In a cluster one backup is slow whenever a source is replaced, or reads a shard whole.
+        let in_a_row = if view.peers.len() == 1 { 1 } else { 3 };
         let seen = Observation {
             view,
             described,
@@ -201,7 +202,11 @@ impl BackupScheduler {
         self.failed = run::failed(plan, &making.parts);
         self.failures.made(&manifest);
         let took = manifest.ended.since(manifest.started);
-        self.tight = all && final_backup::is_tight(took, self.settings.stop_leaves);
+        if plan.scope == BackupScope::All {
+            let slow = final_backup::is_tight(took, self.settings.stop_leaves);
+            self.slow = if slow { self.slow.saturating_add(1) } else { 0 };
+            self.tight = self.slow >= in_a_row;
+        }
         Ok(true)
     }
 

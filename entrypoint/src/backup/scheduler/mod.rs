@@ -98,6 +98,8 @@ pub(crate) struct BackupScheduler {
     wrong: Option<String>,
     /// The final backup would not fit into a stop.
     tight: bool,
+    /// So many backups in a row took too long for that.
+    slow: u32,
 }
 
 /// Where the backups of this turn are from: the cluster as our own round knows it.
@@ -154,6 +156,7 @@ impl BackupScheduler {
             failures: Failures::default(),
             wrong: None,
             tight: false,
+            slow: 0,
         }
     }
 

@@ -176,7 +176,9 @@ fn move_aliases(
     now: &CollectionDescriptions,
 ) -> bool {
     let mut moves = Vec::new();
-    for alias in gone.description.iter().flat_map(|it| &it.aliases) {
+    // Its own name can have become an alias, as after a restore that replaces it.
+    let aliases = gone.description.iter().flat_map(|it| &it.aliases);
+    for alias in aliases.chain([&gone.name.0]) {
         let target = now
             .iter()
             .filter(|(name, _)| **name != gone.name)

@@ -254,7 +254,11 @@ fn share_out(
     view: &ClusterView,
     mut open: Vec<(ShardRef, &Shard)>,
 ) -> BTreeMap<ShardRef, Option<Holder>> {
-    let previous = |of: &ShardRef| order.previous.get(of).map(|(peer, _)| *peer);
+    let moved = one_to_move(order, view, &open);
+    let previous = |of: &ShardRef| match &moved {
+        Some((shard, to)) if shard == of => Some(*to),
+        _ => order.previous.get(of).map(|(peer, _)| *peer),
+    };
     let size = |of: &ShardRef, shard| {
         bytes(shard).max(order.previous.get(of).map_or(0, |(_, bytes)| *bytes))
     };
@@ -291,6 +295,44 @@ fn share_out(
         chosen.insert(of, holder);
     }
     chosen
+}
+
+/// The smallest shard whose source has more than twice as many as another replica's node, and that node. Sources would
+/// otherwise stay with the first task for ever. Each move narrows the gap, so they come to an end.
+fn one_to_move(
+    order: &BackupOrder,
+    view: &ClusterView,
+    open: &[(ShardRef, &Shard)],
+) -> Option<(ShardRef, PeerId)> {
+    if order.origin != BackupOrigin::Clock {
+        return None;
+    }
+    let known = || {
+        open.iter()
+            .filter_map(|(of, shard)| Some((of, *shard, *order.previous.get(of)?)))
+    };
+    let mut counts = BTreeMap::<PeerId, usize>::new();
+    for (_, _, (peer, _)) in known() {
+        *counts.entry(peer).or_default() += 1;
+    }
+    let count = |peer: PeerId| counts.get(&peer).copied().unwrap_or(0);
+    let moves =
+        known()
+            .filter(|(_, _, (_, bytes))| *bytes > 0)
+            .filter_map(|(of, shard, (from, bytes))| {
+                let fit = sources(view, shard).filter(|(peer, there, _)| {
+                    let lacks = shard
+                        .copies
+                        .get(peer)
+                        .is_some_and(|copy| copy.lacks.is_some());
+                    !lacks
+                        && !is_leaving(view, *peer, there)
+                        && !order.failed_before.contains(&(of.clone(), *peer))
+                });
+                let to = fit.map(|(peer, ..)| peer).min_by_key(|peer| count(*peer))?;
+                (count(from) >= 2 * count(to) + 2).then_some((bytes, of, to))
+            });
+    moves.min().map(|(_, of, to)| (of.clone(), to))
 }
 
 /// Those who can take a shard.

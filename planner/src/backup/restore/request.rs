@@ -186,19 +186,17 @@ impl ExistingCollections {
     }
 }
 
-/// The collection of a backup that `name` means: what it led to then, or else what it leads to now.
+/// The collection of a backup that `name` means: the one that it leads to now, or else the one that it led to then.
 pub fn meant<'a>(
     name: &CollectionName,
     manifest: &'a BackupManifest,
     there: &ExistingCollections,
 ) -> Option<&'a CollectionEntry> {
-    let now = || {
-        manifest
-            .collections
-            .iter()
-            .find(|entry| entry.name == *there.target(name))
-    };
-    manifest.named(&name.0).or_else(now)
+    let now = manifest
+        .collections
+        .iter()
+        .find(|entry| entry.name == *there.target(name));
+    now.or_else(|| manifest.named(&name.0))
 }
 
 /// Qdrant's limit in characters, and that of a directory in bytes.
