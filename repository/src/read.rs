@@ -8,6 +8,9 @@ use super::pack::{plain_length, unpack};
 use super::read_ahead::ReadAhead;
 use super::{Error, Id, Repository};
 
+/// A verified chunk is remembered for at least this long: all readers of the process share that memory.
+const REMEMBERED: Duration = Duration::from_secs(15 * 24 * 3600);
+
 /// A file that is being read, from its beginning to its end.
 pub struct Reader {
     repository: Arc<Repository>,
@@ -56,8 +59,9 @@ impl Repository {
         self.refresh()?;
         let (stored, mut content) = self.file(tree)?;
         let mut verified = self.verified();
-        verified.retain(|_, at| at.elapsed() < within);
-        content.retain(|id| !(verified.contains_key(id) && self.has(*id)));
+        verified.retain(|_, at| at.elapsed() < within.max(REMEMBERED));
+        let is_recent = |id: &Id| verified.get(id).is_some_and(|at| at.elapsed() < within);
+        content.retain(|id| !(is_recent(id) && self.has(*id)));
         drop(verified);
         let left = self.size_of(&content)?.filter(|_| stored == size);
         let left = left.ok_or_else(|| self.damaged(format!("the file in the folder {tree}")))?;

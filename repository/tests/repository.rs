@@ -403,6 +403,7 @@ fn a_verification_reads_what_it_has_not_read_lately() {
     let new = verify(longer, Duration::MAX).unwrap();
     assert!((MIB as u64..=5 * MIB as u64).contains(&new), "{new}");
     assert_eq!(verify(first, Duration::ZERO).unwrap(), first.size);
+    assert_eq!(verify(longer, Duration::MAX).unwrap(), 0, "still verified");
     assert!(verify(Written { size: 1, ..first }, Duration::MAX).is_err());
 }
 
