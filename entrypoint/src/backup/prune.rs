@@ -12,7 +12,9 @@ use anyhow::{Result, anyhow, bail};
 use planner::backup::catalog::{BackupState, KnownBackup};
 use planner::backup::folder::known_backup;
 use planner::backup::prune::leftovers::{may_remove_leftovers, settles_after};
-use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
+use planner::backup::prune::retention::{
+    RetentionDecision, RetentionSettings, decide_retention, postpone_for_suspects,
+};
 use planner::ids::{StoreId, TaskId};
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::layout::BackupEntry;
@@ -64,18 +66,36 @@ impl Pruner {
 
     /// Deletes a few of the backups that are not kept. `ours` is the store's own name, `running`
     /// the version of Qdrant. Gives, for people, what could not be deleted: it is tried again. A
-    /// round is short enough that no scheduled time is missed for it.
+    /// round is short enough that no scheduled time is missed for it. `checked_packs` are the doubted
+    /// packs whose effect on the backups `there` shows.
     pub(crate) async fn prune(
         &mut self,
         there: &BackupCatalog,
         ours: &StoreId,
         running: &str,
+        checked_packs: &BTreeSet<String>,
         now: Utc,
     ) -> Vec<String> {
         let mut troubles = Vec::new();
         let end = Instant::now() + self.settings.interval.tolerance() / 2;
         self.behind = false;
-        let verdicts = decide_retention(&self.settings, there.seen(), there.is_failing());
+        let mut verdicts = decide_retention(&self.settings, there.seen(), there.is_failing());
+        let mut contents = there.seen().iter().filter_map(KnownBackup::contents);
+        if contents.any(|contents| contents.repository) {
+            let doubted = match self.backup_store.doubted_packs().await {
+                Ok(doubted) => doubted,
+                Err(error) => return vec![format!("No backup is deleted: {}", chain(&error))],
+            };
+            let postponed =
+                postpone_for_suspects(&self.settings, &mut verdicts, &doubted, checked_packs);
+            if postponed > 0 {
+                troubles.push(format!(
+                    "Retention keeps {postponed} expired backups until verification has found the backups \
+                     that need the packs in restic/doubted/; if this lasts, check ENTRYPOINT_BACKUP_VERIFY \
+                     and `proof.waits` in the log"
+                ));
+            }
+        }
         for judged in there.seen() {
             let Some(RetentionDecision::Delete { why, now: true }) = verdicts.get(&judged.id)
             else {

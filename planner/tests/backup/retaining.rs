@@ -1,11 +1,13 @@
 //! Retention, case by case. What holds for all cases is in `laws.rs`, a whole year in `year.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::catalog::{BackupState, KnownBackup};
 use planner::backup::prune::reasons::{DeleteReason, KeepReason, Tier};
-use planner::backup::prune::retention::{RetentionDecision, RetentionSettings, decide_retention};
+use planner::backup::prune::retention::{
+    RetentionDecision, RetentionSettings, decide_retention, postpone_for_suspects,
+};
 use planner::backup::schedule::Interval;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupOrigin, VerificationLevel};
@@ -45,6 +47,23 @@ fn scheduled_times(first: &str, count: u64) -> Vec<KnownBackup> {
         time = interval.next(time);
     }
     backups
+}
+
+#[test]
+fn no_backup_is_deleted_while_suspects_are_unread_for_up_to_two_days() {
+    let deleted = |count, checked: &[&str]| {
+        let backups = scheduled_times("2028-02-26T00:00:00Z", count);
+        let mut decisions = decide_retention(&nothing(), &backups, false);
+        let doubted = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
+        let checked = checked.iter().map(|pack| (*pack).to_owned()).collect();
+        postpone_for_suspects(&nothing(), &mut decisions, &doubted, &checked);
+        decisions.retain(|_, it| matches!(it, RetentionDecision::Delete { now: true, .. }));
+        decisions.into_keys().collect::<Vec<_>>()
+    };
+    assert_eq!(deleted(10, &["a", "b"]).len(), 9);
+    assert_eq!(deleted(10, &["a"]), []);
+    assert_eq!(deleted(1 + 192, &[]), []);
+    assert_eq!(deleted(2 + 192, &[]), [backup_id("20280226T000000Z")]);
 }
 
 #[test]

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::verify::plan::{
-    VerifiableBackup, VerifiableFile, Verification, VerificationAnswer, VerificationOrder,
-    VerificationPace, VerificationProgress, choose_verifier, due_verification, last_by,
-    verification_ages,
+    ReadFailures, VerifiableBackup, VerifiableFile, Verification, VerificationAnswer,
+    VerificationOrder, VerificationPace, VerificationProgress, choose_verifier, due_verification,
+    last_by, verification_ages,
 };
-use planner::backup::verify::room::{MemoryExceeded, OversizedShards, room};
+use planner::backup::verify::room::room;
 use planner::backup::verify::suspects::Suspects;
+use planner::backup::verify::test_restores::TestRestores;
 use planner::ids::PeerId;
 use planner::names::ShardId;
 use planner::observed::Observed;
@@ -104,11 +105,13 @@ const OLD: &str = "20260228T091500Z";
 const NEW: &str = "20260228T093000Z";
 
 #[test]
-fn the_newest_is_read_then_restored_then_the_older_ones_are_read() {
+fn unread_backups_are_read_newest_first_before_test_restores() {
     let (mut old, mut new) = (of(OLD), of(NEW));
     assert_eq!(next(&[]), None);
     assert_eq!(next(&[old.clone(), new.clone()]), reading(NEW));
     read(&mut new, "2026-02-28T09:31:00Z");
+    assert_eq!(next(&[old.clone(), new.clone()]), reading(OLD));
+    read(&mut old, "2026-02-28T09:31:30Z");
     assert_eq!(next(&[old.clone(), new.clone()]), restoring(NEW, 0));
     new.verifications.push(verification(
         VerificationLevel::L2,
@@ -121,8 +124,6 @@ fn the_newest_is_read_then_restored_then_the_older_ones_are_read() {
         "2026-02-28T09:33:00Z",
         &[(1, true)],
     ));
-    assert_eq!(next(&[old.clone(), new.clone()]), reading(OLD));
-    read(&mut old, "2026-02-28T09:34:00Z");
     assert_eq!(next(&[old, new]), None);
 }
 
@@ -164,7 +165,7 @@ fn after_a_file_that_failed_the_next_one_is_not_trusted_on_its_word() {
         &[(0, false), (1, true)],
     ));
     // It is not restored for that shard, and an older one must be read before it is.
-    assert_eq!(next(&[old.clone(), new.clone()]), restoring(NEW, 1));
+    assert_eq!(next(&[new.clone()]), restoring(NEW, 1));
     new.verifications.push(verification(
         VerificationLevel::L2,
         "2026-02-28T11:01:00Z",
@@ -417,48 +418,183 @@ const GIB: u64 = 1 << 30;
 
 #[test]
 fn the_disk_alone_bounds_the_size_of_a_test_restore() {
-    assert_eq!(room(0, u64::MAX, None), 0);
-    assert_eq!(room(u64::MAX, GIB / 4, None), 0, "no Qdrant fits");
-    assert_eq!(
-        room(GIB / 2, 100 * GIB, None),
-        0,
-        "nothing but a Qdrant fits"
-    );
-    let fits = room(20 * GIB, 100 * GIB, None);
+    assert_eq!(room(0, u64::MAX), 0);
+    assert_eq!(room(u64::MAX, GIB / 4), 0, "no Qdrant fits");
+    assert_eq!(room(GIB / 2, 100 * GIB), 0, "nothing but a Qdrant fits");
+    let fits = room(20 * GIB, 100 * GIB);
     assert!(3 * fits <= 10 * GIB && fits > 3 * GIB, "{fits}");
-    assert!(room(2000 * GIB, GIB, None) > 300 * GIB);
+    assert!(room(2000 * GIB, GIB) > 300 * GIB);
+}
+
+fn minutes(count: u64) -> Utc {
+    at(NOW).plus(Duration::from_secs(60 * count))
+}
+
+/// A backup that was read, and of which these shards were restored at `NOW`.
+fn restored(id: &str, shards: &[u32]) -> VerifiableBackup {
+    let mut backup = of(id);
+    read(&mut backup, NOW);
+    let found: Vec<_> = shards.iter().map(|shard| (*shard, true)).collect();
+    let record = verification(VerificationLevel::L2, NOW, &found);
+    backup.verifications.push(record);
+    backup
+}
+
+/// What is due so many minutes after `NOW`.
+fn due_at(
+    tests: &mut TestRestores,
+    backups: &[VerifiableBackup],
+    minute: u64,
+) -> Option<Verification> {
+    let now = minutes(minute);
+    tests.observe(backups, RUNNING, u64::MAX, now);
+    let waiting = BTreeSet::from_iter(tests.waiting(&pace(), backups, RUNNING, now));
+    due_verification(
+        &pace(),
+        backups,
+        &BTreeSet::new(),
+        RUNNING,
+        now,
+        u64::MAX,
+        &waiting,
+    )
+}
+
+fn alarm_at(
+    tests: &mut TestRestores,
+    backups: &[VerifiableBackup],
+    room: u64,
+    minute: u64,
+) -> Option<String> {
+    tests.observe(backups, RUNNING, room, minutes(minute));
+    tests.alarm(&pace(), backups, minutes(minute))
 }
 
 #[test]
-fn a_size_that_exceeded_the_memory_limit_waits_for_more_memory() {
-    let exceeded = Some(MemoryExceeded {
-        bytes: 50 * GIB,
-        limit: GIB,
-    });
-    assert_eq!(room(2000 * GIB, 3 * GIB, exceeded), 50 * GIB - 1);
-    assert!(room(2000 * GIB, 4 * GIB, exceeded) > 300 * GIB);
-    assert!(room(20 * GIB, 2 * GIB, exceeded) < 4 * GIB);
+fn a_test_restore_without_a_result_backs_off_its_shard_in_every_backup() {
+    let mut backups = [restored(OLD, &[]), restored(NEW, &[])];
+    backups[1].files.pop();
+    let (tests, mut minute) = (&mut TestRestores::default(), 0);
+    assert_eq!(due_at(tests, &backups, 0), restoring(NEW, 0));
+    for backoff in [10, 20, 40, 80, 160, 320, 360, 360] {
+        tests.failed(&backups, &restoring(OLD, 0).unwrap(), minutes(minute));
+        minute += backoff;
+        assert_eq!(due_at(tests, &backups, minute - 1), None);
+        assert_eq!(due_at(tests, &backups, minute), restoring(NEW, 0));
+    }
+    tests.failed(&backups, &restoring(NEW, 0).unwrap(), minutes(minute));
+    backups[1].files.push(file(1));
+    assert_eq!(due_at(tests, &backups, minute), restoring(NEW, 1));
 }
 
 #[test]
-fn an_alarm_names_the_shards_that_have_fit_nowhere_for_an_hour() {
-    let mut new = of(NEW);
-    new.files[1].bytes = 10 * GIB;
-    let backups = [new, of(OLD)];
-    let mut oversized = OversizedShards::default();
-    let mut alarm =
-        |room, minute: u64| oversized.observe(&backups, room, Duration::from_secs(60 * minute));
-    assert_eq!(alarm(0, 0), None, "not measured yet");
-    assert_eq!(alarm(10 * GIB, 1), None);
-    assert_eq!(alarm(GIB, 100), None);
-    assert_eq!(alarm(GIB, 159), None);
-    let text = alarm(GIB, 160).unwrap();
-    assert!(
-        text.contains("restore of shard 1 of articles, so"),
-        "{text}"
+fn the_interval_grows_with_the_data_and_outlasts_the_record() {
+    let hours = |bytes| {
+        let files = [VerifiableFile { bytes, ..file(0) }];
+        pace().restore_interval(&files).as_secs() / 3600
+    };
+    assert_eq!(
+        [0, 25 * GIB, 200 * GIB, u64::MAX].map(hours),
+        [6, 6, 48, 720]
     );
+    let mut backups = [restored(OLD, &[0, 1]), restored(NEW, &[])];
+    backups[1].files[0].bytes = 199 * GIB;
+    let tests = &mut TestRestores::default();
+    assert_eq!(due_at(tests, &backups, 47 * 60), None);
+    assert_eq!(due_at(tests, &backups[1..], 47 * 60), None);
+    assert_eq!(due_at(tests, &backups[1..], 48 * 60), restoring(NEW, 0));
+    // A failure ends the wait.
+    backups[0] = restored("20260228T094500Z", &[]);
+    backups[0].files[0].bytes = 199 * GIB;
+    fail_read(&mut backups[0], "2026-02-28T13:00:00Z");
+    assert_eq!(due_at(tests, &backups, 47 * 60), restoring(NEW, 0));
+}
+
+#[test]
+fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
+    let mut backups = [restored(NEW, &[0])];
+    backups[0].files[1].bytes = 10 * GIB;
+    let tests = &mut TestRestores::default();
+    assert_eq!(alarm_at(tests, &backups, GIB, 0), None);
+    assert_eq!(alarm_at(tests, &backups, GIB, 20 * 60), None);
+    let text = alarm_at(tests, &backups, GIB, 22 * 60).unwrap();
+    assert!(text.contains("for shard 1 of articles, so"), "{text}");
     assert!(text.contains("61 GiB of free disk"), "{text}");
-    assert_eq!(alarm(10 * GIB, 161), None);
+    assert_eq!(alarm_at(tests, &backups, 10 * GIB, 22 * 60 + 1), None);
+    // A new leader needs an hour.
+    let tests = &mut TestRestores::default();
+    assert_eq!(alarm_at(tests, &backups, GIB, 2000), None);
+    assert!(alarm_at(tests, &backups, GIB, 2060).is_some());
+}
+
+#[test]
+fn after_a_shutdown_the_alarm_needs_failures_or_missed_intervals() {
+    let (mut backups, week) = ([restored(NEW, &[0, 1])], 7 * 24 * 60);
+    let tests = &mut TestRestores::default();
+    assert_eq!(alarm_at(tests, &backups, 0, week), None, "not measured yet");
+    for _ in 0..3 {
+        assert_eq!(alarm_at(tests, &backups, GIB, week + 600), None);
+        tests.failed(&backups, &restoring(NEW, 0).unwrap(), minutes(week + 600));
+    }
+    let text = alarm_at(tests, &backups, GIB, week + 600).unwrap();
+    assert!(text.contains("for shard 0 of articles, so"), "{text}");
+    backups[0].verifications.push(VerificationRecord {
+        at: minutes(week + 601),
+        ..verification(VerificationLevel::L2, NOW, &[(0, true)])
+    });
+    assert_eq!(alarm_at(tests, &backups, GIB, week + 601), None);
+    let text = alarm_at(tests, &backups, GIB, week + 24 * 60).unwrap();
+    assert!(text.contains("for shard 1 of articles, so"), "{text}");
+}
+
+#[test]
+fn a_test_restore_by_the_previous_qdrant_delays_the_alarm() {
+    let mut backups = [restored("20260101T000000Z", &[0, 1])];
+    backups[0].verifications[1].qdrant = "1.18.3".to_owned();
+    let tests = &mut TestRestores::default();
+    assert_eq!(alarm_at(tests, &backups, 0, 0), None);
+    assert_eq!(alarm_at(tests, &backups, 0, 23 * 60), None);
+    assert!(alarm_at(tests, &backups, 0, 24 * 60).is_some());
+}
+
+#[test]
+fn reads_move_when_the_task_is_unreachable_or_fails_twice_in_a_row() {
+    let mut failures = ReadFailures::default();
+    for (peer, unreachable, avoided) in [
+        (2, false, None),
+        (2, false, Some(2)),
+        (3, false, None),
+        (2, true, Some(2)),
+    ] {
+        failures.failed(PeerId(peer), unreachable);
+        assert_eq!(failures.avoided(), avoided.map(PeerId));
+    }
+}
+
+#[test]
+fn a_corrupt_backup_is_read_before_a_test_restore_and_a_sound_one_after() {
+    let mut backups = [of(OLD), restored(NEW, &[])];
+    backups[0].repository = true;
+    read(&mut backups[0], "2026-01-01T00:00:00Z");
+    assert_eq!(next(&backups), restoring(NEW, 0));
+    fail_read(&mut backups[0], "2026-02-28T11:00:00Z");
+    assert_eq!(next(&backups), reading(OLD));
+}
+
+#[test]
+fn a_new_leader_checks_old_doubted_packs_without_an_alarm() {
+    let mut backups = verified_in_repository();
+    let suspects = &mut Suspects::default();
+    assert_eq!(next_with(suspects, &["a"], &backups), reading(NEW));
+    assert_eq!(suspects.alarm(&backups), None);
+    for index in 0..2 {
+        assert!(suspects.checked_packs(&backups).is_empty());
+        read(&mut backups[index], NOW);
+    }
+    assert!(suspects.checked_packs(&backups).contains("a"));
+    next_with(suspects, &["a", "b"], &backups);
+    assert!(suspects.alarm(&backups).is_some());
+    assert!(suspects.checked_packs(&backups).is_empty());
 }
 
 /// Two backups in the repository of which nothing is due.

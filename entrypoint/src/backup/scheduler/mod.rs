@@ -340,6 +340,14 @@ impl BackupScheduler {
         requested: bool,
     ) -> Result<()> {
         let (ours, running, there) = (&place.store, place.qdrant.as_str(), &mut watch.catalog);
+        // Before the reload, so that the catalog has the records that these packs were checked by.
+        let checked = self
+            .board
+            .borrow()
+            .status
+            .verification
+            .checked_packs
+            .clone();
         there
             .reload(Reader {
                 backup_store: &self.backup_store,
@@ -354,7 +362,7 @@ impl BackupScheduler {
         // Which backup a restore reads that is of a newer version is not known.
         if !paused && reading.is_ok() {
             // What cannot be deleted now holds up no backup.
-            let mut troubles = self.pruner.prune(there, ours, running, now).await;
+            let mut troubles = self.pruner.prune(there, ours, running, &checked, now).await;
             let every = self.settings.kept.interval;
             let near = |waited| is_backup_near(every, now, requested, waited);
             let pruned = self.repository_pruning.look(there.seen(), near).await;

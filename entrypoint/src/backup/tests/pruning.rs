@@ -74,7 +74,9 @@ async fn reload(bench: &Bench, there: &mut BackupCatalog) {
 
 async fn prune(bench: &Bench, there: &BackupCatalog) -> Vec<String> {
     let mut pruner = Pruner::new(bench.backup_store.clone(), "task-1".into(), settings());
-    pruner.prune(there, &"store".into(), "1.19.0", now()).await
+    pruner
+        .prune(there, &"store".into(), "1.19.0", &Default::default(), now())
+        .await
 }
 
 /// The names of the files of a backup.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use planner::backup::verify::room::{MemoryExceeded, room};
+use planner::backup::verify::room::room;
 
 use super::scratch_folder::ScratchFolder;
 use crate::platform::vitals::Process;
@@ -17,8 +17,8 @@ const SAMPLE: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// What could not be found out; for people.
-pub(crate) fn here(site: &ScratchFolder, exceeded: Option<MemoryExceeded>) -> Result<u64> {
-    Ok(room(site.free()?, free_memory()?, exceeded))
+pub(crate) fn here(site: &ScratchFolder) -> Result<u64> {
+    Ok(room(site.free()?, free_memory()?))
 }
 
 pub(super) fn free_memory() -> Result<u64> {

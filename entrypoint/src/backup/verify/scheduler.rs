@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::verify::before_restore::test_due;
 use planner::backup::verify::plan::{
-    VerifiableBackup, Verification, VerificationAges, VerificationOrder, VerificationPace,
-    VerificationProgress, choose_verifier, due_verification, last_by, verification_ages,
+    ReadFailures, VerifiableBackup, Verification, VerificationAges, VerificationOrder,
+    VerificationPace, VerificationProgress, choose_verifier, due_verification, last_by,
+    verification_ages,
 };
-use planner::backup::verify::room::OversizedShards;
 use planner::backup::verify::suspects::Suspects;
-use planner::ids::PeerId;
+use planner::backup::verify::test_restores::TestRestores;
 use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
+use planner::time::Utc;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
@@ -59,11 +60,8 @@ pub(crate) struct VerificationScheduler {
     /// Suspects are left after the last verification, so the next one follows without a pause.
     skips_pause: bool,
     suspects: Suspects,
-    oversized: OversizedShards,
-    /// The origin of the time that `oversized` is told.
-    started: Instant,
-    /// The peer whose read was the last one, if that had no result.
-    failed_reader: Option<PeerId>,
+    test_restores: TestRestores,
+    read_failures: ReadFailures,
     said: AnnouncedWait,
 }
 
@@ -114,9 +112,8 @@ impl VerificationScheduler {
             rested: Instant::now(),
             skips_pause: false,
             suspects: Suspects::default(),
-            oversized: OversizedShards::default(),
-            started: Instant::now(),
-            failed_reader: None,
+            test_restores: TestRestores::default(),
+            read_failures: ReadFailures::default(),
             said: AnnouncedWait::default(),
         }
     }
@@ -175,14 +172,20 @@ impl VerificationScheduler {
         };
         self.suspects.observe(doubted, &there, &backups);
         let room = largest_room(&post, &self.board.borrow().status.details);
-        self.show(&backups, &whose.running, room);
-        let now = now().context("the wall clock says nothing that can be written down")?;
+        let now = wall_clock()?;
+        self.show(&backups, &whose.running, room, now);
         let again = match awaited {
             None => self.pace.tried_again,
             Some(_) => self.pace.tried_again.min(AWAITED_AGAIN),
         };
         self.tried.retain(|_, at| at.elapsed() < again);
-        let tried = self.tried.keys().cloned().collect();
+        let mut tried: BTreeSet<_> = self.tried.keys().cloned().collect();
+        if awaited.is_none() {
+            tried.extend(
+                self.test_restores
+                    .waiting(&self.pace, &backups, &whose.running, now),
+            );
+        }
         let next = |backups: &[VerifiableBackup]| match &awaited {
             None => {
                 let suspects = self.suspects.unread(backups);
@@ -223,7 +226,7 @@ impl VerificationScheduler {
         let needs = matches!(work, Verification::Restore { .. }).then_some(bytes);
         let running = awaited.map_or(whose.running, |awaited| awaited.running);
         let last = last_by(&backups, &work);
-        let peer = choose_verifier(&view, needs, &running, &last, self.failed_reader);
+        let peer = choose_verifier(&view, needs, &running, &last, self.read_failures.avoided());
         let peer = peer.map_err(|why| anyhow!("{work} waits: {why:#}"))?;
         let order = VerificationOrder {
             work,
@@ -263,7 +266,9 @@ impl VerificationScheduler {
                 .map(|there| &there.details),
         };
         let Some(said) = said else {
-            return self.abandon("its task ends or is dead".to_owned()).await;
+            return self
+                .abandon("its task ends or is dead".to_owned(), true)
+                .await;
         };
         let answer = said.verification.answer.as_ref();
         let stands = answer.filter(|answer| answer.order == out.order);
@@ -273,7 +278,7 @@ impl VerificationScheduler {
             Some(VerificationProgress::Recorded) => {
                 let backup = out.order.work.backup();
                 if matches!(out.order.work, Verification::Read { .. }) {
-                    self.failed_reader = None;
+                    self.read_failures = ReadFailures::default();
                 }
                 self.out = None;
                 self.rested = Instant::now();
@@ -283,20 +288,28 @@ impl VerificationScheduler {
                     .await;
                 let backups = self.backups.verifiable();
                 self.skips_pause = !self.suspects.unread(&backups).is_empty();
-                self.show(&backups, &whose.running, largest_room(post, &ours));
+                self.show(
+                    &backups,
+                    &whose.running,
+                    largest_room(post, &ours),
+                    wall_clock()?,
+                );
                 Ok(())
             }
-            Some(VerificationProgress::Nothing(why)) => self.abandon(why).await,
+            Some(VerificationProgress::Nothing(why)) => self.abandon(why, false).await,
             Some(VerificationProgress::Working) if out.since.elapsed() <= longest => {
                 out.heard = true;
                 Ok(())
             }
             Some(VerificationProgress::Working) => {
-                self.abandon("it takes too long".to_owned()).await
+                self.abandon("it takes too long".to_owned(), false).await
             }
-            None if out.heard => self.abandon("its task has begun anew".to_owned()).await,
+            None if out.heard => {
+                self.abandon("its task has begun anew".to_owned(), false)
+                    .await
+            }
             None if out.since.elapsed() > HEARD => {
-                self.abandon("its task does not take it up".to_owned())
+                self.abandon("its task does not take it up".to_owned(), true)
                     .await
             }
             None => Ok(()),
@@ -304,16 +317,18 @@ impl VerificationScheduler {
     }
 
     /// The order came to nothing, or not to all: it is tried again after a while.
-    async fn abandon(&mut self, why: String) -> Result<()> {
+    async fn abandon(&mut self, why: String, unreachable: bool) -> Result<()> {
         let Some(out) = self.out.take() else {
             return Ok(());
         };
         let work = out.order.work;
         if matches!(work, Verification::Read { .. }) {
-            self.failed_reader = Some(out.order.peer);
+            self.read_failures.failed(out.order.peer, unreachable);
         }
         self.rested = Instant::now();
         self.tried.insert(work.clone(), Instant::now());
+        self.test_restores
+            .failed(&self.backups.verifiable(), &work, wall_clock()?);
         // Some of its files may have been looked at.
         let whose = self.whose().await?;
         self.backups
@@ -336,20 +351,21 @@ impl VerificationScheduler {
     }
 
     /// Publishes how old the verifications are, and their alarms.
-    fn show(&mut self, backups: &[VerifiableBackup], running: &str, room: u64) {
+    fn show(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
         let known = Some(verification_ages(backups, running));
         let wrong = alarm(backups, running);
         let corrupt = self.suspects.alarm(backups).map(str::to_owned);
-        let oversized = self
-            .oversized
-            .observe(backups, room, self.started.elapsed());
-        let attention: Vec<_> = corrupt.into_iter().chain(oversized).collect();
+        self.test_restores.observe(backups, running, room, now);
+        let overdue = self.test_restores.alarm(&self.pace, backups, now);
+        let attention: Vec<_> = corrupt.into_iter().chain(overdue).collect();
+        let checked_packs = self.suspects.checked_packs(backups);
         self.board.send_if_modified(|board| {
             let status = &mut board.status;
             let changed = status.verification.ages != known
                 || status.verification.alarm != wrong
                 || status.verification.attention != attention;
             status.verification.attention = attention;
+            status.verification.checked_packs = checked_packs;
             status.verification.ages = known;
             status.verification.alarm = wrong;
             changed
@@ -394,6 +410,10 @@ impl LeaderJob for VerificationScheduler {
             board.status.details.verification.order = None;
         });
     }
+}
+
+fn wall_clock() -> Result<Utc> {
+    now().context("System time is out of range")
 }
 
 /// The largest file that anybody of this cluster would restore.

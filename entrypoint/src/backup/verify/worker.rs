@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use planner::backup::verify::plan::{
     VerifiableBackup, Verification, VerificationAnswer, VerificationOrder, VerificationProgress,
 };
-use planner::backup::verify::room::{MemoryExceeded, memory_limit};
+use planner::backup::verify::room::memory_limit;
 use planner::backup::verify::samples::Comparison;
 use planner::ids::TaskId;
 use planner::observed::Observed;
@@ -53,8 +53,6 @@ pub(crate) struct Verifier {
     program: Program,
     /// A chunk of the repository is read again after this.
     chunk_again: Duration,
-    /// The last test restore that was cancelled at its memory limit.
-    exceeded: channel::Sender<Option<MemoryExceeded>>,
 }
 
 impl Verifier {
@@ -81,7 +79,6 @@ impl Verifier {
             site,
             program,
             chunk_again,
-            exceeded: channel::Sender::new(None),
         }
     }
 
@@ -190,7 +187,7 @@ impl Verifier {
             .await?;
         let (there, file) = file_of(&manifest, &order.work)?;
         let known = self.known(&manifest).await?;
-        let room = room::here(&self.site, *self.exceeded.borrow())?;
+        let room = room::here(&self.site)?;
         if file.bytes > room {
             bail!("it has {} bytes, there is room for {room}", file.bytes);
         }
@@ -210,8 +207,6 @@ impl Verifier {
             restored = restoring => restored?,
             above = room::until_above(scratch.pid(), limit) => {
                 above.map_err(|why| anyhow!("{why:#}{}", scratch.last_lines()))?;
-                let bytes = file.bytes;
-                self.exceeded.send_replace(Some(MemoryExceeded { bytes, limit }));
                 bail!("the scratch Qdrant needs more than {} MiB, half of the free memory", limit >> 20);
             }
         };
@@ -318,8 +313,7 @@ impl Verifier {
         let mut said = None;
         loop {
             let site = self.site.clone();
-            let exceeded = *self.exceeded.borrow();
-            let measured = tokio::task::spawn_blocking(move || room::here(&site, exceeded)).await;
+            let measured = tokio::task::spawn_blocking(move || room::here(&site)).await;
             let measured = measured.map_err(anyhow::Error::from);
             let (room, why) = match measured.and_then(|room| room) {
                 Ok(room) => (room / STEP * STEP, None),

@@ -137,6 +137,9 @@ pub struct VerificationStatus {
     /// Its texts of `backups_need_attention`.
     #[serde(skip)]
     pub attention: Vec<String>,
+    /// The doubted packs for which every backup has been read again. Retention waits for any other.
+    #[serde(skip)]
+    pub checked_packs: std::collections::BTreeSet<String>,
 }
 
 /// Written by the canary.

@@ -133,6 +133,34 @@ pub fn decide_retention(
     within_budget(settings, backups, kept)
 }
 
+/// Postpones the deletion of restorable backups while a `doubted` pack is not `checked`: a backup that
+/// needs it counts as good until it is read again, and displaces sound ones. Returns how many wait.
+///
+/// At most two days' worth of backups wait, the newest. So verification that is off or stuck delays
+/// retention and never stops it, however often the leader changes.
+pub fn postpone_for_suspects(
+    settings: &RetentionSettings,
+    decisions: &mut BTreeMap<BackupId, RetentionDecision>,
+    doubted: &BTreeSet<String>,
+    checked: &BTreeSet<String>,
+) -> u64 {
+    if doubted.is_subset(checked) {
+        return 0;
+    }
+    let limit = (2 * DAY).div_ceil(settings.interval.length().as_secs().max(1));
+    let mut postponed = 0;
+    for decision in decisions.values_mut().rev() {
+        if let RetentionDecision::Delete { why, now } = decision
+            && *why == DeleteReason::Outlived
+            && postponed < limit
+        {
+            *now = false;
+            postponed += 1;
+        }
+    }
+    postponed
+}
+
 /// Why a backup is kept whatever other backups there are.
 fn by_itself(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<KeepReason> {
     let mut reasons = Vec::new();

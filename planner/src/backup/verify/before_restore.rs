@@ -25,10 +25,6 @@ pub fn test_due(
     };
     let left = there.files.iter();
     let left = left.filter(|file| file.bytes <= room && !tested(file));
-    let mut works = left.map(|file| Verification::Restore {
-        backup,
-        index: file.index,
-        shard: file.shard,
-    });
+    let mut works = left.map(|file| there.restore_of(file));
     works.find(|work| !tried.contains(work))
 }

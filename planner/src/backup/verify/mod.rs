@@ -8,3 +8,4 @@ pub mod room;
 pub mod samples;
 pub mod scratch;
 pub mod suspects;
+pub mod test_restores;

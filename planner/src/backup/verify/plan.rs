@@ -1,9 +1,9 @@
 //! Decides which backup is verified next, and which task does it.
 //!
 //! Backups that may need a lost pack are read first. Then the newest backup is read (one read verifies
-//! `l0` and `l1`), and single shards of it are restored, those first whose restore was verified longest
-//! ago. Then come older backups that were never read, corrupt ones that may have been repaired, and at
-//! last all of them again: what is kept for a year must be readable in a year. At most one
+//! `l0` and `l1`), older ones that were never read, and corrupt ones that may have been repaired. Then
+//! single shards are restored, those first whose restore was verified longest ago. At last all backups
+//! are read again: what is kept for a year must be readable in a year. At most one
 //! verification runs at a time. It deletes nothing; what it finds is recorded beside the backup.
 
 use core::time::Duration;
@@ -23,12 +23,15 @@ use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::liveness::Liveness;
 use crate::time::Utc;
 
+/// Test restores read about this much in each [`VerificationPace::restored_again`].
+const RESTORE_BUDGET: u64 = 25 << 30;
+
 /// How often is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationPace {
     /// Between the end of one verification and the next.
     pub between: Duration,
-    /// A shard is restored again after this.
+    /// A shard is restored again after this at the earliest.
     pub restored_again: Duration,
     /// A backup is read again after this.
     pub read_again: Duration,
@@ -46,6 +49,16 @@ impl VerificationPace {
             read_again: between.saturating_mul(30 * 24 * 60),
             tried_again: between.saturating_mul(10),
         }
+    }
+
+    /// The time between two test restores of a shard. It grows with the size of the newest backup, whose
+    /// `files` these are, because each test restore reads its whole shard.
+    pub fn restore_interval(&self, files: &[VerifiableFile]) -> Duration {
+        let bytes = files.iter().map(|file| file.bytes);
+        let factor = bytes.fold(0, u64::saturating_add).div_ceil(RESTORE_BUDGET);
+        let factor = u32::try_from(factor.max(1)).unwrap_or(u32::MAX);
+        let interval = self.restored_again.saturating_mul(factor);
+        interval.min(self.read_again)
     }
 
     /// Backups in the repository share most of their chunks. A task reads each of those again after this.
@@ -179,6 +192,14 @@ impl VerifiableBackup {
         }
     }
 
+    pub(super) fn restore_of(&self, file: &VerifiableFile) -> Verification {
+        Verification::Restore {
+            backup: self.backup,
+            index: file.index,
+            shard: file.shard,
+        }
+    }
+
     /// What was found of one file: each record with whether something is wrong.
     pub(super) fn findings(
         &self,
@@ -273,13 +294,6 @@ pub fn due_verification(
     if let Some(work) = suspect.map(|backup| read(backup)).find(free) {
         return Some(work);
     }
-    let newest = newest_first.first()?;
-    if newest.read_at().is_none() && free(&read(newest)) {
-        return Some(read(newest));
-    }
-    if let Some(work) = restore_due(pace, &newest_first, running, now, room, tried) {
-        return Some(work);
-    }
     let never = newest_first
         .iter()
         .filter(|backup| backup.read_at().is_none());
@@ -297,9 +311,11 @@ pub fn due_verification(
         });
         (now.since(at) >= again).then_some((corrupt.is_none(), at, read(backup)))
     });
-    old.filter(|(_, _, work)| free(work))
-        .min()
-        .map(|(_, _, work)| work)
+    let restore = || restore_due(pace, &newest_first, running, now, room, tried);
+    match old.filter(|(_, _, work)| free(work)).min() {
+        Some((false, _, corrupt)) => Some(corrupt),
+        sound => restore().or(sound.map(|(_, _, work)| work)),
+    }
 }
 
 /// Of each shard of the newest backup the newest file that is trusted; of those the one whose shard
@@ -313,7 +329,9 @@ fn restore_due(
     tried: &BTreeSet<Verification>,
 ) -> Option<Verification> {
     let mut best: Option<(Option<Utc>, Verification)> = None;
-    for wanted in &newest_first.first()?.files {
+    let files = &newest_first.first()?.files;
+    let interval = pace.restore_interval(files);
+    for wanted in files {
         let same =
             |file: &&VerifiableFile| (&file.name, file.shard) == (&wanted.name, wanted.shard);
         let of_shard = newest_first
@@ -352,12 +370,8 @@ fn restore_due(
         let itself = backup
             .findings(file)
             .any(|(verification, wrong)| !wrong && restored(verification));
-        let due = last.is_none_or(|last| now.since(last) >= pace.restored_again);
-        let work = Verification::Restore {
-            backup: backup.backup,
-            index: file.index,
-            shard: file.shard,
-        };
+        let due = last.is_none_or(|last| now.since(last) >= interval);
+        let work = backup.restore_of(file);
         if !(due || (failed && !itself)) || tried.contains(&work) {
             continue;
         }
@@ -368,6 +382,26 @@ fn restore_due(
     best.map(|(_, work)| work)
 }
 
+/// Decides when reads move to another task, which then has to read every chunk again.
+#[derive(Debug, Default)]
+pub struct ReadFailures {
+    /// The peer whose read was the last one, if that had no result, and whether reads leave it.
+    last: Option<(PeerId, bool)>,
+}
+
+impl ReadFailures {
+    /// Counts a read that had no result.
+    pub fn failed(&mut self, peer: PeerId, unreachable: bool) {
+        let again = self.last.is_some_and(|(last, _)| last == peer);
+        self.last = Some((peer, unreachable || again));
+    }
+
+    /// The peer that was unreachable or has failed twice in a row.
+    pub fn avoided(&self) -> Option<PeerId> {
+        self.last.and_then(|(peer, moves)| moves.then_some(peer))
+    }
+}
+
 /// Why nobody verifies anything now; for people.
 pub type NoVerifier = String;
 
@@ -376,7 +410,7 @@ pub type NoVerifier = String;
 /// What is found counts where `running` runs, so that is what its task must run, as far as it says.
 ///
 /// Test restores rotate. Reads stay with the task that read last, because only that one can skip the
-/// chunks that it has verified, unless its last read `failed`.
+/// chunks that it has verified, unless it has `failed` (see [`ReadFailures`]).
 ///
 /// # Errors
 /// Why there is nobody now.

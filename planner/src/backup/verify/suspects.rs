@@ -2,7 +2,8 @@
 //!
 //! Only a read tells which backups need a pack, so a newly doubted pack makes all of them suspect. A
 //! suspect is cleared by records that it did not have before, so no clocks are compared. Nothing is
-//! stored: to a new leader every doubted pack is new.
+//! stored: a new leader cannot tell whether its predecessor finished, so it reads all backups again, but
+//! raises the alarm only if one is corrupt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +27,8 @@ type RecordNames = BTreeSet<(VerificationLevel, Utc)>;
 #[derive(Debug, Default)]
 pub struct Suspects {
     doubted: BTreeSet<String>,
+    /// The packs that have been doubted since before this leader's first listing.
+    inherited: Option<BTreeSet<String>>,
     /// The records that each suspect had when it became one; `None` until they can be read.
     earlier: BTreeMap<BackupId, Option<RecordNames>>,
 }
@@ -46,6 +49,8 @@ impl Suspects {
             let corrupt = backups.iter().filter(|b| b.corrupt_since().is_some());
             self.earlier.extend(corrupt.map(|b| (b.backup, None)));
         }
+        let inherited = self.inherited.get_or_insert_with(|| doubted.clone());
+        inherited.retain(|pack| doubted.contains(pack));
         self.doubted = doubted;
         for backup in backups {
             if let Some(earlier @ None) = self.earlier.get_mut(&backup.backup) {
@@ -70,11 +75,20 @@ impl Suspects {
         in_repository.filter(is_unread).map(|b| b.backup).collect()
     }
 
+    /// The doubted packs for which the records show which backups need them.
+    pub fn checked_packs(&self, backups: &[VerifiableBackup]) -> BTreeSet<String> {
+        match self.unread(backups).is_empty() {
+            true => self.doubted.clone(),
+            false => BTreeSet::new(),
+        }
+    }
+
     /// The text of the alarm while backups lack data of the repository, or may.
     pub fn alarm(&self, backups: &[VerifiableBackup]) -> Option<&'static str> {
         if backups.iter().any(|b| b.corrupt_since().is_some()) {
             return Some(CORRUPT);
         }
-        (!self.doubted.is_empty() && !self.unread(backups).is_empty()).then_some(SUSPECT)
+        let has_new = self.inherited.as_ref()? != &self.doubted;
+        (has_new && !self.unread(backups).is_empty()).then_some(SUSPECT)
     }
 }

@@ -1,0 +1,190 @@
+//! Tracks the test restores of each shard during a leader's term: which must wait, and which are overdue.
+//!
+//! The records in the store are not enough for that. A test restore without a result leaves none, and
+//! retention deletes most records with their backups within hours.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use crate::backup::verify::plan::{
+    VerifiableBackup, VerifiableFile, Verification, VerificationPace,
+};
+use crate::backup::verify::room::needed;
+use crate::names::{CollectionName, ShardId};
+use crate::records::backup::{VerificationLevel, VerificationRecord};
+use crate::time::{DAY, Utc};
+
+/// No shard is overdue sooner after its last good test restore, or after its first backup.
+const OVERDUE: Duration = Duration::from_secs(DAY);
+/// A shard must fit nowhere for this long before the alarm: a new task reports no room until it has
+/// measured it, and transfers and optimizations use disk for a while.
+const OVERSIZED: Duration = Duration::from_secs(3600);
+/// The alarm needs this many attempts without a result, or this many intervals without a good one.
+const MISSED: u32 = 3;
+/// The alarm names at most this many shards.
+const NAMED: usize = 10;
+
+/// What the leader remembers of each shard of the newest backup.
+#[derive(Debug, Default)]
+pub struct TestRestores(BTreeMap<(CollectionName, ShardId), ShardHistory>);
+
+#[derive(Debug)]
+struct ShardHistory {
+    first_seen: Utc,
+    /// The last good test restore by the running Qdrant.
+    restored: Option<Utc>,
+    /// The attempts without a result since then, and when the last one ended.
+    failures: Option<(u32, Utc)>,
+    oversized_since: Option<Utc>,
+}
+
+impl TestRestores {
+    /// Takes the records in the store. `room` is the largest file that any task restores.
+    pub fn observe(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
+        let mut earlier = core::mem::take(&mut self.0);
+        for file in newest_files(backups) {
+            let mut shard = earlier.remove(&key(file)).unwrap_or(ShardHistory {
+                first_seen: now,
+                restored: None,
+                failures: None,
+                oversized_since: None,
+            });
+            let recorded = last_restore(backups, file, Some(running)).map(|at| at.min(now));
+            if recorded > shard.restored {
+                (shard.restored, shard.failures) = (recorded, None);
+            }
+            let since = shard.oversized_since.unwrap_or(now);
+            shard.oversized_since = (file.bytes > room).then_some(since);
+            self.0.insert(key(file), shard);
+        }
+    }
+
+    /// Counts `work` against its shard if it is a test restore. It has ended without a record.
+    pub fn failed(&mut self, backups: &[VerifiableBackup], work: &Verification, now: Utc) {
+        let file = all_files(backups).find(|(backup, file)| backup.restore_of(file) == *work);
+        if let Some(shard) = file.and_then(|(_, file)| self.0.get_mut(&key(file))) {
+            let count = shard.failures.map_or(0, |(count, _)| count);
+            shard.failures = Some((count.saturating_add(1), now));
+        }
+    }
+
+    /// The test restores that must wait, in every backup: their shard is in backoff, or passed within
+    /// the interval in a backup that has been deleted since.
+    pub fn waiting(
+        &self,
+        pace: &VerificationPace,
+        backups: &[VerifiableBackup],
+        running: &str,
+        now: Utc,
+    ) -> Vec<Verification> {
+        let interval = pace.restore_interval(newest_files(backups));
+        let waits = |file: &&VerifiableFile| {
+            let Some(shard) = self.0.get(&key(file)) else {
+                return false;
+            };
+            let in_backoff = shard.failures.is_some_and(|(count, at)| {
+                let factor = 2_u32.saturating_pow(count.saturating_sub(1));
+                now.since(at) < pace.tried_again.saturating_mul(factor).min(interval)
+            });
+            let passed = shard.restored.is_some_and(|at| {
+                now.since(at) < interval
+                    && last_restore(backups, file, Some(running)) < Some(at)
+                    && !findings(backups, file).any(|(record, failed)| failed && record.at >= at)
+            });
+            in_backoff || passed
+        };
+        let waiting = newest_files(backups).iter().filter(waits);
+        let files = waiting.flat_map(|file| of_shard(backups, file));
+        files
+            .map(|(backup, file)| backup.restore_of(file))
+            .collect()
+    }
+
+    /// The text of the alarm for shards that have had no good test restore for a day. The records alone
+    /// would raise it after every long shutdown, so this leader must also have seen the shard fit
+    /// nowhere, fail repeatedly, or miss several intervals.
+    pub fn alarm(
+        &self,
+        pace: &VerificationPace,
+        backups: &[VerifiableBackup],
+        now: Utc,
+    ) -> Option<String> {
+        let interval = pace.restore_interval(newest_files(backups));
+        let missed = interval.saturating_mul(MISSED).max(OVERDUE);
+        let is_overdue = |file: &&VerifiableFile| {
+            let Some(shard) = self.0.get(&key(file)) else {
+                return false;
+            };
+            let first = of_shard(backups, file).map(|(b, _)| b.backup.time()).min();
+            let last = last_restore(backups, file, None).max(shard.restored);
+            let lasted = |since: Option<Utc>, time| since.is_some_and(|at| now.since(at) >= time);
+            lasted(last.or(first), OVERDUE)
+                && (lasted(shard.oversized_since, OVERSIZED)
+                    || shard.failures.is_some_and(|(count, _)| count >= MISSED)
+                    || lasted(last.max(Some(shard.first_seen)), missed))
+        };
+        let overdue: Vec<_> = newest_files(backups).iter().filter(is_overdue).collect();
+        let (disk, memory) = needed(overdue.iter().map(|file| file.bytes).max()?);
+        let named = overdue.iter().take(NAMED);
+        let mut names: Vec<_> = named
+            .map(|file| format!("shard {} of {}", file.shard, file.name))
+            .collect();
+        if overdue.len() > NAMED {
+            names.push(format!("and {} more", overdue.len() - NAMED));
+        }
+        Some(format!(
+            "test restores are overdue for {}, so their backups are only checked by hash; a task other \
+             than the leader needs {} GiB of free disk and at least {} MiB of free memory; if the tasks \
+             have that, `proof.waits` in the log shows why test restores fail or wait",
+            names.join(", "),
+            disk.div_ceil(1 << 30),
+            memory >> 20,
+        ))
+    }
+}
+
+fn key(file: &VerifiableFile) -> (CollectionName, ShardId) {
+    (file.name.clone(), file.shard)
+}
+
+fn newest_files(backups: &[VerifiableBackup]) -> &[VerifiableFile] {
+    let backups = backups.iter().filter(|backup| !backup.files.is_empty());
+    let newest = backups.max_by_key(|backup| backup.backup);
+    newest.map_or(&[], |backup| &backup.files)
+}
+
+fn all_files(
+    backups: &[VerifiableBackup],
+) -> impl Iterator<Item = (&VerifiableBackup, &VerifiableFile)> {
+    let backups = backups.iter();
+    backups.flat_map(|backup| backup.files.iter().map(move |file| (backup, file)))
+}
+
+/// The files of the same shard as `like` in all backups.
+fn of_shard<'a>(
+    backups: &'a [VerifiableBackup],
+    like: &'a VerifiableFile,
+) -> impl Iterator<Item = (&'a VerifiableBackup, &'a VerifiableFile)> {
+    all_files(backups).filter(|(_, file)| file.shard == like.shard && file.name == like.name)
+}
+
+fn findings<'a>(
+    backups: &'a [VerifiableBackup],
+    like: &'a VerifiableFile,
+) -> impl Iterator<Item = (&'a VerificationRecord, bool)> {
+    of_shard(backups, like).flat_map(|(backup, file)| backup.findings(file))
+}
+
+/// The shard's last good test restore on record, by this version of Qdrant or by any.
+fn last_restore(
+    backups: &[VerifiableBackup],
+    like: &VerifiableFile,
+    qdrant: Option<&str>,
+) -> Option<Utc> {
+    let good = findings(backups, like).filter(|(record, failed)| {
+        !failed
+            && record.level == VerificationLevel::L2
+            && qdrant.is_none_or(|qdrant| record.qdrant == qdrant)
+    });
+    good.map(|(record, _)| record.at).max()
+}
