@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io::Read as _;
 use std::sync::PoisonError;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,9 +10,8 @@ use super::key::hash;
 use super::pack::Packed;
 use super::{Error, Id, Kind, Repository};
 
-/// An index file that vanishes while it is read was written anew by whoever prunes: so often that is believed.
-pub(crate) const TRIES: u32 = 10;
-const PAUSE: Duration = Duration::from_secs(1);
+/// The most passes of one refresh. One prune causes two.
+const PASSES: u32 = 10;
 /// The first byte of an index or a snapshot that is packed smaller; others begin as JSON does.
 const SMALL: u8 = 2;
 
@@ -143,50 +141,58 @@ impl Known {
     }
 }
 
-pub(crate) fn being_rewritten() -> Error {
-    Error::Files("the index of the backup repository is being rewritten; try again".into())
-}
-
 impl Repository {
-    /// Reads what others have written since the last time.
+    /// Reads what others have written since the last time. It waits for no other thread unless the index has changed.
     pub(crate) fn refresh(&self) -> Result<(), Error> {
-        let refreshing = self.refreshing.lock();
-        let _refreshing = refreshing.unwrap_or_else(PoisonError::into_inner);
-        for _ in 0..TRIES {
-            if self.try_refresh()? {
-                return Ok(());
-            }
-            std::thread::sleep(PAUSE);
+        let before = self.known().read.clone();
+        let listed = self.list_index(&before)?;
+        if listed != before {
+            self.load_index(&before, listed)?;
         }
-        Err(being_rewritten())
+        let before = self.known().doubted.clone();
+        let listed = BTreeSet::from_iter(self.list(Kind::Doubt)?);
+        // Only the difference: another thread may have applied a newer listing.
+        let mut known = self.known();
+        known.doubted.retain(|pack| !before.contains(pack));
+        known.doubted.extend(listed);
+        Ok(())
     }
 
-    /// Holds one index file in memory at a time; `false`: one has vanished.
-    fn try_refresh(&self) -> Result<bool, Error> {
-        let before = self.known().read.clone();
-        let there = self.list_index(&before)?;
-        let doubted = self.list(Kind::Doubt)?.into_iter().collect();
+    /// Loads the `listed` files, one in memory at a time. `before`: those that were loaded when the listing began.
+    fn load_index(&self, before: &BTreeSet<Id>, mut listed: BTreeSet<Id>) -> Result<(), Error> {
+        let refreshing = self.refreshing.lock();
+        let _refreshing = refreshing.unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.known().read.clone();
+        // Other threads may have loaded files that are newer than the listing.
+        listed.extend(loaded.difference(before));
         // After a prune the index is rebuilt aside, so that other threads never see a part of it.
-        let mut rebuilt = (!before.is_subset(&there)).then(Known::default);
-        for id in there {
-            if rebuilt.is_none() && before.contains(&id) {
-                continue;
-            }
-            // Not while anybody else waits for what is known: the place may hang.
-            let Some(index) = self.index(id)? else {
-                return Ok(false);
-            };
-            match &mut rebuilt {
-                Some(rebuilt) => rebuilt.add_file(id, index),
-                None => self.known().add_file(id, index),
-            }
+        let mut rebuilt = (!loaded.is_subset(&listed)).then(Known::default);
+        if rebuilt.is_some() {
+            loaded.clear();
         }
-        let mut known = self.known();
-        if let Some(rebuilt) = rebuilt {
-            *known = rebuilt;
+        for _ in 0..PASSES {
+            let mut vanished = false;
+            for id in listed.into_iter().filter(|id| loaded.insert(*id)) {
+                // Without the lock on `known`: the store may hang.
+                match (self.index(id)?, &mut rebuilt) {
+                    (None, _) => vanished = true,
+                    (Some(index), Some(rebuilt)) => rebuilt.add_file(id, index),
+                    (Some(index), None) => self.known().add_file(id, index),
+                }
+            }
+            if !vanished {
+                if let Some(mut rebuilt) = rebuilt {
+                    let mut known = self.known();
+                    rebuilt.doubted = std::mem::take(&mut known.doubted);
+                    *known = rebuilt;
+                }
+                return Ok(());
+            }
+            // A prune has removed it, so its replacement exists by now.
+            listed = BTreeSet::from_iter(self.list(Kind::Index)?);
         }
-        known.doubted = doubted;
-        Ok(true)
+        let why = "the index of the backup repository is being rewritten; try again";
+        Err(Error::Files(why.into()))
     }
 
     /// Reads an index; `None`: it is not there any more. A damaged one lists nothing: its packs say themselves

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use jiff::Timestamp;
 
-use super::index::{Index, TRIES, being_rewritten};
+use super::index::Index;
 use super::pack::Packed;
 use super::{Error, Id, Kind, Repository};
 
@@ -74,20 +74,18 @@ impl Index {
 impl Repository {
     /// The index files. A listing is not atomic: beside a prune it can miss both a new file and those that
     /// it replaces. So it counts only if it equals `known`, or has all files of the listing just before it.
+    /// Otherwise a removal was seen. A prune saves all files before it removes any, so the next listing is complete.
     pub(crate) fn list_index(&self, known: &BTreeSet<Id>) -> Result<BTreeSet<Id>, Error> {
         let list = || self.list(Kind::Index).map(BTreeSet::from_iter);
-        let mut earlier = list()?;
+        let earlier = list()?;
         if !known.is_empty() && earlier == *known {
             return Ok(earlier);
         }
-        for _ in 0..TRIES {
-            let later = list()?;
-            if earlier.is_subset(&later) {
-                return Ok(later);
-            }
-            earlier = later;
+        let later = list()?;
+        match earlier.is_subset(&later) {
+            true => Ok(later),
+            false => list(),
         }
-        Err(being_rewritten())
     }
 
     /// Every index file, and each pack that they list, once. One that vanishes was replaced: the next try
@@ -130,9 +128,15 @@ impl Repository {
     /// full stay. Until the last of the others is gone, some packs are listed twice.
     pub(crate) fn replace_index(&self, read: &[IndexFile], mut wanted: Index) -> Result<(), Error> {
         let mut unwritten: HashSet<Listing> = wanted.listings().collect();
+        // A pack that is listed twice may belong to a stalled prune, which will still remove either file.
+        let mut seen = HashSet::new();
+        let packs = read.iter().flat_map(|file| &file.listings).map(|it| it.0);
+        let twice: HashSet<Id> = packs.filter(|pack| !seen.insert(*pack)).collect();
+        let may_stay = |it: &Listing| !twice.contains(&it.0);
         let mut outdated = Vec::new();
         for file in read {
-            let is_correct = file.listings.iter().all(|it| unwritten.contains(it));
+            let mut listings = file.listings.iter();
+            let is_correct = listings.all(|it| unwritten.contains(it) && may_stay(it));
             if is_correct && (FULL / 2..=FULL).contains(&file.weight()) {
                 for listing in &file.listings {
                     unwritten.remove(listing);

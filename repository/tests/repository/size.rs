@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
 
 use repository::{Fault, Files, Id, Kind, OPEN, Repository};
@@ -64,6 +64,8 @@ struct Metered {
     pack_listings: Meter,
     /// The next listing of the index shows nothing, as one beside a prune can.
     torn: AtomicBool,
+    /// Runs after each listing of the index.
+    index_listed: Box<dyn Fn() + Send + Sync>,
 }
 
 impl Metered {
@@ -74,6 +76,7 @@ impl Metered {
             pack_writes: Meter::default(),
             pack_listings: Meter::default(),
             torn: AtomicBool::new(false),
+            index_listed: Box::new(|| ()),
         }
     }
 
@@ -94,6 +97,7 @@ impl Files for Metered {
     fn list(&self, kind: Kind) -> Result<Vec<(Id, u64)>, Fault> {
         match kind {
             Kind::Index if self.torn.swap(false, Ordering::Relaxed) => Ok(Vec::new()),
+            Kind::Index => self.folder.list(kind).inspect(|_| (self.index_listed)()),
             _ => self.folder.list(kind),
         }
     }
@@ -234,6 +238,107 @@ fn a_listing_that_misses_index_files_is_not_trusted() {
         files.torn.store(true, Ordering::Relaxed);
         assert_eq!(write(&ours, b"data").added, 0);
     }
+}
+
+/// Opens the repository. `hook` runs after each later listing of the index, and gets its number.
+fn open_with_hook(dir: &Path, hook: impl Fn(usize) + Send + Sync + 'static) -> Arc<Repository> {
+    let count = Arc::new(Mutex::new(None));
+    let listings = Arc::clone(&count);
+    let index_listed = Box::new(move || {
+        let number = listings.lock().unwrap().as_mut().map(|count| {
+            *count += 1;
+            *count
+        });
+        number.into_iter().for_each(&hook);
+    });
+    let (_, repository) = Metered {
+        index_listed,
+        ..Metered::new(dir)
+    }
+    .open();
+    *count.lock().unwrap() = Some(0);
+    repository
+}
+
+/// Prunes, and puts back the index files that the prune has removed, as if it had stalled before that.
+fn stalled_prune(dir: &Path, hours: i64) -> BTreeSet<Id> {
+    let folder = Folder(dir.to_owned());
+    let content = |id| (id, folder.read(Kind::Index, id).unwrap().unwrap());
+    let old: Vec<_> = index_files(dir).into_iter().map(content).collect();
+    prune(&open(dir), hours);
+    for (id, bytes) in &old {
+        folder.write(Kind::Index, *id, bytes).unwrap();
+    }
+    old.into_iter().map(|(id, _)| id).collect()
+}
+
+#[test]
+fn the_index_is_read_while_a_prune_removes_one_file_after_another() {
+    let dir = TempDir::new().unwrap();
+    let writer = open(dir.path());
+    for n in 0..30 {
+        write(&writer, &[n]);
+    }
+    let old = Mutex::new(stalled_prune(dir.path(), 1));
+    let folder = Folder(dir.path().to_owned());
+    let ours = open_with_hook(dir.path(), move |_| {
+        if let Some(id) = old.lock().unwrap().pop_first() {
+            folder.remove(Kind::Index, id).unwrap();
+        }
+    });
+    assert!((0..30).all(|n| write(&ours, &[n]).added == 0));
+}
+
+#[test]
+fn the_index_is_complete_when_all_listed_files_are_replaced_before_they_are_read() {
+    let dir = TempDir::new().unwrap();
+    let other = open(dir.path());
+    write(&other, b"one");
+    write(&other, b"two");
+    let ours = open_with_hook(dir.path(), move |listing| {
+        if listing == 2 {
+            prune(&other, 1);
+        }
+    });
+    assert_eq!(write(&ours, b"one").added, 0);
+}
+
+#[test]
+fn a_listing_of_the_index_that_hangs_blocks_no_other_thread() {
+    let dir = TempDir::new().unwrap();
+    let tree = write(&open(dir.path()), b"data").tree;
+    let ((hangs, is_hanging), (release, released)) = (mpsc::channel(), mpsc::channel());
+    let released = Mutex::new(released);
+    let ours = open_with_hook(dir.path(), move |listing| {
+        if listing == 1 {
+            hangs.send(()).unwrap();
+            let released = released.lock().unwrap();
+            released.recv_timeout(Duration::from_secs(60)).unwrap()
+        }
+    });
+    std::thread::scope(|scope| {
+        scope.spawn(|| read(&ours, tree).unwrap());
+        is_hanging.recv().unwrap();
+        assert_eq!(read(&ours, tree).unwrap(), b"data");
+        release.send(()).unwrap();
+    });
+}
+
+#[test]
+fn overlapping_prunes_leave_every_pack_in_the_index() {
+    let dir = TempDir::new().unwrap();
+    let (dir, content) = (dir.path(), numbers(0..26_000));
+    let tree = write_chunks(&open(dir), &content, 8);
+    prune(&open(dir), 1);
+    // The first leader marks all packs. The second needs them, so the old file is correct for it.
+    let old = stalled_prune(dir, 25);
+    keep(&open(dir), "a", tree);
+    prune(&open(dir), 26);
+    for id in old {
+        Folder(dir.to_owned()).remove(Kind::Index, id).unwrap();
+    }
+    assert!(!index_files(dir).is_empty());
+    assert!(open(dir).write().unwrap().may_reuse_file(tree).unwrap());
 }
 
 #[test]
