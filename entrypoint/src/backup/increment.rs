@@ -253,8 +253,13 @@ impl Composer {
                 return Err(not_understood(&format!("segment {segment} has none")));
             }
             if let Some(version) = self.manifest.version(segment, &name.1) {
+                let now = on_disk(&self.folder, &name);
+                // Once Qdrant has sent a segment it may write to its files or delete them, so only the inode counts.
+                let is_other_file = now
+                    .zip(file.on_disk)
+                    .is_some_and(|(now, old)| now.0 != old.0);
                 // A lower version alone proves nothing: Qdrant forgets some versions when it restarts.
-                if version < file.version && on_disk(&self.folder, &name) != file.on_disk {
+                if is_other_file || (version < file.version && now != file.on_disk) {
                     let line = format!(
                         "{} of segment {segment} was replaced during the backup; the next backup reads the whole shard",
                         name.1

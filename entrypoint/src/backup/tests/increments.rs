@@ -143,6 +143,25 @@ async fn a_replica_that_is_replaced_as_the_stream_begins_is_not_mixed_with_the_o
 }
 
 #[tokio::test]
+async fn a_file_with_an_equal_version_may_change_or_vanish_but_not_be_replaced() {
+    let (bench, mut shard) = (bench(LONG), Shard::of(&["a", "b"]));
+    shard.back_up(&bench).await;
+    let file = shard.begin(&bench).await;
+    let entries = shard.entries(file.known().unwrap());
+    let segment = shard.folder.path().join("segments").join(SEGMENT);
+    fs::write(segment.join("a"), "written in place").unwrap();
+    fs::remove_file(segment.join("b")).unwrap();
+    assert_eq!(send(file, entries).await.unwrap().read / SIZE, 0);
+
+    shard.back_up(&bench).await;
+    let file = shard.begin(&bench).await;
+    shard.put("a", 1, SIZE);
+    let entries = shard.entries(file.known().unwrap());
+    let why = chain(&send(file, entries).await.unwrap_err());
+    assert!(why.contains("was replaced during the backup"), "{why}");
+}
+
+#[tokio::test]
 async fn only_what_has_changed_is_read() {
     let (bench, long) = (
         bench(LONG),
