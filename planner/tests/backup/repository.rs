@@ -159,14 +159,12 @@ fn the_snapshot_of_a_backup_that_was_removed_by_hand_goes_after_a_day() {
 }
 
 #[test]
-fn an_old_backup_keeps_its_snapshot_until_its_folder_has_been_missing_for_a_day() {
+fn an_old_backup_keeps_its_snapshot_until_its_folder_has_been_missing_for_an_hour() {
     let kept = ["20260101T000000Z", "20260201T000000Z", SLOT];
     let backups = [in_repository(kept[0]), in_repository(SLOT)];
-    for hours in [0, 23] {
-        assert_eq!(after_hours(hours, &backups, &kept), RepositoryStep::Prune);
-    }
+    assert_eq!(after_hours(0, &backups, &kept), RepositoryStep::Prune);
     let forget = RepositoryStep::Forget(backup_id(kept[1]));
-    assert_eq!(after_hours(25, &backups, &kept), forget);
+    assert_eq!(after_hours(1, &backups, &kept), forget);
 }
 
 #[test]

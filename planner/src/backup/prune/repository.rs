@@ -11,6 +11,7 @@ use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
+const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// For so long a prune waits for a moment without a backup. Where backups fill their interval there is none.
@@ -63,8 +64,9 @@ pub fn next_repository_step(
     let newest = backups.iter().map(|backup| backup.id).max();
     let is_old = |id: &BackupId| newest.is_some_and(|newest| newest.time().since(id.time()) > DAY);
     let is_dead = |id: &&BackupId| !backups.iter().any(|backup| backup.id == **id);
-    // A folder that a listing misses for a moment is back within a day.
-    let stays_away = |id: &BackupId| missing_for.get(id).is_some_and(|time| *time > DAY);
+    // Two listings an hour apart must miss the folder. A day would never pass on a node that is stopped daily,
+    // and the packs stay marked for two more days.
+    let stays_away = |id: &BackupId| missing_for.get(id).is_some_and(|time| *time >= HOUR);
     // What is older than every folder may be of folders that somebody has moved away to keep them.
     let is_among = |id: &&BackupId| backups.iter().any(|backup| backup.id < **id);
     let mut dead = snapshots.iter().filter(is_dead).filter(is_among);
