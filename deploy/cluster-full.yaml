@@ -43,7 +43,7 @@ Parameters:
  ApiKeySecretArn: {Type: String,Description: A secret with the API key. Empty for a generated one.,Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
  AltApiKeySecretArn: {Type: String,Description: 'A secret with a second API key, for a rotation.',Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
  ReadOnlyKeySecretArn: {Type: String,Description: A secret with a read-only API key.,Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
- BackupPasswordSecretArn: {Type: String,Description: A secret with the password of the backups. Never change either later.,Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
+ BackupPasswordSecretArn: {Type: String,Description: 'A secret with the password of the backups. To change it, see README.',Default: '',AllowedPattern: '|arn:.+:secret:[^:]+'}
  KmsKeyArn: {Type: String,Description: 'A KMS key for disks, store, secrets, logs and topic. Never change it later.',Default: '',AllowedPattern: '|arn:.+:key/.+'}
  PermissionsBoundary: {Type: String,Description: The permissions boundary of all roles.,Default: '',AllowedPattern: '|arn:.+:policy/.+'}
  LogDays: {Type: Number,Description: For how many days logs are kept.,Default: 30,AllowedValues: [1,3,7,14,30,60,90,180,365]}

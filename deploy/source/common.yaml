@@ -56,7 +56,7 @@ Parameters:
     AllowedPattern: '|arn:.+:secret:[^:]+'
   BackupPasswordSecretArn:
     Type: String
-    Description: A secret with the password of the backups. Never change either later.
+    Description: A secret with the password of the backups. To change it, see README.
     Default: ''
     AllowedPattern: '|arn:.+:secret:[^:]+'
   KmsKeyArn:

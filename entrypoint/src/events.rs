@@ -83,7 +83,7 @@ events! {
     BACKUP_PART = "set.part": "This task has copied a shard for a backup and read it back.";
     BACKUP_ADDED = "set.added": "So many bytes of a shard were read from Qdrant, and were new in the backup repository.";
     REPOSITORY_UNCHECKED = "store.unchecked": "A backup begins though the search for lost files of the repository has not ended well, and why.";
-    REPOSITORY_MENDED = "set.mended": "A file of the backup repository was lost or damaged; what still exists of its content is written again.";
+    REPOSITORY_MENDED = "set.mended": "A file of the backup repository was lost or damaged; what still exists of its content is written again. At level info: a new password opens the repository.";
     REPOSITORY_PRUNED = "set.pruned": "What no backup needs was taken out of the backup repository, or marked to go: in packs.";
     BACKUP_PART_FAILED = "set.part_failed": "This task could not copy a shard for a backup, and why.";
     BACKUP_NOT_TAKEN = "set.not_taken": "This task copies nothing (more) for a backup, and why.";

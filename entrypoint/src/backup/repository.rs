@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ::repository::{Error, Fault, Files, Id, Kind, Patience, Pruned, Reader, Repository, Written};
@@ -27,6 +28,8 @@ pub struct BackupRepository {
     store: Arc<dyn Store>,
     password: String,
     previous_password: Option<String>,
+    /// The key file of `password` is known to exist.
+    password_added: AtomicBool,
     open: Mutex<Option<Arc<Repository>>>,
     remembered: Mutex<HashMap<PathBuf, Remembered>>,
     bytes: Mutex<BackupBytes>,
@@ -40,6 +43,7 @@ impl BackupRepository {
             store,
             password: password.to_owned(),
             previous_password: None,
+            password_added: AtomicBool::new(false),
             open: Mutex::default(),
             remembered: Mutex::default(),
             bytes: Mutex::default(),
@@ -90,6 +94,30 @@ impl BackupRepository {
     /// Finds lost and damaged files, so that nothing new relies on them, and names them.
     pub(super) fn mend(&self) -> Result<Vec<String>, StoreError> {
         self.open()?.mend().map_err(translated)
+    }
+
+    /// Whether a password change still needs [`Self::add_password`]. It does not block.
+    pub(super) fn is_password_pending(&self) -> bool {
+        self.previous_password.is_some() && !self.password_added.load(Ordering::Relaxed)
+    }
+
+    /// Writes the key file of the new password. Without a repository it stays pending: an old task may create one.
+    pub(super) fn add_password(&self) -> Result<(), StoreError> {
+        let Some(repository) = self.existing()? else {
+            return Ok(());
+        };
+        for file in repository.mend().map_err(translated)? {
+            tracing::warn!(
+                event = events::REPOSITORY_MENDED,
+                "{file} was lost or damaged"
+            );
+        }
+        self.password_added.store(true, Ordering::Relaxed);
+        tracing::info!(
+            event = events::REPOSITORY_MENDED,
+            "The new password opens the backup repository; ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS can be removed"
+        );
+        Ok(())
     }
 
     /// Takes out what no snapshot needs, and what killed writers have left. It may take minutes.

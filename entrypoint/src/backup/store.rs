@@ -481,6 +481,19 @@ impl BackupStore {
         self.shared.mending.write(call, move || restic.mend()).await
     }
 
+    /// During a password change, writes the key file of the new password unless that is done.
+    pub(super) async fn add_password(&self) -> Result<(), StoreError> {
+        let restic = Arc::clone(&self.shared.restic);
+        if !restic.is_password_pending() {
+            return Ok(());
+        }
+        let call = Call::new(Op::Write, FOLDER, AS_A_WHOLE);
+        self.shared
+            .mending
+            .write(call, move || restic.add_password())
+            .await
+    }
+
     /// The bytes that this task has served to a Qdrant that restores.
     pub(crate) fn served(&self) -> u64 {
         self.shared.served.load(Ordering::Relaxed)

@@ -123,7 +123,7 @@ variables! {
         "A file that holds that password instead.");
     backup_password_previous: Option<Secret> =
         BACKUP_PASSWORD_PREVIOUS Var { group: Group::Usual, ..key("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
-        "The previous password, during a [password change](backups.md#only-what-has-changed). It stops working with the first backup after this variable is removed.") };
+        "The previous password, during a [password change](backups.md#only-what-has-changed). It stops working with the first restic backup after this variable is removed.") };
     verification: Period =
         BACKUP_VERIFY var("ENTRYPOINT_BACKUP_VERIFY", Group::Usual, || Period::Every(Duration::from_secs(60)),
         "The pause between two [verifications](backups.md#verification).");

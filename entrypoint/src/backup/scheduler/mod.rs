@@ -38,6 +38,7 @@ use super::run::FailedReplicas;
 use super::{BackupStore, cluster_view, now, restore_request};
 use crate::config::RepairMode;
 use crate::events;
+use crate::log::chain;
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 use crate::runtime::pause;
 use crate::runtime::status::{self, BackupStatus, BackupSummary, Board};
@@ -49,6 +50,8 @@ const CALM: Duration = Duration::from_secs(2);
 /// A requested backup that could not be planned is tried again after this: no scheduled time ends
 /// its waiting.
 const AGAIN: Duration = Duration::from_secs(15);
+/// The pause between attempts to write the key file of a new password.
+const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 
 /// In words that do not change while it lasts.
 const TIGHT: &str = "the final backup will probably not fit into the stop timeout, judging by how long the newest backup \
@@ -100,6 +103,7 @@ pub(crate) struct BackupScheduler {
     tight: bool,
     /// So many backups in a row took too long for that.
     slow: u32,
+    password_tried: Option<Instant>,
 }
 
 /// Where the backups of this turn are from: the cluster as our own round knows it.
@@ -157,6 +161,7 @@ impl BackupScheduler {
             wrong: None,
             tight: false,
             slow: 0,
+            password_tried: None,
         }
     }
 
@@ -179,6 +184,7 @@ impl BackupScheduler {
             // What is half restored is no backup, and what it is restored from is not deleted.
             bail!("the cluster is being restored: no backups are made or deleted");
         }
+        self.add_password();
         // Before anything is deleted a pause is always asked for.
         let prunes = self.pruner.is_behind() || !watch.catalog.is_fresh(Instant::now());
         let (mut paused, mut on_record) = (None, OnRecord::Nothing);
@@ -328,6 +334,27 @@ impl BackupScheduler {
             }
         }
         Ok(())
+    }
+
+    /// Writes the key file of a new password, whatever the format and interval. In the background: it delays no schedule.
+    fn add_password(&mut self) {
+        if self
+            .password_tried
+            .is_some_and(|at| at.elapsed() < PASSWORD_RETRY)
+        {
+            return;
+        }
+        self.password_tried = Some(Instant::now());
+        let backup_store = self.backup_store.clone();
+        tokio::spawn(async move {
+            if let Err(error) = backup_store.add_password().await {
+                tracing::warn!(
+                    event = events::BACKUP_WAITS,
+                    "Cannot add the new backup password; keep ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS set. Retrying: {}",
+                    chain(&error)
+                );
+            }
+        });
     }
 
     /// Reads the store again and, unless automation is `paused`, deletes what retention gives up.

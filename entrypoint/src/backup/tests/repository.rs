@@ -156,6 +156,23 @@ async fn the_previous_password_works_until_a_task_without_it_prepares_a_backup()
 }
 
 #[tokio::test]
+async fn the_new_password_is_added_without_a_backup_once_there_is_a_repository() {
+    let bench = bench(LONG);
+    let env = BTreeMap::from([
+        ("ENTRYPOINT_BACKUP_PASSWORD", "new"),
+        ("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS", crate::backup::OPEN),
+    ]);
+    let store = Arc::new(DirectoryStore::new(bench.dir.path()));
+    let leader = BackupStore::of(&Config::from_env(&env).unwrap(), store.clone());
+    leader.add_password().await.unwrap();
+    assert!(!bench.dir.path().join("restic/config").exists());
+    bench.backup_store.mend(LONG).await.unwrap();
+    leader.add_password().await.unwrap();
+    let changed = BackupStore::new(store, LONG, "new");
+    changed.lost_files(30 * LONG).await.unwrap();
+}
+
+#[tokio::test]
 async fn all_tasks_keep_the_same_lock_and_restore_it() {
     let bench = bench(LONG);
     let locks = || {
