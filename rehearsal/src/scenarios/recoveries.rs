@@ -32,7 +32,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("daily-keys", setup, daily_keys),
         case!("twice", setup, twice),
         case!("long-name", real, long_name),
-        case!("sources", setup, sources),
+        case!("sources", real, sources),
     ],
 };
 
