@@ -49,7 +49,8 @@ def _called_of_ecs() -> set[str]:
 def _called_of_s3() -> set[str]:
     methods = re.findall(r"\bs3\s*\.(\w+)\(", _source(ENTRYPOINT / "store" / "s3"))
     assert methods, "the store calls S3"
-    return {S3[method] for method in methods}
+    # Cloning the client sends no request.
+    return {S3[method] for method in methods if method != "clone"}
 
 
 def _called_by_ecs(stack: Stack) -> set[str]:
