@@ -103,6 +103,28 @@ pub enum StoreError {
         /// As the operating system put it.
         source: io::Error,
     },
+    /// A write to another cluster's store. It was not attempted.
+    #[error("store: refusing to {op} {path}: {store} belongs to another cluster")]
+    WriteRefused {
+        /// The refused operation.
+        op: Op,
+        /// The key or prefix.
+        path: String,
+        /// The other cluster's store.
+        store: String,
+    },
+    /// Another cluster's store denies a read.
+    #[error(
+        "store: cannot {op} {path}: not permitted; give this task's user or role read access (on S3: s3:GetObject and s3:ListBucket)"
+    )]
+    NoReadAccess {
+        /// The denied operation.
+        op: Op,
+        /// The file or object.
+        path: String,
+        /// The error of the operating system or of S3.
+        source: io::Error,
+    },
     /// A value above [`super::MAX_VALUE`], or another limit.
     #[error(
         "store: {path} has {size} bytes, above the limit of {limit}; it is no record of ours: look at it and move it away"

@@ -14,6 +14,7 @@ mod error;
 mod handle;
 mod open;
 pub(crate) mod read_back;
+mod read_only;
 pub(crate) mod records;
 mod s3;
 #[cfg(test)]
@@ -29,7 +30,7 @@ pub(crate) use blocking::Stuck;
 pub use directory::DirectoryStore;
 pub use error::{Op, StoreError};
 pub(crate) use handle::{StoreHandle, Write};
-pub(crate) use open::open;
+pub(crate) use open::{open, open_read_only};
 pub use s3::S3Store;
 
 /// Largest value in bytes, for writing and for reading. Records are small JSON; anything bigger is

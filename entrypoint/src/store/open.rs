@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::read_only::ReadOnlyStore;
 use super::{DirectoryStore, S3Store, Store, StoreError};
 use crate::config::partition;
 use crate::config::{Aws, Secret, StoreUrl, Word};
@@ -17,6 +18,11 @@ pub(crate) fn open(url: &StoreUrl, aws: &Aws) -> Result<Arc<dyn Store>, StoreErr
             Arc::new(S3Store::new(name, prefix.clone(), variables(aws))?)
         }
     })
+}
+
+/// Like [`open`], but the store refuses every write.
+pub(crate) fn open_read_only(url: &StoreUrl, aws: &Aws) -> Result<Arc<dyn Store>, StoreError> {
+    Ok(Arc::new(ReadOnlyStore(open(url, aws)?)))
 }
 
 /// What the client of S3 is told: nothing that the documentation of the configuration does not name.
