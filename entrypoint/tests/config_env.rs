@@ -850,6 +850,21 @@ fn the_previous_password_of_backups_needs_a_new_one() {
 }
 
 #[test]
+fn the_password_of_another_cluster_may_be_in_a_file_and_is_not_ours() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "theirs\n").unwrap();
+    let named = (
+        "ENTRYPOINT_RESTORE_PASSWORD_FILE",
+        file.path().to_str().unwrap(),
+    );
+    let config = read(&[named]);
+    assert_eq!(config.restore_password.unwrap().expose(), "theirs");
+    assert!(config.backup_password.is_none());
+    let both = error(&[named, ("ENTRYPOINT_RESTORE_PASSWORD", "other")]);
+    assert!(both.contains("ENTRYPOINT_RESTORE_PASSWORD is set as well"));
+}
+
+#[test]
 fn the_password_of_backups_may_be_in_a_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let named = (

@@ -21,11 +21,25 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
         config.backups = BackupInterval::Every(Default::default());
         reader.settle(vars::BACKUP_INTERVAL.name, &config.backups);
     }
-    if let Some(path) = &config.backup_password_file {
-        match password_in(path, config.backup_password.is_some()) {
-            Ok(password) => config.backup_password = Some(password),
+    for (password, file, variable, file_variable) in [
+        (
+            &mut config.backup_password,
+            &config.backup_password_file,
+            vars::BACKUP_PASSWORD.name,
+            vars::BACKUP_PASSWORD_FILE.name,
+        ),
+        (
+            &mut config.restore_password,
+            &config.restore_password_file,
+            vars::RESTORE_PASSWORD.name,
+            vars::RESTORE_PASSWORD_FILE.name,
+        ),
+    ] {
+        let Some(path) = file else { continue };
+        match password_in(path, password.is_some().then_some(variable)) {
+            Ok(read) => *password = Some(read),
             Err(problem) => reader.errors.push(ConfigError::Invalid {
-                variable: vars::BACKUP_PASSWORD_FILE.name,
+                variable: file_variable,
                 value: Printable::quoted(&path.to_string_lossy()),
                 problem: problem.to_string(),
                 advice: "give either the password or a file that holds it".to_owned(),
@@ -58,9 +72,9 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
 }
 
 /// As restic reads such a file: without a byte order mark, and without space at either end.
-fn password_in(path: &Path, twice: bool) -> Result<Secret> {
-    if twice {
-        bail!("{} is set as well", vars::BACKUP_PASSWORD.name);
+fn password_in(path: &Path, also_set: Option<&str>) -> Result<Secret> {
+    if let Some(variable) = also_set {
+        bail!("{variable} is set as well");
     }
     let text = std::fs::read_to_string(path).map_err(|error| anyhow!("{error:#}"))?;
     match text.trim_start_matches('\u{feff}').trim() {

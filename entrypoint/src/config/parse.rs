@@ -332,6 +332,14 @@ impl Value for StoreUrl {
     }
 }
 
+impl std::str::FromStr for StoreUrl {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        Self::parse(text)
+    }
+}
+
 /// What follows this beginning of a URL, whose scheme may be in any case.
 fn after<'a>(beginning: &str, text: &'a str) -> Option<&'a str> {
     let (scheme, rest) = text.split_at_checked(beginning.len())?;

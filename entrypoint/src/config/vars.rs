@@ -169,6 +169,11 @@ variables! {
         "Whether the survivors of a lost majority go on after the loss time-out, or wait for a person.");
     restore: RestoreMode = RESTORE var("ENTRYPOINT_RESTORE", Group::Usual, || RestoreMode::Auto,
         "Whether the newest backup is restored after a total loss, or a person is waited for.");
+    restore_password: Option<Secret> = RESTORE_PASSWORD Var { group: Group::Usual, ..key("ENTRYPOINT_RESTORE_PASSWORD",
+        "The backup password of another cluster, for `entrypoint restore --from`. This cluster's password and the default are tried too.") };
+    restore_password_file: Option<PathBuf> =
+        RESTORE_PASSWORD_FILE var("ENTRYPOINT_RESTORE_PASSWORD_FILE", Group::Usual, || None,
+        "A file that holds that password instead.");
     copies: Copies = COPIES settled("ENTRYPOINT_COPIES", Group::Usual, || Copies::DEFAULT,
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR, else 3",
         "Copies of every shard, at most one for each task. A collection with fewer is raised to it, unless this is off.");
