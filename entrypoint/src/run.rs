@@ -13,10 +13,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::api::control_port;
 use crate::api::metrics::{QdrantFigures, cloudwatch};
 use crate::api::overview::peers::{PeersFile, Ports};
-use crate::backup::BackupStore;
 use crate::backup::request::BackupRequests;
 use crate::backup::restore_request::Restoring;
 use crate::backup::serve_file::FileServer;
+use crate::backup::{BackupStore, RestoreSources};
 use crate::cli::{self, EX_UNAVAILABLE, Next};
 use crate::config::{Auto, Config, RepairMode};
 use crate::membership::wakefulness::Wakefulness;
@@ -180,7 +180,8 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let waiting_tasks = WaitingTasks::default();
     let file_server = FileServer::new(backup_store.clone());
     let asking = BackupRequests::new(&config, ours.client().clone());
-    let restoring = Restoring::new(&config, ours.client().clone(), backup_store.clone());
+    let sources = RestoreSources::new(&config, backup_store.clone());
+    let restoring = Restoring::new(&config, ours.client().clone(), sources.clone());
     let still = ours.suspension().clone();
     let wakefulness = Wakefulness::watch(long_sleep(&config), move || still.woken())
         .context("start the watch over this process")?;
@@ -198,6 +199,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         waiting_tasks: waiting_tasks.clone(),
         wakefulness,
         backup_store,
+        restore_sources: sources.clone(),
     });
     let keys = [&config.qdrant.api_key, &config.qdrant.alt_api_key];
     let keys = keys.into_iter().flatten().cloned().collect();
@@ -209,6 +211,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         file_server,
         asking,
         restoring,
+        sources,
         watching: control_port::Watching {
             read_only_key: config.qdrant.read_only_api_key.clone(),
             canary,

@@ -32,6 +32,8 @@ mod making;
 mod names;
 #[path = "backup/newer.rs"]
 mod newer;
+#[path = "backup/other_store.rs"]
+mod other_store;
 #[path = "backup/planning.rs"]
 mod planning;
 #[path = "backup/refusals.rs"]

@@ -25,6 +25,7 @@ use crate::api::grpc_health;
 use crate::backup::request::{self, BackupRequests, NotTaken};
 use crate::backup::restore_request::{self, Restoring};
 use crate::backup::serve_file::{self, FileServer};
+use crate::backup::{RestoreSources, serve_other_store};
 use crate::config::Secret;
 use crate::events;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
@@ -57,6 +58,8 @@ pub(crate) struct BackupHandles {
     pub asking: BackupRequests,
     /// Takes requests for restores.
     pub restoring: Restoring,
+    /// Opens another cluster's store for a restore.
+    pub sources: RestoreSources,
     /// What those who only look are given.
     pub watching: Watching,
 }
@@ -115,6 +118,7 @@ fn router(shared: Shared) -> Router {
             get(restores).post(ask_restore).delete(call_off_restore),
         )
         .route(serve_file::ROUTE, get(backup_file))
+        .route(serve_other_store::ROUTE, get(other_store_file))
         .layer(middleware::from_fn_with_state(shared.clone(), authorize));
     let shown = Router::new()
         .route("/metrics", get(overview_routes::metrics))
@@ -332,6 +336,7 @@ async fn ask_restore(
         restore_request::Here {
             store: status.store_id.clone(),
             oldest_qdrant: status.oldest_qdrant.clone(),
+            outdated_member: status.outdated_member.clone(),
         }
     };
     match shared.backups.restoring.take(ask, here).await {
@@ -371,6 +376,10 @@ fn no_restore(error: &restore_request::NotTaken) -> Response {
 /// The path as it came: what is encoded in it is not decoded, for no name of ours needs that.
 async fn backup_file(State(shared): State<Shared>, asked: Uri) -> Response {
     shared.backups.file_server.lend(asked.path()).await
+}
+
+async fn other_store_file(State(shared): State<Shared>, asked: Uri) -> Response {
+    serve_other_store::serve(&shared.backups.sources, &shared.qdrant, asked.path()).await
 }
 
 #[cfg(test)]

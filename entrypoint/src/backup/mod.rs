@@ -28,6 +28,8 @@
 //! | `increment` | what has changed of a shard becomes a full snapshot there |
 //! | `repository_snapshots` | one snapshot for each backup in it; the rest is pruned |
 //! | [`serve_file`] | a file of a backup for this task's own Qdrant, through the control port |
+//! | `other_store` | another cluster's store, opened read-only for a restore |
+//! | [`serve_other_store`] | files from that store for this task's Qdrant |
 //! | [`verify`] | verification: files are read again, and restored into a scratch Qdrant |
 //! | `sample_points` | some points of a shard, for the comparison with what is restored |
 //! | [`check_files`] | whether the files of a backup are what its manifest says |
@@ -49,6 +51,7 @@ pub mod restore_request;
 pub(crate) mod run;
 pub(crate) mod scheduler;
 pub(crate) mod serve_file;
+pub(crate) mod serve_other_store;
 pub(crate) mod store;
 pub(crate) mod verify;
 pub(crate) mod worker;
@@ -60,6 +63,7 @@ mod describe_collection;
 mod idle;
 mod increment;
 mod left_out;
+mod other_store;
 mod prune_repository;
 mod record_blobs;
 mod repository;
@@ -77,6 +81,7 @@ use planner::time::Utc;
 
 pub(crate) use self::error::{BackupStoreError, FileError};
 pub(crate) use self::file::FileReader;
+pub(crate) use self::other_store::RestoreSources;
 pub use self::repository::BackupRepository;
 pub(crate) use self::store::BackupStore;
 pub use ::repository::OPEN;

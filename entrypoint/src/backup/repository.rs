@@ -28,6 +28,8 @@ pub struct BackupRepository {
     store: Arc<dyn Store>,
     password: String,
     previous_password: Option<String>,
+    /// Tried in order when the other passwords are wrong. They never get a key file.
+    fallback_passwords: Vec<String>,
     /// The key file of `password` is known to exist.
     password_added: AtomicBool,
     open: Mutex<Option<Arc<Repository>>>,
@@ -43,6 +45,7 @@ impl BackupRepository {
             store,
             password: password.to_owned(),
             previous_password: None,
+            fallback_passwords: Vec::new(),
             password_added: AtomicBool::new(false),
             open: Mutex::default(),
             remembered: Mutex::default(),
@@ -58,6 +61,13 @@ impl BackupRepository {
         }
     }
 
+    pub(super) fn with_fallback_passwords(self, fallback_passwords: Vec<String>) -> Self {
+        Self {
+            fallback_passwords,
+            ..self
+        }
+    }
+
     /// The repository; it is made when there is none.
     pub(super) fn open(&self) -> Result<Arc<Repository>, StoreError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,10 +76,15 @@ impl BackupRepository {
         {
             return Ok(Arc::clone(there));
         }
-        let place = Arc::new(Place(Arc::clone(&self.store)));
+        let place = || Arc::new(Place(Arc::clone(&self.store)));
         let previous = self.previous_password.as_deref();
-        let opened =
-            Repository::open_with_previous(place, &self.password, previous).map_err(translated)?;
+        let mut opened = Repository::open_with_previous(place(), &self.password, previous);
+        for password in &self.fallback_passwords {
+            if matches!(opened, Err(Error::Password { .. })) {
+                opened = Repository::open(place(), password);
+            }
+        }
+        let opened = opened.map_err(translated)?;
         Ok(Arc::clone(open.insert(Arc::new(opened))))
     }
 

@@ -5,6 +5,7 @@
 //! compare-and-set: who asks reads its own record back, and is told when another one stands there.
 
 mod on_record;
+mod other_store;
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ pub use planner::backup::restore::request::RestoreRequest as Ask;
 use planner::backup::restore::request::{
     ExistingCollections, Refusal, job_collections, meant, named_backup, newest_backup, opens,
 };
-use planner::ids::{StoreId, Token};
+use planner::ids::{StoreId, TaskId, Token};
 use planner::names::CollectionName;
 use planner::observed::Observed;
 use planner::records::backup::BackupManifest;
@@ -31,9 +32,9 @@ use planner::time::Utc;
 use qdrant_api::Client;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::on_record::{accepted, reading, unfinished};
+pub(super) use self::on_record::{accepted, is_running, reading, unfinished};
 use super::catalog::BackupCatalog;
-use super::{BackupStore, now};
+use super::{BackupStore, RestoreSources, now};
 use crate::config::{Config, RepairMode};
 use crate::log::chain;
 use crate::qdrant::metadata::{self, MetadataError};
@@ -142,6 +143,8 @@ pub struct Here {
     pub store: Option<StoreId>,
     /// The oldest Qdrant among the members.
     pub oldest_qdrant: Observed<String>,
+    /// A member that cannot restore from another cluster's store.
+    pub outdated_member: Option<TaskId>,
 }
 
 /// Takes what people ask for, for the control port.
@@ -149,16 +152,18 @@ pub struct Here {
 pub struct Restoring {
     qdrant: Client,
     backup_store: BackupStore,
+    sources: RestoreSources,
     dry_run: bool,
     url_recovery: bool,
 }
 
 impl Restoring {
-    /// One that asks our own Qdrant, for backups in `backup_store`.
-    pub fn new(config: &Config, qdrant: Client, backup_store: BackupStore) -> Self {
+    /// One that asks our own Qdrant, for backups in `sources`.
+    pub fn new(config: &Config, qdrant: Client, sources: RestoreSources) -> Self {
         Self {
             qdrant,
-            backup_store,
+            backup_store: sources.own().clone(),
+            sources,
             dry_run: config.heal == RepairMode::DryRun,
             url_recovery: config.qdrant.url_recovery,
         }
@@ -200,13 +205,17 @@ impl Restoring {
             ));
         }
         let there = self.existing().await?;
-        let manifest = self.manifest(&ask, &here, &there).await?;
+        let (manifest, source) = match &ask.from {
+            Some(url) => self.manifest_in_other_store(url, &ask, &here).await?,
+            None => (self.manifest(&ask, &here, &there).await?, None),
+        };
         let job = RestoreJob {
             format: FORMAT,
             token: Token(uuid::Uuid::new_v4().simple().to_string()),
             by,
             at,
             backup: manifest.backup,
+            source,
             pieces: job_collections(&ask, &manifest, &there)?,
             tries: 0,
             state: RestoreJobState::Running,

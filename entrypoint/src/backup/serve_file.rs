@@ -30,7 +30,7 @@ use crate::log::chain;
 /// What the control port hands to [`FileServer::lend`]: everything below, so that whatever is no file's
 /// name is answered here.
 pub(crate) const ROUTE: &str = "/v1/sets/{*file}";
-const ROOT: &str = "/v1/";
+pub(super) const ROOT: &str = "/v1/";
 
 /// How long a file is waited for while as many as may be are being read. Qdrant waits for the
 /// beginning of an answer without bound, and does not ask again after a refusal: the shard's whole
@@ -63,7 +63,7 @@ pub(crate) fn path(
 }
 
 /// Which file this path names; `None` for all that is not exactly what [`path`] makes.
-fn named(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, PeerId)> {
+pub(super) fn named(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, PeerId)> {
     let below = text.strip_prefix(ROOT)?;
     let folder = [layout::SETS, "backups"]
         .iter()

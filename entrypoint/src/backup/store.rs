@@ -61,6 +61,7 @@ pub struct BackupStore {
     niceness: i32,
     /// Reads are done several at a time, and may overtake writes.
     unordered: bool,
+    served: Arc<AtomicU64>,
 }
 
 struct Shared {
@@ -71,7 +72,6 @@ struct Shared {
     store: Arc<dyn Store>,
     records: Pool,
     many_records: Pool,
-    served: AtomicU64,
     written: Pool,
     read: Pool,
     restic: Arc<BackupRepository>,
@@ -114,6 +114,18 @@ impl BackupStore {
         Self::with_repository(store, patience, restic)
     }
 
+    /// The backups in another cluster's `store`, which one of `passwords` or the default opens. Only the count of
+    /// served bytes is shared with `self`.
+    pub(super) fn of_other_cluster(&self, store: Arc<dyn Store>, passwords: &[Secret]) -> Self {
+        let passwords = passwords.iter().map(|it| it.expose().to_owned()).collect();
+        let restic = BackupRepository::new(Arc::clone(&store), ::repository::OPEN)
+            .with_fallback_passwords(passwords);
+        Self {
+            served: Arc::clone(&self.served),
+            ..Self::with_repository(store, self.shared.patience, restic)
+        }
+    }
+
     fn with_repository(
         store: Arc<dyn Store>,
         patience: Duration,
@@ -127,7 +139,6 @@ impl BackupStore {
             store,
             records: Pool::resident("backup-records"),
             many_records: Pool::new("backup-catalog", UNORDERED),
-            served: AtomicU64::new(0),
             written: Pool::new("backup-write", 1),
             read: Pool::new("backup-read", READ),
             snapshots: Pool::new("snapshots", 1),
@@ -138,6 +149,7 @@ impl BackupStore {
             shared: Arc::new(shared),
             niceness: priority::LATER,
             unordered: false,
+            served: Arc::default(),
         }
     }
 
@@ -496,13 +508,11 @@ impl BackupStore {
 
     /// The bytes that this task has served to a Qdrant that restores.
     pub(crate) fn served(&self) -> u64 {
-        self.shared.served.load(Ordering::Relaxed)
+        self.served.load(Ordering::Relaxed)
     }
 
     pub(super) fn count_served(&self, bytes: usize) {
-        self.shared
-            .served
-            .fetch_add(bytes as u64, Ordering::Relaxed);
+        self.served.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// What backups into the repository have cost on this task.

@@ -133,6 +133,9 @@ pub(crate) struct Restore {
     /// Which backup: its name, or `latest`, the newest that has what is wanted.
     #[arg(long, alias = "set", value_parser = backup_or_latest, default_value = "latest")]
     pub backup: BackupOrLatest,
+    /// Read the backup from another cluster's store: a directory that every task has mounted, or s3://bucket/prefix.
+    #[arg(long, value_name = "STORE", requires = "collection", conflicts_with_all = ["accept_loss", "call_off"])]
+    pub from: Option<String>,
     /// Only this collection.
     #[arg(long)]
     pub collection: Option<String>,

@@ -34,6 +34,7 @@ pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()
             BackupOrLatest::Named(backup) => Some(backup),
             BackupOrLatest::Latest => None,
         },
+        from: args.from,
         collection: args.collection.map(CollectionName),
         new_name: args.new_name.map(CollectionName),
         switch: args.switch,
@@ -100,7 +101,12 @@ fn decided(wish: &RestoreDecision) -> String {
 
 /// What a job comes to, a line for each collection.
 fn job_lines(job: &RestoreJob) -> Vec<String> {
-    let mut lines = vec![format!("from backup {}, by {}:", job.backup, job.by)];
+    let mut lines = vec![format!(
+        "from backup {}{}, by {}:",
+        job.backup,
+        job.in_store(),
+        job.by
+    )];
     for (name, piece) in &job.pieces {
         let (from, present) = (&piece.from, piece.subject());
         let then = match &piece.then {

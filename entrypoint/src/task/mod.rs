@@ -79,6 +79,8 @@ pub(crate) struct TaskParts {
     pub wakefulness: Wakefulness,
     /// The backups in the store.
     pub backup_store: BackupStore,
+    /// The stores that a restore can read.
+    pub restore_sources: crate::backup::RestoreSources,
 }
 
 enum Round {

@@ -97,6 +97,9 @@ impl Task {
         let hears = self.watch.hears();
         let troubles: Vec<_> = self.journal.store_troubles().collect();
         let oldest_qdrant = self.oldest_qdrant(seen, decision);
+        let outdated_member = node_reports(seen, &self.settings.service)
+            .find(|report| report.state == NodeState::Member && !report.details.other_stores)
+            .map(|report| report.task.clone());
         let health = NodeHealth {
             fault: self.health.fault().map(|fault| fault.to_string()),
             layout: self.qdrant.inspection().layout,
@@ -171,6 +174,7 @@ impl Task {
             status.details.served = Some(self.backup_store.served()).filter(|bytes| *bytes > 0);
             status.hears = hears;
             status.oldest_qdrant = oldest_qdrant;
+            status.outdated_member = outdated_member;
             let troubles = troubles.iter();
             let troubles = troubles.map(|text| Raised::new(AlarmName::StoreFails, text));
             status.raised.extend(troubles);

@@ -77,6 +77,7 @@ impl Task {
             waiting_tasks,
             wakefulness,
             backup_store,
+            restore_sources,
         } = parts;
         let settings = settings(&config, &identity);
         let status = Status {
@@ -87,6 +88,7 @@ impl Task {
                 created: identity.created,
                 size: Some(config.cluster_size),
                 repository: true,
+                other_stores: true,
                 mixes_tls: qdrant.mixes_tls(),
                 write_fence: qdrant.has_write_fence(),
                 ..NodeDetails::default()
@@ -140,7 +142,7 @@ impl Task {
         let (port, key) = (config.control_port, &config.qdrant.api_key);
         let restorer = leader::spawn(
             &leadership,
-            cloning!(client, backup_store, board, leadership, key => Restorer::new(client, backup_store, board, leadership, port, key, mode)),
+            cloning!(client, restore_sources, board, leadership, key => Restorer::new(client, restore_sources, board, leadership, port, key, mode)),
         );
         let (orders, ordered) = CurrentWork::new();
         let verifications = verify::start(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::Token;
+use crate::ids::{StoreId, Token};
 use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
@@ -34,6 +34,10 @@ pub struct RestoreJob {
     /// From which backup.
     #[serde(rename = "set")]
     pub backup: BackupId,
+    /// The store that holds the backup, if it is another cluster's. Earlier releases refuse a record with this
+    /// field, so they never restore their own backup of the same id. It is dropped when the job ends.
+    #[serde(rename = "from", default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<SourceStore>,
     /// What is made, by the name that it gets.
     pub pieces: BTreeMap<CollectionName, JobCollection>,
     /// How often bytes of the backup were read here and found to be wrong.
@@ -41,6 +45,16 @@ pub struct RestoreJob {
     pub tries: u32,
     /// How far it is.
     pub state: RestoreJobState,
+}
+
+/// Another cluster's store, from which a job restores.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SourceStore {
+    /// `file:///path` or `s3://bucket/prefix`.
+    pub url: String,
+    /// The store's identity when the restore was requested.
+    pub cluster: StoreId,
 }
 
 /// One collection that is made.
@@ -122,6 +136,12 @@ impl RestoreJob {
             self.state,
             RestoreJobState::Finished | RestoreJobState::Failed(_)
         )
+    }
+
+    /// Follows the backup's id in messages: ` in URL` for another cluster's store, otherwise nothing.
+    pub fn in_store(&self) -> String {
+        let source = self.source.as_ref();
+        source.map_or_else(String::new, |source| format!(" in {}", source.url))
     }
 
     /// The collections that are begun and not whole yet: no backup holds them.

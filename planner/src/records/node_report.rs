@@ -61,6 +61,9 @@ pub struct NodeDetails {
     /// It takes shards into the backup repository, and restores them from there. Tasks of earlier images do not.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub repository: bool,
+    /// It can restore from another cluster's store. Tasks of earlier images cannot.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub other_stores: bool,
     /// Its Qdrant can call peers with TLS and peers without.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub mixes_tls: bool,

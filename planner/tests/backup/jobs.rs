@@ -62,6 +62,7 @@ fn job() -> RestoreJob {
         by: "on call".to_owned(),
         at: at("2026-02-28T10:00:00Z"),
         backup: backup_id(SLOT),
+        source: None,
         pieces: BTreeMap::from([
             (name("articles-2"), piece("articles", replace())),
             (name("notes-2"), piece("notes", NameChange::Switch)),

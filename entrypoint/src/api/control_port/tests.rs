@@ -83,7 +83,8 @@ async fn serve_with(
     // Nobody asks for a file.
     let nothing = DirectoryStore::new("/nonexistent");
     let backup_store = BackupStore::new(Arc::new(nothing), patience, crate::backup::OPEN);
-    let restoring = Restoring::new(&config(env), qdrant.clone(), backup_store.clone());
+    let sources = RestoreSources::new(&config(env), backup_store.clone());
+    let restoring = Restoring::new(&config(env), qdrant.clone(), sources.clone());
     let file_server = FileServer::new(backup_store);
     let watching = watching(&qdrant);
     tokio::spawn(serve(
@@ -97,6 +98,7 @@ async fn serve_with(
             file_server,
             asking,
             restoring,
+            sources,
             watching,
         },
     ));
@@ -295,8 +297,12 @@ pub(crate) async fn qdrant() -> (Client, Keys) {
         result(json!(true))
     };
     let notes = move || async move { result(json!({"collections": [{"name": "notes"}]})) };
+    let telemetry = move || async move { result(json!({"collections": {"collections": []}})) };
+    let aliases = move || async move { result(json!({"aliases": []})) };
     let router = Router::new()
         .route("/collections", get_route(notes))
+        .route("/telemetry", get_route(telemetry))
+        .route("/aliases", get_route(aliases))
         .route("/cluster/metadata/keys/{key}", get_route(read).put(write))
         .with_state(keys.clone());
     let listener = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();

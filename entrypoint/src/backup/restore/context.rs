@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use planner::backup::restore::everything::Uuids;
-use planner::ids::{GenerationId, StoreId};
+use planner::ids::{GenerationId, StoreId, Token};
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry};
@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::sync::watch as channel;
 
 use super::super::check_files::check;
-use super::super::{BackupStore, cluster_view};
+use super::super::{BackupStore, RestoreSources, cluster_view};
 use super::outcome::{Done, Failed, wait};
 use crate::config::Secret;
 use crate::qdrant::metadata::MetadataKey;
@@ -30,10 +30,14 @@ use crate::runtime::status::Board;
 const TELEMETRY: Duration = Duration::from_secs(90);
 
 /// Where restores are done.
+#[derive(Clone)]
 pub(super) struct RestoreContext {
     /// Asks our own Qdrant.
     pub(super) client: Client,
     pub(super) backup_store: BackupStore,
+    pub(super) sources: RestoreSources,
+    /// The job for which `backup_store` is another cluster's.
+    pub(super) other_store_job: Option<Token>,
     pub(super) board: channel::Sender<Board>,
     pub(super) posts: Leadership,
     /// The port on which every task lends files.

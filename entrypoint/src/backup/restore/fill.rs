@@ -132,7 +132,7 @@ impl Making<'_> {
         let from = Recovery {
             location: format!(
                 "http://{at}{}",
-                serve_file::path(backup, index, file.shard, file.peer)
+                site.served_at(serve_file::path(backup, index, file.shard, file.peer))
             ),
             sha256: file.sha256.map(|hash| hash.to_string()),
             api_key: site.key.as_ref().map(|key| key.expose().to_owned()),

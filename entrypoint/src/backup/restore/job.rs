@@ -47,13 +47,13 @@ impl RestoreRecord for RestoreJob {
     }
 
     fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool) {
-        let after = job::failed(self, &format!("backup {backup}: {why}"));
+        let after = job::failed(self, &format!("backup {backup}{}: {why}", self.in_store()));
         let given_up = after.state != RestoreJobState::Running;
         (after, given_up)
     }
 
     fn explain(&self, why: String) -> String {
-        format!("{} by {}: {why}", self.backup, self.by)
+        format!("{}{} by {}: {why}", self.backup, self.in_store(), self.by)
     }
 }
 
@@ -82,7 +82,7 @@ impl Restore<'_, RestoreJob> {
             return Ok(());
         };
         let backup = self.record.backup;
-        let manifest = match self.site.counts(backup, &self.place.store).await? {
+        let manifest = match self.source_manifest().await? {
             Counts::Yes(manifest) => manifest,
             Counts::No(why) => return self.give_up(why).await,
         };
@@ -179,9 +179,10 @@ impl Restore<'_, RestoreJob> {
         tracing::warn!(
             event = events::RESTORE_DONE,
             by = self.record.by,
-            "{} collections of backup {} are restored",
+            "{} collections of backup {}{} are restored",
             self.record.pieces.len(),
-            self.record.backup
+            self.record.backup,
+            self.record.in_store()
         );
         Ok(())
     }
@@ -235,6 +236,8 @@ impl Restore<'_, RestoreJob> {
             NameChange::Nothing => return Ok(()),
             NameChange::Switch => return self.hand_over(piece.subject(), name).await,
             NameChange::Replace { .. } => vec![piece.subject().0.clone()],
+            // Another cluster's aliases are not restored, so its backup may be pruned by now.
+            NameChange::Name if self.record.source.is_some() => vec![piece.subject().0.clone()],
             NameChange::Name => {
                 // First, so that who looks for it by its name finds it without the store.
                 self.give(std::slice::from_ref(&piece.subject().0), name)

@@ -9,6 +9,7 @@
 //! | [`collection`], [`fill`] | one collection, from nothing to copies that are the same |
 //! | [`aliases_and_quotas`] | what comes back beside the collections |
 //! | [`missing_data`] | what is not in the store, and what could not be brought back |
+//! | [`other_store`] | a manual restore from another cluster's store |
 //! | [`context`] | the cluster, the backups, and the record that a step goes by |
 //! | [`progress`] | bytes, rate and time left |
 //! | [`lapse`] | how long a lead may be unseen before what is half made is given up |
@@ -23,6 +24,7 @@ mod fill;
 mod job;
 mod lapse;
 mod missing_data;
+mod other_store;
 mod outcome;
 mod progress;
 
@@ -36,7 +38,7 @@ use tokio::sync::watch as channel;
 use self::context::{Basis, RestoreContext};
 use self::driver::Restore;
 use self::lapse::LAPSE;
-use super::BackupStore;
+use super::RestoreSources;
 use super::announced_wait::AnnouncedWait;
 use super::idle::Idle;
 use crate::config::{RepairMode, Secret};
@@ -79,7 +81,7 @@ impl Restorer {
     /// who has `key`. With dry-run it only says that it waits.
     pub(crate) fn new(
         client: Client,
-        backup_store: BackupStore,
+        sources: RestoreSources,
         board: channel::Sender<Board>,
         posts: Leadership,
         port: u16,
@@ -89,7 +91,9 @@ impl Restorer {
         Self {
             site: RestoreContext {
                 client,
-                backup_store,
+                backup_store: sources.own().clone(),
+                sources,
+                other_store_job: None,
                 board,
                 posts,
                 port,
@@ -139,7 +143,7 @@ impl Restorer {
         match job {
             Some((basis, record)) => {
                 Restore {
-                    site,
+                    site: &site.for_job(&record)?,
                     place,
                     basis,
                     record,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use planner::backup::create::plan::CollectionDescriptions;
-use planner::backup::restore::deleted_collections;
+use planner::backup::restore::{deleted_collections, other_store};
 use planner::ids::GenerationId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
@@ -40,7 +40,13 @@ pub(in crate::backup) async fn unfinished(
 /// The backup that a restore by hand reads.
 pub(in crate::backup) async fn reading(client: &Client) -> Result<Option<BackupId>, MetadataError> {
     let job = metadata::RESTORE_JOB.read(client).await?;
-    Ok(job.filter(|job| !job.is_over()).map(|job| job.backup))
+    Ok(job.as_ref().and_then(other_store::own_backup_in_use))
+}
+
+/// Whether a manual restore is running, from any store.
+pub(in crate::backup) async fn is_running(client: &Client) -> Result<bool, MetadataError> {
+    let job = metadata::RESTORE_JOB.read(client).await?;
+    Ok(job.is_some_and(|job| !job.is_over()))
 }
 
 /// The collections that ended in this generation though no backup of it says so

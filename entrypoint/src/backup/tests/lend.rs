@@ -22,10 +22,10 @@ use super::sample::{self, PEER, SET, backup};
 use super::{Bench, LONG, SHORT, bench};
 use crate::api::control_port;
 use crate::api::control_port::tests::{board, config, watching};
-use crate::backup::BackupStore;
 use crate::backup::request::BackupRequests;
 use crate::backup::restore_request::Restoring;
 use crate::backup::serve_file::{self, FileServer};
+use crate::backup::{BackupStore, RestoreSources};
 use crate::config::Secret;
 use crate::platform::discovery::waiting_tasks::WaitingTasks;
 use crate::runtime::status::Board;
@@ -59,11 +59,13 @@ impl Port {
         // Nobody asks for a restore.
         let nothing = Arc::new(DirectoryStore::new("/nonexistent"));
         let backup_store = BackupStore::new(nothing, SHORT, crate::backup::OPEN);
-        let restoring = Restoring::new(&config(&[]), qdrant.clone(), backup_store);
+        let sources = RestoreSources::new(&config(&[]), backup_store);
+        let restoring = Restoring::new(&config(&[]), qdrant.clone(), sources.clone());
         let backups = control_port::BackupHandles {
             file_server,
             asking,
             restoring,
+            sources,
             watching: watching(&qdrant),
         };
         tokio::spawn(control_port::serve(

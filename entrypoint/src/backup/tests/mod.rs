@@ -10,6 +10,7 @@ mod files;
 mod increments;
 mod lend;
 mod looking;
+mod other_store;
 mod pinning;
 mod pruning;
 mod records;

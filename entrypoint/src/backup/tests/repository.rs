@@ -23,7 +23,7 @@ use crate::store::{DirectoryStore, Op};
 
 const INDEX: CollectionIndex = CollectionIndex(0);
 
-async fn take(backup_store: &BackupStore, bytes: &[u8]) -> Result<Kept, FileError> {
+pub(super) async fn take(backup_store: &BackupStore, bytes: &[u8]) -> Result<Kept, FileError> {
     let file = backup_store.file(backup(SET), INDEX, ShardId(0), PEER, Some("nowhere".into()));
     let mut file = file.await?;
     file.push(Bytes::copy_from_slice(bytes)).await?;

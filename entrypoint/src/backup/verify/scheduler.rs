@@ -148,7 +148,7 @@ impl VerificationScheduler {
         if self.board.borrow().status.backups.running.is_some() {
             bail!("a backup is being made");
         }
-        if restore_request::reading(&self.client).await?.is_some() {
+        if restore_request::is_running(&self.client).await? {
             // It needs the room, and the disk.
             bail!("a restore by hand is under way: nothing is verified");
         }

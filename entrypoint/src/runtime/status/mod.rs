@@ -96,6 +96,9 @@ pub struct Status {
     /// The oldest Qdrant among the members, which files of a backup have to suit.
     #[serde(skip, default = "unseen")]
     pub oldest_qdrant: Observed<String>,
+    /// A member that cannot restore from another cluster's store.
+    #[serde(skip)]
+    pub outdated_member: Option<TaskId>,
     /// The peers that answered this task in its last look.
     #[serde(default)]
     pub hears: BTreeSet<PeerId>,
@@ -156,6 +159,7 @@ impl Status {
             lost_log_lines: 0,
             hears: Default::default(),
             oldest_qdrant: Observed::Unknown("the first round has not ended".to_owned()),
+            outdated_member: None,
             shut: None,
             child: serde_json::Value::Null,
             decision: serde_json::Value::Null,

@@ -81,6 +81,7 @@ pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
         ..job.clone()
     };
     if job.is_over() {
+        job.source = None;
         job.pieces
             .values_mut()
             .for_each(|piece| piece.present = None);

@@ -6,5 +6,6 @@ pub mod deleted_collections;
 pub mod everything;
 pub mod fallback;
 pub mod job;
+pub mod other_store;
 pub mod request;
 pub mod shard_keys;

@@ -21,6 +21,10 @@ pub struct RestoreRequest {
     /// The backup; otherwise the newest that has what is wanted.
     #[serde(rename = "set", default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupId>,
+    /// Another cluster's store to restore from: a directory, or `s3://bucket/prefix`. Earlier releases refuse a
+    /// request with this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
     /// The one collection that is wanted; otherwise all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collection: Option<CollectionName>,
@@ -58,6 +62,14 @@ pub enum Refusal {
     Unread(String),
 }
 
+impl Refusal {
+    /// The reason.
+    pub fn why(&self) -> &str {
+        let (Self::Bad(why) | Self::NotFound(why) | Self::InTheWay(why) | Self::Unread(why)) = self;
+        why
+    }
+}
+
 fn in_the_way<T>(why: String) -> Result<T, Refusal> {
     Err(Refusal::InTheWay(why))
 }
@@ -71,6 +83,9 @@ impl RestoreRequest {
         let bad = |why: &str| Err(Refusal::Bad(why.to_owned()));
         if self.new_name.is_some() && self.collection.is_none() {
             return bad("--as needs --collection: one name cannot be given to all");
+        }
+        if self.from.is_some() && self.collection.is_none() {
+            return bad("--from needs --collection: one collection is restored at a time");
         }
         if self.switch && self.new_name.is_none() {
             return bad("--switch needs --as: aliases are led to a collection of another name");
@@ -238,6 +253,8 @@ pub fn job_collections(
 ) -> Result<BTreeMap<CollectionName, JobCollection>, Refusal> {
     let backup = manifest.backup;
     let wanted: Vec<_> = match &ask.collection {
+        // This cluster's aliases say nothing about the collections of another cluster.
+        Some(name) if ask.from.is_some() => manifest.named(&name.0).into_iter().collect(),
         Some(name) => meant(name, manifest, there).into_iter().collect(),
         None => manifest.collections.iter().collect(),
     };

@@ -1,0 +1,151 @@
+//! Opens another cluster's store for a restore, read-only.
+//!
+//! Only its identity and its backups are read: never its members or generations, so no address in it is contacted.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use planner::backup::restore::other_store;
+use planner::backup::restore::request::Refusal;
+use planner::records::SourceStore;
+use planner::records::backup::ids::BackupId;
+use planner::records::backup::{BackupManifest, REPOSITORY_FORMAT};
+use tokio::time::Instant;
+
+use super::BackupStore;
+use crate::config::{Aws, Config, Secret, StoreUrl};
+use crate::log::chain;
+use crate::store::records::{StoreRecordError, StoreRecords};
+use crate::store::{self, Op, StoreError, StoreHandle};
+
+/// An unused store is closed after this long, because the index of its repository can be large.
+const IDLE: Duration = Duration::from_secs(300);
+
+type Cache = Mutex<Option<(OtherStore, Instant)>>;
+
+/// The stores that a restore can read: this cluster's, and one other at a time.
+#[derive(Clone)]
+pub struct RestoreSources {
+    own: BackupStore,
+    aws: Arc<Aws>,
+    timeout: Duration,
+    passwords: Arc<[Secret]>,
+    /// The other store, and when it was last used.
+    cache: Arc<Cache>,
+}
+
+/// Another cluster's store. It refuses every write.
+#[derive(Clone)]
+pub(super) struct OtherStore {
+    url: StoreUrl,
+    /// This cluster's store.
+    own_url: String,
+    records: StoreHandle,
+    pub(super) backups: BackupStore,
+}
+
+impl RestoreSources {
+    /// `own` is this cluster's store. No other is opened yet.
+    pub fn new(config: &Config, own: BackupStore) -> Self {
+        let passwords = [&config.restore_password, &config.backup_password];
+        Self {
+            own,
+            aws: Arc::new(config.aws.clone()),
+            timeout: config.store_timeout,
+            passwords: passwords.into_iter().flatten().cloned().collect(),
+            cache: Arc::default(),
+        }
+    }
+
+    pub(super) fn own(&self) -> &BackupStore {
+        &self.own
+    }
+
+    /// Does no I/O. An invalid `url` is not repeated in the error, because it may hold credentials.
+    pub(super) fn open(&self, url: &str) -> Result<OtherStore, Refusal> {
+        let url: StoreUrl = url.parse().map_err(|why| {
+            Refusal::Bad(format!(
+                "--from is invalid: {why}; give an absolute path or s3://bucket/prefix"
+            ))
+        })?;
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let other = match cache.as_ref() {
+            Some((cached, _)) if cached.url == url => cached.clone(),
+            _ => {
+                let store = store::open_read_only(&url, &self.aws)
+                    .map_err(|error| Refusal::InTheWay(chain(&error)))?;
+                OtherStore {
+                    url,
+                    own_url: self.own.describe().to_owned(),
+                    records: StoreHandle::new(Arc::clone(&store), self.timeout),
+                    backups: self.own.of_other_cluster(store, &self.passwords),
+                }
+            }
+        };
+        if cache.replace((other.clone(), Instant::now())).is_none() {
+            tokio::spawn(close_when_idle(Arc::downgrade(&self.cache)));
+        }
+        Ok(other)
+    }
+}
+
+async fn close_when_idle(cache: Weak<Cache>) {
+    loop {
+        tokio::time::sleep(IDLE).await;
+        let Some(cache) = cache.upgrade() else { return };
+        let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.take_if(|(_, used)| used.elapsed() >= IDLE).is_some() {
+            return;
+        }
+    }
+}
+
+impl OtherStore {
+    /// Reads whose store this is.
+    pub(super) async fn identify(&self) -> Result<SourceStore, Refusal> {
+        let mut records = StoreRecords::new(self.records.clone(), "restore".into());
+        let cluster = match records.store_id().await {
+            Ok(cluster) => cluster,
+            Err(StoreRecordError::Store(
+                StoreError::NotADirectory { .. } | StoreError::NoBucket { .. },
+            )) => None,
+            Err(error) => return Err(Refusal::Unread(chain(&error))),
+        };
+        other_store::source_store(self.backups.describe(), cluster, &self.own_url)
+    }
+
+    /// The manifest of `backup`, if this task can restore it now. Only [`Refusal::Unread`] is worth a retry.
+    pub(super) async fn manifest(
+        &self,
+        source: &SourceStore,
+        backup: BackupId,
+    ) -> Result<BackupManifest, Refusal> {
+        // Without this, a missing mount would be reported as a deleted backup.
+        self.identify().await?;
+        let manifest = self.backups.manifest(backup).await;
+        let tombstone = self.backups.tombstone(backup).await;
+        let manifest = other_store::restorable_manifest(source, backup, manifest, tombstone)?;
+        if manifest.format == REPOSITORY_FORMAT {
+            self.unlock().await?;
+        }
+        Ok(manifest)
+    }
+
+    async fn unlock(&self) -> Result<(), Refusal> {
+        let exists = self
+            .backups
+            .repository(Op::Read, |restic| Ok(restic.existing()?.is_some()));
+        let why = match exists.await {
+            Ok(true) => return Ok(()),
+            Ok(false) => {
+                "its backup repository restic/ is missing; use a complete copy of the store"
+            }
+            Err(error) if error.is_wrong_password() => {
+                "no configured password opens its backup repository; set ENTRYPOINT_RESTORE_PASSWORD on every \
+                 task to that cluster's ENTRYPOINT_BACKUP_PASSWORD"
+            }
+            Err(error) => return Err(Refusal::Unread(chain(&error))),
+        };
+        Err(Refusal::InTheWay(why.to_owned()))
+    }
+}

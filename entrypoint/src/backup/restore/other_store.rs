@@ -1,0 +1,54 @@
+//! Hands the driver another cluster's store.
+
+use anyhow::{Result, anyhow};
+use planner::backup::restore::other_store::{located, store_to_read};
+use planner::backup::restore::request::Refusal;
+use planner::records::RestoreJob;
+
+use super::context::{Counts, RestoreContext};
+use super::driver::Restore;
+use super::outcome::{Done, Failed};
+use crate::backup::serve_other_store;
+
+impl RestoreContext {
+    /// The context for one step of `job`: its `backup_store` is the store that the job reads.
+    pub(super) fn for_job(&self, job: &RestoreJob) -> Result<Self> {
+        let Some(source) = store_to_read(job) else {
+            return Ok(self.clone());
+        };
+        let store = self.sources.open(&source.url);
+        let store = store.map_err(|refusal| anyhow!(located(&source.url, refusal.why())))?;
+        Ok(Self {
+            backup_store: store.backups,
+            other_store_job: Some(job.token.clone()),
+            ..self.clone()
+        })
+    }
+
+    /// The path at which tasks serve a file of `backup_store`. `file` is its [`crate::backup::serve_file::path`].
+    pub(super) fn served_at(&self, file: String) -> String {
+        match &self.other_store_job {
+            Some(job) => serve_other_store::path(job, &file),
+            None => file,
+        }
+    }
+}
+
+impl Restore<'_, RestoreJob> {
+    /// The manifest of the job's backup, in whichever store it is.
+    pub(super) async fn source_manifest(&self) -> Done<Counts> {
+        let backup = self.record.backup;
+        let Some(source) = &self.record.source else {
+            return self.site.counts(backup, &self.place.store).await;
+        };
+        let manifest = match self.site.sources.open(&source.url) {
+            Ok(store) => store.manifest(source, backup).await,
+            Err(refusal) => Err(refusal),
+        };
+        match manifest {
+            Ok(manifest) => Ok(Counts::Yes(Box::new(manifest))),
+            Err(Refusal::Unread(why)) => Err(Failed::Wait(why)),
+            Err(refusal) => Ok(Counts::No(located(&source.url, refusal.why()))),
+        }
+    }
+}

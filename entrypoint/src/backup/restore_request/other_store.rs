@@ -1,0 +1,66 @@
+//! Chooses the backup for a request with `from`. The catalog of the other store lives only for this request.
+
+use planner::backup::restore::other_store::{ensure_supported, located};
+use planner::backup::restore::request::ExistingCollections;
+use planner::records::SourceStore;
+use planner::records::backup::BackupManifest;
+
+use super::{Ask, Here, NotTaken, Restoring};
+use crate::backup::other_store::OtherStore;
+
+const CHECK_NAMES: &str = "check --collection and --backup against the other cluster";
+
+impl Restoring {
+    /// The backup to restore from the store at `url`, and the job's `source`.
+    pub(super) async fn manifest_in_other_store(
+        &self,
+        url: &str,
+        ask: &Ask,
+        here: &Here,
+    ) -> Result<(BackupManifest, Option<SourceStore>), NotTaken> {
+        let store = self.sources.open(url)?;
+        let at = |why: String| located(store.backups.describe(), &why);
+        match self.choose(&store, ask, here).await {
+            Ok((manifest, source)) => Ok((manifest, Some(source))),
+            Err(NotTaken::Bad(why)) => Err(NotTaken::Bad(at(why))),
+            Err(NotTaken::NotFound(why)) => Err(NotTaken::NotFound(at(why))),
+            Err(NotTaken::InTheWay(why)) => Err(NotTaken::InTheWay(at(why))),
+            Err(NotTaken::Unread(why)) => Err(NotTaken::Unread(at(why))),
+            Err(other) => Err(other),
+        }
+    }
+
+    async fn choose(
+        &self,
+        store: &OtherStore,
+        ask: &Ask,
+        here: &Here,
+    ) -> Result<(BackupManifest, SourceStore), NotTaken> {
+        ensure_supported(here.outdated_member.as_ref())?;
+        let source = store.identify().await?;
+        let reader = Self {
+            backup_store: store.backups.clone(),
+            ..self.clone()
+        };
+        let there = Here {
+            store: Some(source.cluster.clone()),
+            ..here.clone()
+        };
+        // This cluster's aliases say nothing about the collections of another cluster.
+        let no_aliases = ExistingCollections::default();
+        let not_found = |why| NotTaken::NotFound(format!("{why}; {CHECK_NAMES}"));
+        let chosen = match reader.manifest(ask, &there, &no_aliases).await {
+            Err(NotTaken::NotFound(why)) => return Err(not_found(why)),
+            other => other?,
+        };
+        let backup = chosen.backup;
+        if let Some(name) = &ask.collection
+            && chosen.named(&name.0).is_none()
+        {
+            return Err(not_found(format!(
+                "backup {backup} has no collection {name}"
+            )));
+        }
+        Ok((store.manifest(&source, backup).await?, source))
+    }
+}

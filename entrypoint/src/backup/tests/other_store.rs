@@ -1,0 +1,232 @@
+//! A restore from another cluster's store, from the request to the bytes that Qdrant fetches.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use planner::names::ShardId;
+use planner::observed::Observed;
+use planner::records::backup::ids::CollectionIndex;
+use planner::records::{JOB_KEY, RestoreJob};
+use qdrant_api::Client;
+use serde_json::json;
+
+use super::repository::{manifest, take};
+use super::sample::{self, PEER, SET, backup};
+use super::{Bench, LONG, bench};
+use crate::api::control_port::tests::{Keys, config, qdrant};
+use crate::backup::archive::tests::small;
+use crate::backup::restore_request::{Ask, Here, NotTaken, Restoring, Taken, is_running, reading};
+use crate::backup::{BackupStore, OPEN, RestoreSources, serve_file, serve_other_store};
+use crate::store::DirectoryStore;
+
+const COLLECTION: &str = "collection-0000";
+
+/// A store with one complete backup, whose only shard is `shard`.
+async fn store_with(shard: &[u8], password: &str) -> Bench {
+    let bench = bench(LONG);
+    let store = Arc::new(DirectoryStore::new(bench.dir.path()));
+    let kept = take(&BackupStore::new(store, LONG, password), shard).await;
+    let mut manifest = manifest(&kept.unwrap());
+    let entry = &mut manifest.collections[0];
+    (entry.complete, entry.missing) = (true, Vec::new());
+    entry.description.as_mut().unwrap().shards = 1;
+    bench.lay("manifest.json", &serde_json::to_vec(&manifest).unwrap());
+    let identity = json!({"format": 1, "store_id": "store", "service": "production"});
+    fs::write(bench.dir.path().join("identity.json"), identity.to_string()).unwrap();
+    bench
+}
+
+/// Every file and directory, with its modification time and content.
+fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
+    let (mut found, mut content) = (BTreeMap::new(), Vec::new());
+    match path.is_dir() {
+        true => fs::read_dir(path)
+            .unwrap()
+            .for_each(|entry| found.extend(tree(&entry.unwrap().path()))),
+        false => content = fs::read(path).unwrap(),
+    }
+    let modified = path.metadata().unwrap().modified().unwrap();
+    found.insert(path.to_owned(), (modified, content));
+    found
+}
+
+/// The cluster that restores. Its own store has the same identity and backup id, and other bytes.
+struct Staging {
+    own: Bench,
+    qdrant: Client,
+    keys: Keys,
+    sources: RestoreSources,
+    restoring: Restoring,
+}
+
+impl Staging {
+    async fn new(env: &[(&str, &str)]) -> Self {
+        let own = store_with(&small(10), OPEN).await;
+        let (config, (qdrant, keys)) = (config(env), qdrant().await);
+        let sources = RestoreSources::new(&config, own.backup_store.clone());
+        let restoring = Restoring::new(&config, qdrant.clone(), sources.clone());
+        Self {
+            own,
+            qdrant,
+            keys,
+            sources,
+            restoring,
+        }
+    }
+
+    async fn dry_run(&self, ask: Ask) -> Result<RestoreJob, NotTaken> {
+        let here = Here {
+            store: Some("store".into()),
+            oldest_qdrant: Observed::Known("1.19.0".to_owned()),
+            outdated_member: None,
+        };
+        let taken = self.restoring.take(ask, here).await;
+        taken.map(|taken| match taken {
+            Taken::Job(job) => job,
+            Taken::Wish(wish) => panic!("{wish:?}"),
+        })
+    }
+
+    /// Puts a job on record that restores from `store`.
+    async fn start(&self, store: &Bench) -> RestoreJob {
+        let job = self.dry_run(request(store.dir.path())).await.unwrap();
+        let record = serde_json::to_value(&job).unwrap();
+        self.keys.lock().unwrap().insert(JOB_KEY.to_owned(), record);
+        job
+    }
+
+    /// The body is `None` if it breaks off.
+    async fn get(&self, path: &str) -> (u16, Option<Vec<u8>>) {
+        let response = serve_other_store::serve(&self.sources, &self.qdrant, path).await;
+        let code = response.status().as_u16();
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+        (code, body.ok().map(|bytes| bytes.to_vec()))
+    }
+}
+
+fn request(from: &Path) -> Ask {
+    Ask {
+        owner: "operator".to_owned(),
+        from: Some(from.display().to_string()),
+        collection: Some(COLLECTION.into()),
+        dry_run: true,
+        ..Ask::default()
+    }
+}
+
+fn shard_path(job: &RestoreJob) -> String {
+    let file = serve_file::path(backup(SET), CollectionIndex(0), ShardId(0), PEER);
+    serve_other_store::path(&job.token, &file)
+}
+
+#[tokio::test]
+async fn the_other_store_is_served_for_its_job_and_neither_store_changes() {
+    let shard = small(100_000);
+    let production = store_with(&shard, OPEN).await;
+    // The default password is tried although this cluster has another one.
+    let staging = Staging::new(&[("ENTRYPOINT_BACKUP_PASSWORD", "staging")]).await;
+    let trees = || [&production, &staging.own].map(|store| tree(store.dir.path()));
+    let before = trees();
+    let job = staging.start(&production).await;
+    let path = shard_path(&job);
+    assert!(staging.get(&path).await == (200, Some(shard.clone())));
+    assert_eq!(staging.own.backup_store.served(), shard.len() as u64);
+    assert_eq!(reading(&staging.qdrant).await.unwrap(), None);
+    assert!(is_running(&staging.qdrant).await.unwrap());
+    for other in [
+        path.replace(&job.token.0, "another-job"),
+        path.replace(SET, "20260228T093000Z"),
+        path.replace("c000/s0-1.shard", "manifest.json"),
+        path.replace("/sets/", "/../sets/"),
+    ] {
+        assert_eq!(staging.get(&other).await.0, 404, "{other}");
+    }
+    staging.keys.lock().unwrap().remove(JOB_KEY);
+    assert_eq!(staging.get(&path).await.0, 404);
+    assert!(trees() == before, "a store has changed");
+}
+
+/// In this cluster's own store, the same read would record the pack in `restic/doubted/`.
+#[tokio::test]
+async fn a_corrupt_pack_is_not_recorded_in_either_store() {
+    let production = store_with(&small(100_000), OPEN).await;
+    let staging = Staging::new(&[]).await;
+    let job = staging.start(&production).await;
+    for file in production.files() {
+        if file.starts_with("restic/data/") {
+            let path = production.dir.path().join(file);
+            let zeros = vec![0; fs::read(&path).unwrap().len()];
+            fs::write(path, zeros).unwrap();
+        }
+    }
+    let trees = || [&production, &staging.own].map(|store| tree(store.dir.path()));
+    let before = trees();
+    let (code, body) = staging.get(&shard_path(&job)).await;
+    assert!(code != 200 || body.is_none(), "corrupt data was served");
+    assert!(trees() == before, "a store has changed");
+}
+
+#[tokio::test]
+async fn a_backup_that_is_pruned_meanwhile_is_reported() {
+    let production = store_with(&small(20), OPEN).await;
+    let staging = Staging::new(&[]).await;
+    let job = staging.start(&production).await;
+    let tombstone = serde_json::to_vec(&sample::tombstone()).unwrap();
+    production.lay("tombstone.json", &tombstone);
+    let (code, body) = staging.get(&shard_path(&job)).await;
+    let line = String::from_utf8(body.unwrap()).unwrap();
+    assert_eq!(code, 404);
+    assert!(line.contains(&format!("{SET} was deleted there")), "{line}");
+}
+
+#[tokio::test]
+async fn each_refusal_is_one_line_with_the_store_and_a_remedy() {
+    let production = store_with(&small(20), OPEN).await;
+    let staging = Staging::new(&[]).await;
+    let root = production.dir.path();
+    let before = tree(root);
+    let missing = |backup| Ask {
+        collection: Some("missing".into()),
+        backup,
+        ..request(root)
+    };
+    for (ask, remedy) in [
+        (request(&root.join("absent")), "ENTRYPOINT_STORE"),
+        (request(&root.join("sets")), "ENTRYPOINT_STORE"),
+        (request(&root.join("identity.json")), "ENTRYPOINT_STORE"),
+        (request(staging.own.dir.path()), "omit --from"),
+        (missing(None), "check --collection"),
+        (missing(Some(backup(SET))), "check --collection"),
+    ] {
+        let store = ask.from.clone().unwrap();
+        let line = staging.dry_run(ask).await.unwrap_err().to_string();
+        assert!(line.contains(&store) && line.contains(remedy), "{line}");
+        assert!(!line.contains('\n'), "{line}");
+    }
+    let invalid = staging.dry_run(request(Path::new("s3://id:secret@bucket")));
+    let line = invalid.await.unwrap_err().to_string();
+    assert!(
+        line.contains("--from") && !line.contains("secret"),
+        "{line}"
+    );
+    assert!(tree(root) == before, "the store has changed");
+}
+
+#[tokio::test]
+async fn either_variable_may_hold_the_password_and_no_key_file_is_added() {
+    let production = store_with(&small(20), "hunter2").await;
+    let root = production.dir.path();
+    let before = tree(root);
+    let wrong = Staging::new(&[]).await.dry_run(request(root)).await;
+    let line = wrong.unwrap_err().to_string();
+    assert!(line.contains("set ENTRYPOINT_RESTORE_PASSWORD"), "{line}");
+    for variable in ["ENTRYPOINT_RESTORE_PASSWORD", "ENTRYPOINT_BACKUP_PASSWORD"] {
+        let staging = Staging::new(&[(variable, "hunter2")]).await;
+        let job = staging.start(&production).await;
+        assert!(!format!("{job:?}").contains("hunter2"));
+    }
+    assert!(tree(root) == before, "the store has changed");
+}

@@ -1,0 +1,177 @@
+//! A restore from another cluster's store: what is refused, and what never touches this cluster's backups.
+
+use std::collections::BTreeMap;
+
+use planner::backup::folder::RecordRead;
+use planner::backup::restore::job::{called_off, in_state};
+use planner::backup::restore::other_store::{
+    ensure_supported, own_backup_in_use, restorable_manifest, source_store, store_to_read,
+    store_to_serve,
+};
+use planner::backup::restore::request::{
+    ExistingCollections, Refusal, RestoreRequest, job_collections,
+};
+use planner::ids::Token;
+use planner::records::backup::{CollectionEntry, Tombstone};
+use planner::records::{FORMAT, NameChange, RestoreJob, RestoreJobState, SourceStore};
+use serde_json::json;
+
+use crate::sample::{self, SLOT, at, backup_id, name};
+
+const URL: &str = "s3://production/qdrant";
+
+fn source() -> SourceStore {
+    SourceStore {
+        url: URL.to_owned(),
+        cluster: sample::manifest().source.cluster,
+    }
+}
+
+fn job() -> RestoreJob {
+    RestoreJob {
+        format: FORMAT,
+        token: Token("ours".to_owned()),
+        by: "on call".to_owned(),
+        at: at("2026-02-28T10:00:00Z"),
+        backup: backup_id(SLOT),
+        source: Some(source()),
+        pieces: BTreeMap::new(),
+        tries: 0,
+        state: RestoreJobState::Running,
+    }
+}
+
+fn own_job() -> RestoreJob {
+    RestoreJob {
+        source: None,
+        ..job()
+    }
+}
+
+fn request(collection: Option<&str>) -> RestoreRequest {
+    RestoreRequest {
+        from: Some(URL.to_owned()),
+        collection: collection.map(name),
+        ..RestoreRequest::default()
+    }
+}
+
+/// Released versions refuse unknown fields: that stops them while the job runs, and must not afterwards.
+#[test]
+fn the_record_names_the_store_exactly_until_the_job_ends() {
+    let from = |job: &RestoreJob| serde_json::to_value(job).unwrap().get("from").cloned();
+    let named = Some(json!({"url": URL, "cluster": source().cluster}));
+    let naming = in_state(&job(), RestoreJobState::Naming);
+    let undoing = called_off(&job(), "operator").unwrap();
+    for unfinished in [&job(), &naming, &undoing] {
+        assert_eq!(from(unfinished), named);
+    }
+    for readable in [
+        own_job(),
+        in_state(&naming, RestoreJobState::Finished),
+        in_state(&undoing, RestoreJobState::Failed("why".to_owned())),
+        called_off(&naming, "operator").unwrap(),
+    ] {
+        assert_eq!(from(&readable), None);
+    }
+    let plain = serde_json::to_value(RestoreRequest::default()).unwrap();
+    assert_eq!(plain.get("from"), None);
+}
+
+#[test]
+fn a_request_needs_a_collection_current_tasks_and_a_store_that_is_not_ours() {
+    assert_eq!(request(Some("books")).makes_sense(), Ok(()));
+    assert!(matches!(request(None).makes_sense(), Err(Refusal::Bad(_))));
+    assert_eq!(ensure_supported(None), Ok(()));
+    let outdated = ensure_supported(Some(&"7977f9".into())).unwrap_err();
+    assert!(outdated.why().contains("task 7977f9"), "{outdated:?}");
+    let cluster = || Some(source().cluster);
+    assert_eq!(source_store(URL, cluster(), "file:///efs"), Ok(source()));
+    let own = source_store(URL, cluster(), URL);
+    assert!(matches!(own, Err(Refusal::Bad(_))));
+    let none = source_store(URL, None, "file:///efs");
+    assert!(matches!(none, Err(Refusal::NotFound(_))));
+}
+
+#[test]
+fn a_deleted_or_foreign_backup_ends_the_job_and_a_read_error_does_not() {
+    use RecordRead::{Absent, Good, Unread};
+    let (manifest, backup) = (sample::manifest(), backup_id(SLOT));
+    let good = || Good(manifest.clone());
+    let decide = |manifest, tombstone| restorable_manifest(&source(), backup, manifest, tombstone);
+    let tombstone = Good(Tombstone {
+        format: FORMAT,
+        backup,
+        cluster: source().cluster,
+        at: job().at,
+        task: sample::task(1),
+        why: "expired".to_owned(),
+    });
+    assert_eq!(decide(good(), Absent), Ok(manifest.clone()));
+    for deleted in [decide(Absent, Absent), decide(good(), tombstone)] {
+        assert!(matches!(deleted, Err(Refusal::NotFound(_))), "{deleted:?}");
+    }
+    let timeout = || "timeout".to_owned();
+    for unread in [
+        decide(Unread(timeout()), Absent),
+        decide(good(), Unread(timeout())),
+    ] {
+        assert_eq!(unread, Err(Refusal::Unread(timeout())));
+    }
+    let mut foreign = manifest.clone();
+    foreign.source.cluster = "a third cluster".into();
+    let foreign = decide(Good(foreign), Absent);
+    assert!(matches!(foreign, Err(Refusal::InTheWay(_))), "{foreign:?}");
+}
+
+#[test]
+fn files_are_served_only_for_the_running_job_and_its_backup() {
+    let (job, backup) = (job(), backup_id(SLOT));
+    let token = &job.token;
+    assert_eq!(store_to_serve(&job, token, backup), Some(&source()));
+    assert_eq!(store_to_serve(&job, &"another".into(), backup), None);
+    let other_backup = backup_id("20200101T000000Z");
+    assert_eq!(store_to_serve(&job, token, other_backup), None);
+    for not_reading in [
+        own_job(),
+        in_state(&job, RestoreJobState::Naming),
+        called_off(&job, "operator").unwrap(),
+        in_state(&job, RestoreJobState::Finished),
+    ] {
+        assert_eq!(store_to_read(&not_reading), None);
+        assert_eq!(store_to_serve(&not_reading, token, backup), None);
+    }
+}
+
+#[test]
+fn retention_does_not_keep_our_backup_of_the_same_id() {
+    assert_eq!(own_backup_in_use(&job()), None);
+    assert_eq!(own_backup_in_use(&own_job()), Some(backup_id(SLOT)));
+    let finished = in_state(&job(), RestoreJobState::Finished);
+    assert_eq!(own_backup_in_use(&finished), None);
+}
+
+#[test]
+fn a_local_alias_selects_what_is_replaced_but_not_what_is_restored() {
+    let mut manifest = sample::manifest();
+    let entry = manifest.collections.pop().unwrap();
+    let named = |text, aliases: &[&str]| CollectionEntry {
+        name: name(text),
+        complete: true,
+        description: Some(sample::description(1, aliases)),
+        ..entry.clone()
+    };
+    manifest.collections = vec![named("v1", &[]), named("v2", &["live"])];
+    let existing = ExistingCollections {
+        uuids: [(name("v1"), Some("uuid".to_owned()))].into(),
+        aliases: [(name("live"), name("v1"))].into(),
+    };
+    let replace = RestoreRequest {
+        replace: true,
+        ..request(Some("live"))
+    };
+    let pieces = job_collections(&replace, &manifest, &existing).unwrap();
+    let piece = pieces.values().next().unwrap();
+    assert_eq!((&piece.from, piece.subject()), (&name("v2"), &name("v1")));
+    assert!(matches!(piece.then, NameChange::Replace { .. }));
+}
