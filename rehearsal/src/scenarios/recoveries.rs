@@ -1,5 +1,7 @@
 //! Proves that backups stay small and restores finish where a copy of the store, a long life or a name makes it hard.
 
+mod other_store;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,6 +15,7 @@ use planner::records::backup::{BackupOrigin, layout};
 use planner::time::Utc;
 use serde_json::json;
 
+use self::other_store::other_store;
 use super::corrupt_backup::made;
 use super::lose_everything::{RESTORED, newest, quiet_setup, replace_all};
 use super::prelude::*;
@@ -31,6 +34,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         case!("many-folders", setup, many_folders),
         case!("daily-keys", setup, daily_keys),
         case!("twice", setup, twice),
+        case!("other-store", two_clusters, other_store),
         case!("long-name", real, long_name),
         case!("sources", real, sources),
     ],
@@ -56,6 +60,13 @@ fn setup(setup: &mut Setup) {
 fn bad_backup(bad: &mut Setup) {
     setup(bad);
     bad.allowed.events.extend(["restore.*", "set.mended"]);
+}
+
+fn two_clusters(two: &mut Setup) {
+    setup(two);
+    // All tasks of the first cluster stop at once.
+    let events = ["peer.gone", "heal.failed", "set.last_absent"];
+    two.allowed.events.extend(events);
 }
 
 fn real(real: &mut Setup) {
