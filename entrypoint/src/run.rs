@@ -14,6 +14,7 @@ use crate::api::control_port;
 use crate::api::metrics::{QdrantFigures, cloudwatch};
 use crate::api::overview::peers::{PeersFile, Ports};
 use crate::backup::request::BackupRequests;
+use crate::backup::restore::loader::ReplicaLoader;
 use crate::backup::restore_request::Restoring;
 use crate::backup::serve_file::FileServer;
 use crate::backup::{BackupStore, RestoreSources};
@@ -209,6 +210,11 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     };
     let sets = control_port::BackupHandles {
         file_server,
+        loader: ReplicaLoader::new(
+            qdrant_client.clone(),
+            config.control_port,
+            config.qdrant.api_key.clone(),
+        ),
         asking,
         restoring,
         sources,

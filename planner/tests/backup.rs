@@ -48,6 +48,8 @@ mod restore_requests;
 mod restoring;
 #[path = "backup/resuming.rs"]
 mod resuming;
+#[path = "backup/resuming_restores.rs"]
+mod resuming_restores;
 #[path = "backup/retaining.rs"]
 mod retaining;
 #[path = "backup/sample.rs"]

@@ -14,6 +14,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use planner::ids::PeerId;
 use qdrant_api::Client;
 use qdrant_api::wire::{Connections, Wire};
 use serde::Deserialize;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 pub(crate) use self::overview_routes::Watching;
 use crate::api::grpc_health;
 use crate::backup::request::{self, BackupRequests, NotTaken};
+use crate::backup::restore::loader::{self, LoadRequest, ReplicaLoader};
 use crate::backup::restore_request::{self, Restoring};
 use crate::backup::serve_file::{self, FileServer};
 use crate::backup::{RestoreSources, serve_other_store};
@@ -54,6 +56,8 @@ struct Shared {
 pub(crate) struct BackupHandles {
     /// Gives files of backups.
     pub file_server: FileServer,
+    /// Loads this task's replicas during a restore.
+    pub loader: ReplicaLoader,
     /// Takes requests for requested backups.
     pub asking: BackupRequests,
     /// Takes requests for restores.
@@ -107,6 +111,7 @@ fn router(shared: Shared) -> Router {
     let private = Router::new()
         .route("/v1/hello", get(report))
         .route(digest::ROUTE, post(digests))
+        .route(loader::ROUTE, post(replica_loads))
         .route("/v1/pause", post(set_pause).delete(end_pause))
         .route("/v1/canary", post(overview_routes::canary))
         .route("/v1/backups", get(requested_backup).post(request_backup))
@@ -237,22 +242,37 @@ async fn digests(
     State(shared): State<Shared>,
     Json(request): Json<digest::PageRequest>,
 ) -> Response {
-    let (peer, uri) = {
-        let status = &shared.board.borrow().status;
-        (status.peer_id, status.uri.parse())
-    };
-    if peer != Some(request.peer) {
-        return (
-            StatusCode::CONFLICT,
-            format!("This task is not peer {}\n", request.peer),
-        )
-            .into_response();
+    if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
+        return refusal;
     }
+    let uri = shared.board.borrow().status.uri.parse();
     let page = async { anyhow::Ok(digest::page(&shared.qdrant.at(uri?), &request).await?) };
     match page.await {
         Ok(page) => Json(page).into_response(),
         Err(error) => (StatusCode::BAD_GATEWAY, format!("{error:#}\n")).into_response(),
     }
+}
+
+async fn replica_loads(State(shared): State<Shared>, Json(request): Json<LoadRequest>) -> Response {
+    if let Some(refusal) = refuse_other_peer(&shared, request.peer) {
+        return refusal;
+    }
+    match shared.backups.loader.handle(request).await {
+        Ok(loads) => Json(loads).into_response(),
+        Err(error) => (StatusCode::CONFLICT, format!("{error:#}\n")).into_response(),
+    }
+}
+
+/// Addresses are reused, so a request between tasks can reach a different peer than it names.
+fn refuse_other_peer(shared: &Shared, peer: PeerId) -> Option<Response> {
+    let is_other = shared.board.borrow().status.peer_id != Some(peer);
+    is_other.then(|| {
+        (
+            StatusCode::CONFLICT,
+            format!("This task is not peer {peer}\n"),
+        )
+            .into_response()
+    })
 }
 
 async fn set_pause(

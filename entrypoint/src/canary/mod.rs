@@ -179,7 +179,7 @@ impl Canary {
         let (ending, filling) = {
             let status = &self.board.borrow().status;
             let ending = status.details.ending || status.shut.is_some();
-            (ending, status.restore.filling.is_some())
+            (ending, !status.restore.filling.is_empty())
         };
         let mut sight = match &*self.posts.borrow() {
             None => CanaryInput::default(),

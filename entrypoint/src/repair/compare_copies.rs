@@ -95,7 +95,7 @@ impl Comparer {
                 return;
             }
             let filling = self.findings.board.borrow().status.restore.filling.clone();
-            if filling.is_some_and(|filling| filling.0 == *name) {
+            if filling.iter().any(|filling| filling.0 == *name) {
                 // Its copies are not meant to be the same yet.
                 let of_it = |shard: &ShardRef| shard.collection.0 == *name;
                 self.divergence.interrupted(of_it);

@@ -272,10 +272,12 @@ impl Controller {
     /// that are may still be empty.
     fn leave_alone(&self, view: &mut ClusterView) {
         let filling = self.board.borrow().status.restore.filling.clone();
-        if let (Some(name), Observed::Known(all)) = (filling, &mut view.collections)
-            && let Some(Observed::Known(there)) = all.get_mut(&name)
-        {
-            there.resharding = true;
+        for name in filling {
+            if let Observed::Known(all) = &mut view.collections
+                && let Some(Observed::Known(collection)) = all.get_mut(&name)
+            {
+                collection.resharding = true;
+            }
         }
     }
 

@@ -139,10 +139,9 @@ impl Task {
         let content = leader::spawn(&leadership, move || content.job());
         let (calls, called) = CurrentWork::new();
         // Also where no backups are made: there may be some of before.
-        let (port, key) = (config.control_port, &config.qdrant.api_key);
         let restorer = leader::spawn(
             &leadership,
-            cloning!(client, restore_sources, board, leadership, key => Restorer::new(client, restore_sources, board, leadership, port, key, mode)),
+            cloning!(config, client, prober, restore_sources, board, leadership => Restorer::new(&config, client, prober, restore_sources, board, leadership)),
         );
         let (orders, ordered) = CurrentWork::new();
         let verifications = verify::start(

@@ -82,15 +82,19 @@ fn ours() -> Option<Token> {
 }
 
 #[test]
-fn it_goes_from_one_collection_to_the_next_and_gives_names_at_the_end() {
+fn a_job_restores_its_collections_together_and_renames_them_at_the_end() {
     let mut now = job();
     let mut steps = Vec::new();
     loop {
         let step = next_job_step(&now);
         steps.push(format!("{step:?}"));
         now = match step {
-            JobStep::Begin(piece) => moved(&now, &piece, JobCollectionState::Making),
-            JobStep::Make(piece) => moved(&now, &piece, made()),
+            JobStep::Begin(names) => names.iter().fold(now, |job, name| {
+                moved(&job, name, JobCollectionState::Making)
+            }),
+            JobStep::Make(names) => names
+                .iter()
+                .fold(now, |job, name| moved(&job, name, made())),
             JobStep::Check => in_state(&now, RestoreJobState::Naming),
             JobStep::Name => in_state(&now, RestoreJobState::Finished),
             JobStep::Over => break,
@@ -101,10 +105,8 @@ fn it_goes_from_one_collection_to_the_next_and_gives_names_at_the_end() {
     assert_eq!(
         said,
         [
-            "Begin(CollectionName(\"articles-2\"))",
-            "Make(CollectionName(\"articles-2\"))",
-            "Begin(CollectionName(\"notes-2\"))",
-            "Make(CollectionName(\"notes-2\"))",
+            r#"Begin([CollectionName("articles-2"), CollectionName("notes-2")])"#,
+            r#"Make([CollectionName("articles-2"), CollectionName("notes-2")])"#,
             "Check",
             "Name",
             "Over"
@@ -116,7 +118,7 @@ fn it_goes_from_one_collection_to_the_next_and_gives_names_at_the_end() {
 #[test]
 fn what_is_half_made_is_made_again_before_anything_new_is_begun() {
     let job = moved(&job(), &name("notes-2"), JobCollectionState::Making);
-    assert_eq!(next_job_step(&job), JobStep::Make(name("notes-2")));
+    assert_eq!(next_job_step(&job), JobStep::Make(vec![name("notes-2")]));
 }
 
 #[test]

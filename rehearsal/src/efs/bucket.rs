@@ -84,7 +84,7 @@ impl Bucket {
     /// Puts another fault in force: the server stands still, or refuses everything.
     pub fn set(&self, fault: Fault) {
         let signals: &[Signal] = match fault {
-            Fault::None | Fault::Slow(_) => &[Signal::SIGCONT, Signal::SIGUSR2],
+            Fault::None | Fault::Slow(_) | Fault::Latency(_) => &[Signal::SIGCONT, Signal::SIGUSR2],
             Fault::Hang | Fault::Stall => &[Signal::SIGSTOP],
             Fault::ReadOnly | Fault::Full => &[Signal::SIGCONT, Signal::SIGUSR1],
         };

@@ -32,6 +32,8 @@ const NOW: Duration = Duration::ZERO;
 /// What an operation does, as far as a fault cares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Touch {
+    /// A lookup or a read of attributes.
+    Attributes,
     /// Nothing is changed.
     Look,
     /// No more space is needed for it.
@@ -84,12 +86,13 @@ impl Gate {
             };
             match now {
                 Fault::None => return Ok(()),
-                Fault::Slow(delay) => {
+                Fault::Latency(_) if touch == Touch::Attributes => return Ok(()),
+                Fault::Slow(delay) | Fault::Latency(delay) => {
                     drop(fault);
                     std::thread::sleep(delay);
                     return Ok(());
                 }
-                Fault::ReadOnly if touch != Touch::Look => {
+                Fault::ReadOnly if !matches!(touch, Touch::Attributes | Touch::Look) => {
                     return Err(io::Error::from_raw_os_error(30));
                 }
                 Fault::Full if matches!(touch, Touch::Add | Touch::Shard) => {
@@ -243,7 +246,7 @@ impl Filesystem for Through {
         answer!(
             self,
             request,
-            Touch::Look,
+            Touch::Attributes,
             reply,
             { self.remember(&self.child(parent, name)?) },
             |attr| { reply.entry(&NOW, &attr, Generation(0)) }
@@ -260,7 +263,7 @@ impl Filesystem for Through {
         answer!(
             self,
             request,
-            Touch::Look,
+            Touch::Attributes,
             reply,
             { self.attributes_of(node, handle) },
             |attr| { reply.attr(&NOW, &attr) }

@@ -25,6 +25,8 @@ pub(crate) enum Fault {
     None,
     /// Every operation takes this much longer.
     Slow(Duration),
+    /// Every request takes this much longer, except lookups and attributes, which an NFS client caches.
+    Latency(Duration),
     /// Every operation hangs until the fault is over, like an unreachable hard NFS mount.
     Hang,
     /// Every change is refused with EROFS; a bucket refuses everything.

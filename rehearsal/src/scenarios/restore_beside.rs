@@ -218,11 +218,7 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
         backup,
     } = with_a_backup(world).await?;
     let job = asked(world, &backup, under(BESIDE)).await?;
-    let controller = at_work(
-        world,
-        &["is made", "are placed", "is filled", "are compared"],
-    )
-    .await?;
+    let controller = at_work(world, &["Creating", "Placing", "Loading", "Comparing"]).await?;
     let since = world.timeline.now();
     world.kill(&controller, "its controller restores").await?;
     finished(world, &job).await?;
@@ -240,7 +236,7 @@ async fn holder_dies(world: &World) -> Result<(), Failure> {
         backup,
     } = with_a_backup(world).await?;
     let job = asked(world, &backup, under(BESIDE)).await?;
-    at_work(world, &["are placed", "is filled", "are compared"]).await?;
+    at_work(world, &["Placing", "Loading", "Comparing"]).await?;
     let holder = follower(world)?;
     let since = world.timeline.now();
     world.kill(&holder, "it holds what is restored").await?;
@@ -253,11 +249,7 @@ async fn holder_dies(world: &World) -> Result<(), Failure> {
 async fn called_off(world: &World) -> Result<(), Failure> {
     let Begun { points, backup, .. } = with_a_backup(world).await?;
     let job = asked(world, &backup, under(BESIDE)).await?;
-    at_work(
-        world,
-        &["is made", "are placed", "is filled", "are compared"],
-    )
-    .await?;
+    at_work(world, &["Creating", "Placing", "Loading", "Comparing"]).await?;
     let through = follower(world)?;
     restores::call_off(&through, "rehearsal").await?;
     match ended(world, &job).await?.state {

@@ -5,12 +5,18 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
+use entrypoint::backup::restore_request::Ask;
 
+use super::corrupt_backup::made;
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
 use super::prelude::*;
 use super::repairing::{USUAL, begin, followers};
-use super::restore_beside::at_work;
+use super::restore_beside::{at_work, finished};
+use crate::direct::{Direct, Weight};
+use crate::efs::Fault;
+use crate::observe::logs::Tails;
 use crate::observe::sample::View;
+use crate::world::restores;
 
 /// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
@@ -31,27 +37,37 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         Case {
             name: "made",
             setup,
-            run: |world| Box::pin(interrupted(world, "is made")),
+            run: |world| Box::pin(interrupted(world, "Creating")),
         },
         Case {
             name: "placed",
             setup,
-            run: |world| Box::pin(interrupted(world, "are placed")),
+            run: |world| Box::pin(interrupted(world, "Placing")),
         },
         Case {
             name: "filled",
             setup,
-            run: |world| Box::pin(interrupted(world, "is filled")),
+            run: |world| Box::pin(interrupted(world, "Loading")),
         },
         Case {
             name: "compared",
             setup,
-            run: |world| Box::pin(interrupted(world, "are compared")),
+            run: |world| Box::pin(interrupted(world, "Comparing")),
+        },
+        Case {
+            name: "resumed",
+            setup: slow_store,
+            run: |world| Box::pin(resumed(world, false)),
+        },
+        Case {
+            name: "resumed-manual",
+            setup: slow_store,
+            run: |world| Box::pin(resumed(world, true)),
         },
     ],
 };
 
-/// Beside the usual collection, so that a restore comes by each step often enough to be met there.
+/// Collections beside the usual one, so that each step lasts long enough to be observed.
 const MORE: usize = 7;
 /// Three tasks are replaced meanwhile, one after the other.
 const LONGEST: Duration = Duration::from_secs(240);
@@ -92,6 +108,111 @@ async fn formed(world: &World) -> Result<(), Failure> {
     restored_within(world, points, since, from, size, RESTORED).await
 }
 
+fn slow_store(setup: &mut Setup) {
+    lose_everything::quiet_setup(setup);
+    (setup.size, setup.real, setup.breakable_store) = (3, false, true);
+    setup.longest = LONGEST;
+    setup
+        .env
+        .push(("ENTRYPOINT_BACKUP_VERIFY", "off".to_owned()));
+    setup
+        .allowed
+        .events
+        .extend(["restore.done", "peer.gone", "heal.failed", "set.not_lent"]);
+}
+
+/// The controller dies while replicas are being loaded. The surviving tasks load none of theirs a second time.
+async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
+    const SHARDS: usize = 12;
+    const POINTS: u64 = 240;
+    let weight = Weight {
+        dimensions: 4,
+        payload: 0,
+    };
+    form(world).await?;
+    let (direct, host) = (Direct::new()?, world.leader()?.address.to_string());
+    direct.create(&host, "docs", weight, SHARDS, 3).await?;
+    direct
+        .upsert(&host, "docs", 0..POINTS, weight, "wait=true")
+        .await?;
+    made(world).await?;
+    let ask = Ask {
+        owner: "rehearsal".to_owned(),
+        collection: Some("docs".into()),
+        replace: true,
+        ..Ask::default()
+    };
+    let job = match manual {
+        true => Some(restores::ask(&*world.leader()?, &ask).await?),
+        false => {
+            world
+                .kill_all(&world.ecs.running(), "everything is lost")
+                .await?;
+            None
+        }
+    };
+    at_work(world, &["Creating", "Placing", "Loading"]).await?;
+    world.efs.set(Fault::Latency(Duration::from_millis(100)));
+    let controller = at_work(world, &["Loading"]).await?;
+    let survivors = followers(world, &[&controller])?;
+    let count = |task: &Task, event: &str| {
+        let lines = Tails::default().read(task.number, &task.log);
+        lines.iter().filter(|line| line.event == event).count()
+    };
+    let begun = || {
+        survivors
+            .iter()
+            .any(|task| count(task, "set.lent") > 0)
+            .then_some(())
+    };
+    world
+        .aim("the first replica is loaded", RESTORED, begun)
+        .await?;
+    world.kill(&controller, "replicas are being loaded").await?;
+    world.efs.set(Fault::None);
+    if count(&controller, "restore.collection") > 0 {
+        return Err(Failure::new(
+            "the controller dies during the restore",
+            "it had finished",
+        ));
+    }
+    match job {
+        Some(job) => finished(world, &job).await?,
+        None => {
+            let ready = || {
+                world
+                    .observer
+                    .latest()
+                    .running()
+                    .any(View::ready)
+                    .then_some(())
+            };
+            world.aim("the restore", LONGEST, ready).await?;
+        }
+    }
+    world.rest(3).await?;
+    for task in &survivors {
+        let found = (count(task, "set.lent"), count(task, "restore.cleared"));
+        if found != (SHARDS, 0) {
+            let found = format!(
+                "task {} loaded {} of {SHARDS} replicas and deleted {} collections",
+                task.number, found.0, found.1
+            );
+            return Err(Failure::new("each replica is loaded once", found));
+        }
+    }
+    for task in world.ecs.running() {
+        let found = direct.ids(&task.address.to_string(), "docs").await?;
+        if found != (0..POINTS).collect() {
+            return Err(Failure::new(
+                "all points are restored",
+                format!("{found:?}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// At this step of whichever collection.
 async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
     let points = begin(world).await?;
@@ -106,18 +227,17 @@ async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
     let since = lose(world, &mut points, then).await?;
     let from = newest(world)?.id;
     for (number, victim) in VICTIMS.into_iter().enumerate() {
-        let controller = match number < AT_ONCE {
-            true => at_work(world, &[step]).await?,
-            false => {
-                replaced(world).await?;
-                match at_work_or_over(world, step).await? {
-                    Some(controller) => controller,
-                    None => {
-                        world.step("all was restored before another one could die");
-                        break;
-                    }
-                }
-            }
+        if number >= AT_ONCE {
+            replaced(world).await?;
+        }
+        // A successor does not repeat a step that is finished.
+        let controller = match number {
+            0 => Some(at_work(world, &[step]).await?),
+            _ => at_work_or_over(world, step).await?,
+        };
+        let Some(controller) = controller else {
+            world.step("the restore finished before another task could be killed");
+            break;
         };
         let dies = match victim {
             Victim::Controller => controller,

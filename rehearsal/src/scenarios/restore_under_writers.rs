@@ -69,7 +69,7 @@ async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
     // The writers go on; from the swap on they write to the restored one, under the old name.
     let job = asked(world, &backup, more).await?;
     if dies {
-        let controller = at_work(world, &["is filled", "are compared"]).await?;
+        let controller = at_work(world, &["Loading", "Comparing"]).await?;
         world.kill(&controller, "its controller replaces").await?;
     }
     finished(world, &job).await?;

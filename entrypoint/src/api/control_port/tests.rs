@@ -86,6 +86,7 @@ async fn serve_with(
     let sources = RestoreSources::new(&config(env), backup_store.clone());
     let restoring = Restoring::new(&config(env), qdrant.clone(), sources.clone());
     let file_server = FileServer::new(backup_store);
+    let loader = ReplicaLoader::new(qdrant.clone(), 0, None);
     let watching = watching(&qdrant);
     tokio::spawn(serve(
         listener,
@@ -96,6 +97,7 @@ async fn serve_with(
         WaitingTasks::default(),
         BackupHandles {
             file_server,
+            loader,
             asking,
             restoring,
             sources,

@@ -1,134 +1,164 @@
-//! Restores one collection: creates it, waits for its copies, fills them all with the same file, and
-//! compares them.
+//! Restores one collection: creates it, waits until its replicas are placed, loads them, and compares them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use planner::backup::restore::everything::{self, Holders};
 use planner::backup::restore::shard_keys::{self, KeyStep};
-use planner::ids::Token;
-use planner::names::CollectionName;
+use planner::ids::{PeerId, Token};
+use planner::names::{CollectionName, ShardId};
 use planner::records::MARK;
-use planner::records::backup::{BackupManifest, CollectionDescription, CollectionEntry, Sharding};
+use planner::records::backup::{CollectionDescription, Sharding};
+use planner::repair::cluster_view::ClusterView;
 use qdrant_api::{CollectionIdentity, PayloadIndex, Recreation};
 use tokio::sync::watch as channel;
 
 use super::APPLY_SECS;
+use super::batch::{Batch, Source};
 use super::context::{Basis, Place, RestoreContext};
 use super::lapse::{in_time, within};
 use super::outcome::{Done, Failed, named, not_made, wait};
+use super::progress::Phase;
 use crate::backup::describe_collection::api_key;
 use crate::log::chain;
 use crate::runtime::status::Board;
 
-/// How long copies may take to be placed, and to be seen Active with equal counts once they are
-/// filled. Nothing is lost when it was too short: the collection is made again.
+/// How long placement may make no progress, and how long loaded replicas may take to be Active with equal counts.
 pub(super) const SETTLE: Duration = Duration::from_secs(180);
 
-/// A collection on its way out of a backup.
+/// The restore of one collection.
 pub(super) struct Making<'a> {
     pub(super) site: &'a RestoreContext,
     pub(super) place: &'a Place,
-    /// The record that lists it: when it changes, nothing more is done.
+    /// The restore stops when this record changes.
     pub(super) basis: &'a Basis,
-    pub(super) manifest: &'a BackupManifest,
-    /// What it was in the backup.
-    pub(super) entry: &'a CollectionEntry,
-    /// What it is called now.
-    pub(super) name: &'a CollectionName,
-    /// Tells it from a collection that somebody else makes under the same name.
+    pub(super) batch: &'a Batch<'a>,
+    pub(super) source: Source<'a>,
+    /// Distinguishes the collection from one that a client creates under the same name.
     pub(super) mark: Option<&'a Token>,
-    /// The bytes of the collections that are restored after it.
-    pub(super) later: u64,
+    /// The uuid of the half-loaded collection to continue with. Without it the collection must not exist.
+    pub(super) resumed: Option<&'a str>,
+}
+
+/// Whether the collection's metadata holds exactly this restore's mark.
+pub(super) fn carries_mark(collection: &CollectionIdentity, mark: Option<&Token>) -> bool {
+    let found = collection.metadata.get(MARK).and_then(|mark| mark.as_str());
+    found == mark.map(|mark| mark.0.as_str())
 }
 
 impl Making<'_> {
-    /// Makes it from nothing, for there is no collection of this name, and gives the uuid of what
-    /// is complete now.
+    /// Returns the uuid of the restored collection.
     pub(super) async fn make(&self) -> Done<String> {
-        let (site, name, backup) = (self.site, self.name, self.manifest.backup);
-        let description = self.entry.description.as_ref();
-        let description = description.ok_or_else(|| {
+        let Source {
+            manifest,
+            entry,
+            name,
+        } = self.source;
+        let backup = manifest.backup;
+        let enter = |phase| self.batch.progress.enter(name, backup, phase);
+        let description = entry.description.as_ref().ok_or_else(|| {
             Failed::Wait(format!(
-                "{} is not described in backup {backup}",
-                self.entry.name
+                "backup {backup} has no configuration for {}",
+                entry.name
             ))
         })?;
-        let with = Recreation::of(&description.config);
-        let mut with = with.map_err(|why| Failed::Wait(format!("{name}: {}", chain(&why))))?;
-        // One that the backup has is an earlier job's.
-        with.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
-        site.show(&format!("{name} of backup {backup} is made"));
-        let uuid = self.create(&with).await?;
-        self.describe(description, &uuid).await?;
-        site.show(&format!("the copies of {name} are placed"));
+        let config = Recreation::of(&description.config);
+        let mut config = config.map_err(|why| Failed::Wait(format!("{name}: {}", chain(&why))))?;
+        // This also removes a mark that an earlier job left in the backup.
+        config.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
+        let uuid = match self.resumed {
+            Some(uuid) => uuid.to_owned(),
+            None => {
+                enter(Phase::Creating);
+                let _slot = self
+                    .batch
+                    .creations
+                    .acquire()
+                    .await
+                    .map_err(|error| wait(&error))?;
+                let uuid = self.create(&config).await?;
+                self.create_keys_and_indexes(description, &uuid).await?;
+                uuid
+            }
+        };
+        enter(Phase::Placing);
         let holders = self.placed().await?;
-        let activity = format!("{name} is filled from backup {backup}");
-        site.show(&activity);
-        let _alone = Alone::of(&site.board, name);
-        tokio::select! {
-            filled = self.fill(&holders, &uuid) => filled?,
-            never = self.show_bytes(&activity, &holders) => match never {},
-        }
-        site.show(&format!("the copies of {name} are compared"));
+        let _exempt = RepairExemption::new(&self.site.board, name);
+        enter(Phase::Loading);
+        self.fill(&holders, &uuid).await?;
+        enter(Phase::Comparing);
         self.compare(&holders, &uuid).await?;
-        // Last: what its owner limits is also what we ask for above. One slow answer must not cost all that was filled.
-        within(SETTLE, || self.limit(&with, &uuid)).await?;
+        // Strict mode comes last, because it could refuse the requests above.
+        within(SETTLE, || self.apply_strict_mode(&config, &uuid)).await?;
         Ok(uuid)
     }
 
-    /// Has what its owner limits hold again.
-    async fn limit(&self, with: &Recreation, uuid: &str) -> Done<()> {
-        self.ours(uuid).await?;
-        let (name, client) = (self.name, &self.site.client);
-        let limited = client.limit_collection(&name.0, with, APPLY_SECS);
-        limited.await.map_err(|error| named(name, &error))
+    /// Makes the next step delete the collection instead of resuming it.
+    pub(super) fn start_over(&self, uuid: &str, why: &str) -> Failed {
+        self.site.mark_unusable(uuid);
+        Failed::Wait(format!(
+            "the restore of {} starts over: {why}",
+            self.source.name
+        ))
     }
 
-    /// Creates the empty collection, and gives its uuid.
-    async fn create(&self, with: &Recreation) -> Done<String> {
-        let (name, client) = (self.name, &self.site.client);
-        let made = client.create_collection_from(&name.0, with, APPLY_SECS);
-        let made = made.await;
-        made.map_err(|error| not_made(name, &error))?;
-        let there = self.site.identities().await?.remove(&name.0);
-        // Nobody else has led since there was none of this name, so it is the one that we made.
+    pub(super) async fn survey(&self) -> Done<Arc<ClusterView>> {
+        self.batch.survey.get(self.site.survey(self.place)).await
+    }
+
+    async fn identity(&self) -> Done<Option<CollectionIdentity>> {
+        let all = self.batch.identities.get(self.site.identities()).await?;
+        Ok(all.get(&self.source.name.0).cloned())
+    }
+
+    async fn apply_strict_mode(&self, config: &Recreation, uuid: &str) -> Done<()> {
+        self.check_ours(uuid).await?;
+        let (name, client) = (self.source.name, &self.site.client);
+        let applied = client.limit_collection(&name.0, config, APPLY_SECS);
+        applied.await.map_err(|error| named(name, &error))
+    }
+
+    /// Creates the empty collection and returns its uuid.
+    async fn create(&self, config: &Recreation) -> Done<String> {
+        let (name, client) = (self.source.name, &self.site.client);
+        in_time(|| self.site.still(self.basis)).await?;
+        let created = client.create_collection_from(&name.0, config, APPLY_SECS);
+        created.await.map_err(|error| not_made(name, &error))?;
+        let identity = in_time(|| self.identity()).await?;
+        // No other controller has led since the name was free, so this is the collection that was just created.
         self.site.still(self.basis).await?;
-        let ours = there.filter(|there| self.carries_mark(there));
-        let ours = ours.and_then(|there| there.uuid);
-        ours.ok_or_else(|| {
-            Failed::Wait(format!("{name} was made, and is not there as it was made"))
+        let ours = identity.filter(|identity| carries_mark(identity, self.mark));
+        ours.and_then(|identity| identity.uuid).ok_or_else(|| {
+            Failed::Wait(format!(
+                "{name} was deleted or replaced right after the restore created it"
+            ))
         })
     }
 
-    /// It says of itself what it was told to when it was made.
-    fn carries_mark(&self, there: &CollectionIdentity) -> bool {
-        let says = there.metadata.get(MARK).and_then(|mark| mark.as_str());
-        says == self.mark.map(|mark| mark.0.as_str())
-    }
-
-    /// The record is as it was, nobody else has led, and the collection is the one that we made: a
-    /// controller that is late may have thrown that one away. What is not known for a moment only
-    /// is asked again.
+    /// Checks that the record and the Raft term are unchanged and that the collection still has this uuid; a former
+    /// controller or a client may have replaced it. Transient errors are retried.
     pub(super) async fn still_ours(&self, uuid: &str) -> Done<()> {
-        in_time(|| self.ours(uuid)).await
+        in_time(|| self.check_ours(uuid)).await
     }
 
-    async fn ours(&self, uuid: &str) -> Done<()> {
-        let all = self.site.identities().await?;
-        let there = all.get(&self.name.0).and_then(|c| c.uuid.as_deref());
-        if there != Some(uuid) {
+    async fn check_ours(&self, uuid: &str) -> Done<()> {
+        let found = self.identity().await?.and_then(|identity| identity.uuid);
+        if found.as_deref() != Some(uuid) {
+            let name = self.source.name;
             return Err(Failed::Overtaken(format!(
-                "{} is somebody else's by now",
-                self.name
+                "{name} was deleted or replaced during its restore"
             )));
         }
         self.site.still(self.basis).await
     }
 
-    /// Gives it its shard keys and indexes.
-    async fn describe(&self, description: &CollectionDescription, uuid: &str) -> Done<()> {
-        let (name, client) = (self.name, &self.site.client);
+    async fn create_keys_and_indexes(
+        &self,
+        description: &CollectionDescription,
+        uuid: &str,
+    ) -> Done<()> {
+        let (name, client) = (self.source.name, &self.site.client);
         if description.sharding == Sharding::Custom {
             self.make_keys(description, uuid).await?;
         }
@@ -136,30 +166,30 @@ impl Making<'_> {
             let index: PayloadIndex = serde_json::from_value(index.clone())
                 .map_err(|why| Failed::Wait(format!("index {field} of {name}: {why}")))?;
             self.still_ours(uuid).await?;
-            let made = client
+            let created = client
                 .create_index(&name.0, field, &index.schema(), true, APPLY_SECS)
                 .await;
-            made.map_err(|error| not_made(name, &error))?;
+            created.map_err(|error| not_made(name, &error))?;
         }
         Ok(())
     }
 
-    /// Creates the shard keys so that their shards get the numbers that they had.
+    /// Creates the shard keys so that their shards get their former ids.
     async fn make_keys(&self, description: &CollectionDescription, uuid: &str) -> Done<()> {
-        let (name, client) = (self.name, &self.site.client);
+        let (name, client) = (self.source.name, &self.site.client);
         let order = shard_keys::keys_in_order(&description.keys).map_err(|key| {
             Failed::Refused(format!(
-                "the shards of {name} with the key {key:?} did not follow each other: nothing gives them their numbers again"
+                "the shards of {name} with the key {key:?} do not have consecutive ids, so Qdrant cannot recreate them"
             ))
         })?;
-        let settings = self.site.backup_store.settings(self.manifest).await;
+        let settings = self.site.backup_store.settings(self.source.manifest).await;
         let more = settings
             .map_err(|error| wait(&error))?
             .copies
-            .remove(&self.entry.name)
+            .remove(&self.source.entry.name)
             .unwrap_or_default();
-        // The controller would give each filler all its replicas.
-        let _alone = Alone::of(&self.site.board, name);
+        // Repair would replicate each filler shard.
+        let _exempt = RepairExemption::new(&self.site.board, name);
         for step in &order {
             self.still_ours(uuid).await?;
             let (key, shards, copies) = match step {
@@ -194,61 +224,76 @@ impl Making<'_> {
         match got == wanted {
             true => Ok(()),
             false => Err(Failed::Wait(format!(
-                "the shards of {name} got other numbers than they had: its files cannot be told apart"
+                "the shards of {name} got different ids than in the backup, so its files cannot be assigned"
             ))),
         }
     }
 
-    /// Waits until every copy is where it stays, and the controller moves nothing.
+    /// Waits until repair has nothing left to move, because a replica must stay where it is while it is loaded.
     async fn placed(&self) -> Done<Holders> {
-        let name = self.name;
+        let Source { name, entry, .. } = self.source;
         let began = Instant::now();
+        let (mut placement, mut last_move) = (Vec::new(), began);
         let mut before: Option<(Holders, Instant)> = None;
         loop {
-            let since = before.as_ref().map_or(began, |(_, at)| *at);
-            let looked = Instant::now();
-            let now = match self.site.survey(self.place).await {
-                Ok(view) => {
-                    everything::copies_are_placed(&view, name, self.entry).map_err(String::from)
+            let observed_at = Instant::now();
+            let holders = self.survey().await.and_then(|view| {
+                // Repair moves the replicas of the whole batch, which takes longer than for one collection.
+                let now = self.batch_placement(&view);
+                if now != placement {
+                    (placement, last_move) = (now, observed_at);
                 }
-                Err(why) => Err(why.words()),
-            };
-            let now = now.and_then(|now| match self.site.controller_rests(since) {
-                true => Ok(now),
-                false => Err("the controller has not looked, or moves copies".to_owned()),
+                Ok(everything::copies_are_placed(&view, name, entry)?)
             });
-            match now {
-                // Seen twice, and the controller had nothing to do in between.
-                Ok(now) if before.as_ref().is_some_and(|(seen, _)| *seen == now) => return Ok(now),
-                Ok(now) => before = Some((now, looked)),
-                Err(why) if began.elapsed() > SETTLE => {
-                    return Err(Failed::Wait(format!("{name} is not placed: {why}")));
+            let since = before.as_ref().map_or(began, |(_, at)| *at);
+            let why = match holders {
+                // The plan that repair published first may predate the collection, so two are needed.
+                Ok(now) if self.site.controller_rests(since) => {
+                    if before.is_some_and(|(seen, _)| seen == now) {
+                        return Ok(now);
+                    }
+                    before = Some((now, observed_at));
+                    "its replicas keep moving".to_owned()
                 }
-                // A page from before the last look says nothing yet.
-                Err(_)
-                    if before.is_some()
-                        && began.elapsed() <= SETTLE
-                        && !self.site.controller_moves() => {}
-                Err(_) => before = None,
+                Ok(_) => "repair is moving replicas, or has not planned yet".to_owned(),
+                Err(failed) => failed.words(),
+            };
+            if last_move.elapsed() > SETTLE {
+                return Err(Failed::Wait(format!(
+                    "the replicas of {name} are not placed: {why}"
+                )));
+            }
+            if self.site.controller_moves() {
+                before = None;
             }
             self.site.next_post().await?;
         }
     }
-}
 
-/// While it lives the controller leaves a collection alone.
-struct Alone<'a>(&'a channel::Sender<Board>);
-
-impl<'a> Alone<'a> {
-    fn of(board: &'a channel::Sender<Board>, name: &CollectionName) -> Self {
-        board.send_modify(|board| board.status.restore.filling = Some(name.clone()));
-        Self(board)
+    fn batch_placement(&self, view: &ClusterView) -> Vec<(ShardId, PeerId)> {
+        let collections = self.batch.sources.iter();
+        let collections =
+            collections.filter_map(|source| view.collections.known()?.get(source.name)?.known());
+        let shards = collections.flat_map(|collection| &collection.shards);
+        shards
+            .flat_map(|(id, shard)| shard.copies.keys().map(|peer| (*id, *peer)))
+            .collect()
     }
 }
 
-impl Drop for Alone<'_> {
+/// Repair ignores the collection for as long as this guard lives.
+struct RepairExemption<'a>(&'a channel::Sender<Board>, &'a CollectionName);
+
+impl<'a> RepairExemption<'a> {
+    fn new(board: &'a channel::Sender<Board>, name: &'a CollectionName) -> Self {
+        board.send_if_modified(|board| board.status.restore.filling.insert(name.clone()));
+        Self(board, name)
+    }
+}
+
+impl Drop for RepairExemption<'_> {
     fn drop(&mut self) {
         self.0
-            .send_modify(|board| board.status.restore.filling = None);
+            .send_if_modified(|board| board.status.restore.filling.remove(self.1));
     }
 }

@@ -1,6 +1,7 @@
 //! What every step of a restore needs: the cluster, the backups, and the restore's record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -20,6 +21,7 @@ use super::super::check_files::check;
 use super::super::{BackupStore, RestoreSources, cluster_view};
 use super::outcome::{Done, Failed, wait};
 use crate::config::Secret;
+use crate::platform::discovery::Prober;
 use crate::qdrant::metadata::MetadataKey;
 use crate::qdrant::probe_commit;
 use crate::runtime::leader::Leadership;
@@ -44,6 +46,10 @@ pub(super) struct RestoreContext {
     pub(super) port: u16,
     /// What a task is asked with.
     pub(super) key: Option<Secret>,
+    /// Calls the control ports of the tasks.
+    pub(super) prober: Prober,
+    /// The uuids of half-restored collections that must not be resumed.
+    pub(super) unusable: Arc<Mutex<BTreeSet<String>>>,
 }
 
 /// The cluster and the generation that we are in.
@@ -59,7 +65,7 @@ pub(super) struct Basis {
     /// `None`: there is none.
     pub(super) value: Option<Value>,
     /// The Raft term in which it was read. While our Qdrant leads in the same one, nobody else has led since.
-    term: u64,
+    pub(super) term: u64,
 }
 
 /// Whether a backup counts.
@@ -91,6 +97,16 @@ impl RestoreContext {
     pub(super) fn place(&self) -> Result<Place> {
         let (store, generation) = cluster_view::place(&self.board)?;
         Ok(Place { store, generation })
+    }
+
+    pub(super) fn mark_unusable(&self, uuid: &str) {
+        let mut unusable = self.unusable.lock().unwrap_or_else(PoisonError::into_inner);
+        unusable.insert(uuid.to_owned());
+    }
+
+    pub(super) fn is_unusable(&self, uuid: &str) -> bool {
+        let unusable = self.unusable.lock().unwrap_or_else(PoisonError::into_inner);
+        unusable.contains(uuid)
     }
 
     /// The oldest release among the tasks: every replica is filled with the same file, so all have to open it.

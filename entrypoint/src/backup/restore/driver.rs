@@ -9,10 +9,8 @@ use anyhow::{Result, bail};
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
-use planner::records::backup::{BackupManifest, CollectionEntry};
 use serde::Serialize;
 
-use super::collection::Making;
 use super::context::{Basis, Place, RestoreContext};
 use super::lapse::in_time;
 use super::outcome::{Done, Failed, named};
@@ -29,6 +27,9 @@ pub(super) trait RestoreRecord: Serialize + Sized + Send + Sync {
 
     /// The token that its collections carry until it ends.
     fn mark(&self) -> Option<&Token>;
+
+    /// The record after `name` was restored as the collection with this uuid.
+    fn after_restoring(&self, name: &CollectionName, uuid: String) -> Self;
 
     /// The record after `backup` was found corrupt, and whether that backup is given up.
     fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool);
@@ -47,18 +48,30 @@ pub(super) struct Restore<'a, R> {
     pub(super) stalled: Duration,
 }
 
-impl<R: RestoreRecord> Restore<'_, R> {
-    /// An error says, for people, why nothing could be done.
-    pub(super) async fn step(&self) -> Result<()> {
-        self.site
-            .show_progress(&self.record.restored().into_values().collect::<Vec<_>>());
-        match R::next(self).await {
+impl<'a, R: RestoreRecord> Restore<'a, R> {
+    /// An error explains to the operator why the restore waits.
+    pub(super) async fn step(
+        site: &'a RestoreContext,
+        place: Place,
+        basis: Basis,
+        record: R,
+        stalled: Duration,
+    ) -> Result<()> {
+        site.show_progress(&record.restored().into_values().collect::<Vec<_>>());
+        let restore = Self {
+            site,
+            place,
+            basis,
+            record,
+            stalled,
+        };
+        match R::next(&restore).await {
             Ok(()) => Ok(()),
             Err(Failed::Set(backup, why)) => {
-                let after = self.record.after_bad_backup(backup, &why);
-                Ok(self.count_failure(after, backup, why).await?)
+                let after = restore.record.after_bad_backup(backup, &why);
+                Ok(restore.count_failure(after, backup, why).await?)
             }
-            Err(failed) => bail!(self.record.explain(failed.words())),
+            Err(failed) => bail!(restore.record.explain(failed.words())),
         }
     }
 
@@ -95,43 +108,8 @@ impl<R: RestoreRecord> Restore<'_, R> {
         deleted.map_err(|error| named(name, &error))
     }
 
-    /// Restores `entry` as the collection `name`, which does not exist, and writes the record that `done` makes of
-    /// its uuid.
-    pub(super) async fn restore_collection(
-        &self,
-        manifest: &BackupManifest,
-        entry: &CollectionEntry,
-        name: &CollectionName,
-        done: impl FnOnce(String) -> R,
-    ) -> Done<()> {
-        let restored = self.record.restored();
-        let later = manifest
-            .collections
-            .iter()
-            .filter(|other| other.name != entry.name && restored.get(&other.name) == Some(&false));
-        let later = later
-            .flat_map(|other| &other.files)
-            .map(|file| file.bytes)
-            .sum();
-        let making = Making {
-            later,
-            site: self.site,
-            place: &self.place,
-            basis: &self.basis,
-            manifest,
-            entry,
-            name,
-            mark: self.record.mark(),
-        };
-        let done = done(making.make().await?);
-        in_time(|| self.write(&done)).await?;
-        let bytes: u64 = entry.files.iter().map(|file| file.bytes).sum();
-        tracing::info!(
-            event = events::RESTORE_COLLECTION,
-            bytes,
-            "{name} of backup {}",
-            manifest.backup
-        );
-        Ok(())
+    /// Writes the record after a batch. Losing this write would repeat the batch's comparisons.
+    pub(super) async fn write_with_retries(&self, after: &R) -> Done<()> {
+        in_time(|| self.write(after)).await
     }
 }

@@ -11,6 +11,7 @@ use anyhow::Result;
 use planner::backup::restore::choose::{ChosenBackup, SkipReason, choose_after_total_loss};
 use planner::backup::restore::decision::{self, DecisionEffect, RestoreDecision};
 use planner::backup::restore::everything::{self, RestoreStep};
+use planner::backup::restore::replicas::BATCH;
 use planner::ids::Token;
 use planner::names::CollectionName;
 use planner::observed::Observed;
@@ -24,6 +25,7 @@ use planner::repair::cluster_view::ClusterView;
 use super::super::catalog::BackupCatalog;
 use super::PAUSE;
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
+use super::batch::{Outcome, Source};
 use super::context::{Basis, Counts, Place, RestoreContext};
 use super::driver::{Restore, RestoreRecord};
 use super::outcome::{Done, Failed, wait};
@@ -73,7 +75,7 @@ impl RestoreRecord for RestoreProgress {
             RestoreStep::Finished => Ok(()),
             RestoreStep::Choose => restore.choose().await,
             RestoreStep::Clear(names) => restore.clear(&names).await,
-            RestoreStep::Collection(..) => restore.next_collection().await,
+            RestoreStep::Collection(..) => restore.next_batch().await,
             RestoreStep::Finish(backup) => restore.finish(backup).await,
         }
     }
@@ -88,6 +90,10 @@ impl RestoreRecord for RestoreProgress {
     /// No client is served meanwhile.
     fn mark(&self) -> Option<&Token> {
         None
+    }
+
+    fn after_restoring(&self, name: &CollectionName, uuid: String) -> Self {
+        everything::done(self, name, &uuid)
     }
 
     fn after_bad_backup(&self, backup: BackupId, _: &str) -> (Self, bool) {
@@ -200,23 +206,33 @@ impl Restore<'_, RestoreProgress> {
         self.begin(&begun, &manifest, None).await
     }
 
-    /// Restores the first collection that Qdrant takes. Those that it refuses do not keep the others from
-    /// being served.
-    async fn next_collection(&self) -> Done<()> {
+    /// Restores the first batch of which Qdrant accepts a collection. Refused collections do not block the others.
+    async fn next_batch(&self) -> Done<()> {
         let mut first_refusals = None;
         loop {
             let mut refused: BTreeMap<BackupId, (Vec<String>, String)> = BTreeMap::new();
-            for (backup, name) in everything::pending(&self.record) {
-                match self.collection(backup, &name).await {
-                    Err(Failed::Refused(why)) => {
-                        let (names, _) = refused.entry(backup).or_insert((Vec::new(), why));
-                        names.push(name.0);
+            for pending in everything::pending(&self.record).chunks(BATCH) {
+                let Outcome { record, failures } = self.restore_pending(pending).await?;
+                let mut first_failure = None;
+                for (name, failed) in failures {
+                    match (failed, everything::source(&self.record, &name)) {
+                        (Failed::Refused(why), Some(backup)) => {
+                            let (names, _) = refused.entry(backup).or_insert((Vec::new(), why));
+                            names.push(name.0);
+                        }
+                        (Failed::Set(backup, why), _) => {
+                            let before = record.as_ref().unwrap_or(&self.record);
+                            let after = everything::collection_failed(before, backup, &name);
+                            return self.count_failure(after, backup, why).await;
+                        }
+                        (failed, _) => first_failure = first_failure.or(Some(failed)),
                     }
-                    Err(Failed::Set(backup, why)) => {
-                        let after = everything::collection_failed(&self.record, backup, &name);
-                        return self.count_failure(after, backup, why).await;
-                    }
-                    done => return done,
+                }
+                if let Some(record) = &record {
+                    self.write_with_retries(record).await?;
+                }
+                if record.is_some() || first_failure.is_some() {
+                    return first_failure.map_or(Ok(()), Err);
                 }
             }
             let whys: Vec<_> = refused.values().map(|(_, why)| why.as_str()).collect();
@@ -330,19 +346,48 @@ impl Restore<'_, RestoreProgress> {
         Ok(())
     }
 
-    /// Makes one collection, fills all copies of each shard with the same file, and compares them.
-    async fn collection(&self, backup: BackupId, name: &CollectionName) -> Done<()> {
-        let manifest = self.site.manifest(backup).await?;
-        let all = &manifest.collections;
-        let entry = all.iter().find(|there| there.name == *name);
-        let entry = entry.ok_or_else(|| Failed::Wait(format!("backup {backup} lacks {name}")))?;
-        if !entry.complete {
-            // A controller of the first release has written the record, without where it was to come from.
-            return self.write(&decision::instead(&self.record)).await;
+    async fn restore_pending(
+        &self,
+        pending: &[(BackupId, CollectionName)],
+    ) -> Done<Outcome<RestoreProgress>> {
+        let mut manifests = BTreeMap::new();
+        for backup in pending
+            .iter()
+            .map(|(backup, _)| *backup)
+            .collect::<BTreeSet<_>>()
+        {
+            manifests.insert(backup, self.site.manifest(backup).await?);
         }
-        self.delete(name).await?;
-        let done = |uuid: String| everything::done(&self.record, name, &uuid);
-        self.restore_collection(&manifest, entry, name, done).await
+        let mut sources = Vec::new();
+        for (backup, name) in pending {
+            let found = manifests.get(backup).and_then(|manifest| {
+                let entry = manifest
+                    .collections
+                    .iter()
+                    .find(|entry| entry.name == *name);
+                Some((manifest, entry?))
+            });
+            let (manifest, entry) = found
+                .ok_or_else(|| Failed::Wait(format!("backup {backup} does not contain {name}")))?;
+            if !entry.complete {
+                // A controller of the first release wrote the record and dropped the collection's older source.
+                let record = Some(decision::instead(&self.record));
+                return Ok(Outcome {
+                    record,
+                    failures: Vec::new(),
+                });
+            }
+            sources.push(Source {
+                manifest,
+                entry,
+                name,
+            });
+        }
+        let existing = self.existing(&sources).await?;
+        for name in &existing.leftovers {
+            self.delete(name).await?;
+        }
+        Ok(self.restore_batch(&sources, &existing).await)
     }
 
     /// A last look, the aliases, and with them the end.

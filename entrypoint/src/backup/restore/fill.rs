@@ -1,203 +1,222 @@
-//! Fills the copies of a new collection from a backup, and compares them.
+//! Loads every replica of a collection from a backup, through the tasks that hold them.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
 
-use futures::StreamExt;
-use planner::backup::restore::everything::{self, Agreement, Holders};
+use anyhow::{Context, Result, anyhow, ensure};
+use futures::future::join_all;
+use planner::backup::restore::everything::Holders;
+use planner::backup::restore::replicas::{LoadState, Loads};
 use planner::ids::PeerId;
-use planner::names::ShardId;
 use planner::records::backup::FileEntry;
-use qdrant_api::{ClusterInfo, Recovery};
+use qdrant_api::ClusterInfo;
 
-use super::super::serve_file;
-use super::collection::{Making, SETTLE};
-use super::outcome::{Done, Failed, wait};
-use crate::events;
-use crate::log::chain;
+use super::collection::Making;
+use super::context::RestoreContext;
+use super::lapse::{LAPSE, in_time};
+use super::loader::{self, LoadOrder, LoadRequest};
+use super::outcome::{Done, Failed};
 use crate::qdrant::other_qdrant::{host_of_peer, qdrant_of};
 
-/// So many copies are filled at a time.
-const AT_ONCE: usize = 6;
-/// How often one replica is tried before its whole collection is restored again.
+/// How often Qdrant may fail to load one replica before the backup's file is checked.
 const TRIES: u32 = 3;
-/// A copy may take a minute, and a second more for so many bytes.
-const BYTES_PER_SECOND: u64 = 1 << 20;
-/// How long a copy may take to count its points: Qdrant collects their ids.
-const COUNT: Duration = Duration::from_secs(120);
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// How it went with one copy.
-struct Filled {
-    shard: ShardId,
-    failed: Option<NotFilled>,
+/// Who calls Qdrant to load a replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    Holder,
+    /// A holder runs an older version. Nothing remembers such loads, so the collection cannot be resumed.
+    Controller,
 }
 
-/// Why one copy was not filled.
-struct NotFilled {
-    /// Its Qdrant said so, rather than nothing.
-    answered: bool,
-    /// For people.
-    why: String,
+impl RestoreContext {
+    /// Returns `None` if the peer runs an older version, which has no loader.
+    async fn request_loads(
+        &self,
+        info: &ClusterInfo,
+        request: &LoadRequest,
+    ) -> Result<Option<Loads>> {
+        let peer = request.peer;
+        let (host, body) = (host_of_peer(info, peer)?, serde_json::to_vec(request)?);
+        let response = self
+            .prober
+            .post(host, loader::ROUTE, body, loader::LONG_POLL + LAPSE);
+        let response = response
+            .await
+            .with_context(|| format!("peer {peer} is unreachable"))?;
+        let code = response.code();
+        let body = response.whole(MAX_RESPONSE_BYTES).await?;
+        let body = body.with_context(|| format!("the response of peer {peer} is too large"))?;
+        if code == 404 {
+            return Ok(None);
+        }
+        let text = String::from_utf8_lossy(&body);
+        ensure!(
+            code == 200,
+            "peer {peer} returns HTTP {code}: {}",
+            text.trim()
+        );
+        Ok(Some(serde_json::from_slice(&body)?))
+    }
+
+    async fn loads_on(
+        &self,
+        info: &ClusterInfo,
+        peer: PeerId,
+        uuid: &str,
+    ) -> Result<Option<Loads>> {
+        let request = LoadRequest {
+            peer,
+            uuid: uuid.to_owned(),
+            start: None,
+            wait_for: None,
+        };
+        self.request_loads(info, &request).await
+    }
+
+    /// The loads of a collection on those of `peers` that respond.
+    pub(super) async fn load_reports(
+        &self,
+        peers: Vec<PeerId>,
+        uuid: &str,
+    ) -> Done<BTreeMap<PeerId, Loads>> {
+        let info = self.info().await?;
+        let responses = join_all(peers.iter().map(|peer| self.loads_on(&info, *peer, uuid))).await;
+        let mut reports = BTreeMap::new();
+        for (peer, response) in peers.into_iter().zip(responses) {
+            match response {
+                Ok(loads) => drop(reports.insert(peer, loads.unwrap_or_default())),
+                Err(error) => {
+                    tracing::debug!("Cannot read the replica loads of peer {peer}: {error:#}")
+                }
+            }
+        }
+        Ok(reports)
+    }
 }
 
 impl Making<'_> {
-    /// Has every holder of a shard replace its empty copy by the same file.
+    /// Loads the replicas that are not loaded yet. All replicas of a shard get the same file.
     pub(super) async fn fill(&self, holders: &Holders, uuid: &str) -> Done<()> {
-        let info = self.site.info().await?;
-        let mut filling = Vec::new();
-        for file in &self.entry.files {
-            for peer in holders.get(&file.shard).into_iter().flatten() {
-                filling.push(self.fill_one(&info, file, *peer, uuid));
+        let (site, info) = (self.site, self.site.info().await?);
+        let mut reports = BTreeMap::new();
+        for peer in holders.values().flatten() {
+            if !reports.contains_key(peer) {
+                let loads = in_time(|| async { Ok(site.loads_on(&info, *peer, uuid).await?) });
+                reports.insert(*peer, loads.await?);
             }
         }
-        let filled: Vec<Filled> = futures::stream::iter(filling)
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await;
-        for file in &self.entry.files {
-            let of_file = filled.iter().filter(|filled| filled.shard == file.shard);
-            let failed: Vec<&NotFilled> = of_file.filter_map(|f| f.failed.as_ref()).collect();
-            self.judge(file, &failed).await?;
+        let caller = match reports.values().all(Option::is_some) {
+            true => Caller::Holder,
+            false if self.resumed.is_none() => Caller::Controller,
+            false => return Err(self.start_over(uuid, "a holder runs an older version")),
+        };
+        let mut pending = Vec::new();
+        for file in &self.source.entry.files {
+            let peers = holders.get(&file.shard).into_iter().flatten();
+            for peer in peers.clone() {
+                let load = reports
+                    .get(peer)
+                    .and_then(|loads| loads.as_ref()?.get(&file.shard));
+                if load.is_none_or(|load| load.state != LoadState::Loaded) {
+                    pending.push((file, *peer));
+                    self.batch
+                        .progress
+                        .expect(file.bytes, peers.clone().count());
+                }
+            }
+        }
+        let loads = pending
+            .iter()
+            .map(|(file, peer)| self.load(&info, file, *peer, uuid, caller));
+        for ((file, peer), state) in pending.iter().zip(join_all(loads).await) {
+            let why = match state {
+                Ok(LoadState::Loaded) => continue,
+                Ok(LoadState::Failed(why)) => {
+                    // Qdrant returns the same error for a corrupt file and for a failed download.
+                    site.verify_file(self.source.manifest, self.source.entry, file)
+                        .await?;
+                    why
+                }
+                Ok(LoadState::Unknown(why)) => why,
+                Ok(LoadState::Running) => "the load is still running".to_owned(),
+                Err(failed) => failed.words(),
+            };
+            let (shard, name) = (file.shard, self.source.name);
+            return Err(Failed::Wait(format!(
+                "cannot load shard {shard} of {name} on peer {peer}: {why}"
+            )));
         }
         Ok(())
     }
 
-    /// What it says of the backup that copies were not filled. Qdrant has one answer for a file
-    /// that is wrong and for one that it could not fetch, so the file is read here as well: only
-    /// wrong bytes speak against the backup.
-    async fn judge(&self, file: &FileEntry, failed: &[&NotFilled]) -> Done<()> {
-        let Some(first) = failed.first() else {
-            return Ok(());
-        };
-        if failed.iter().any(|why| why.answered) {
-            let (site, manifest) = (self.site, self.manifest);
-            site.verify_file(manifest, self.entry, file).await?;
-        }
-        let why = format!("shard {} of {}: {}", file.shard, self.name, first.why);
-        Err(Failed::Wait(why))
-    }
-
-    async fn fill_one(
+    async fn load(
         &self,
         info: &ClusterInfo,
         file: &FileEntry,
         peer: PeerId,
         uuid: &str,
-    ) -> Filled {
-        let mut tried = 0;
-        let filled = loop {
-            // Whoever slept since fills nothing that another controller has finished.
-            if let Err(why) = self.still_ours(uuid).await {
-                break Err(NotFilled {
-                    answered: false,
-                    why: why.words(),
-                });
-            }
-            tried += 1;
-            match self.recover(info, file, peer).await {
-                // Without an answer it may still be running, and could overwrite the replica later.
-                Err(failed) if failed.answered && tried < TRIES => {
+        caller: Caller,
+    ) -> Done<LoadState> {
+        let site = self.site;
+        let _slot = self.batch.load_slot(peer).await?;
+        let order = LoadOrder {
+            term: self.basis.term,
+            collection: self.source.name.clone(),
+            shard: file.shard,
+            file: self.source.path(site, file),
+            sha256: file.sha256.map(|hash| hash.to_string()),
+            bytes: file.bytes,
+        };
+        let mut tries = 0;
+        loop {
+            // A controller that was frozen must not overwrite what its successor has finished.
+            self.still_ours(uuid).await?;
+            let state = match caller {
+                Caller::Holder => self.load_through_holder(info, peer, uuid, &order).await?,
+                Caller::Controller => {
+                    let control_port = SocketAddr::new(host_of_peer(info, peer)?, site.port);
+                    let qdrant = qdrant_of(&site.client, info, peer)?;
+                    order.run(&qdrant, control_port, site.key.as_ref()).await
+                }
+            };
+            tries += 1;
+            match state {
+                LoadState::Failed(why) if tries < TRIES => {
                     tracing::debug!(
-                        "Shard {} of {} is tried again: {}",
+                        "Retrying shard {} of {}: {why}",
                         file.shard,
-                        self.name,
-                        failed.why
+                        order.collection
                     );
                 }
-                filled => break filled,
+                state => return Ok(state),
             }
-        };
-        Filled {
-            shard: file.shard,
-            failed: filled.err(),
         }
     }
 
-    async fn recover(
+    /// Orders the load and polls until it ends.
+    async fn load_through_holder(
         &self,
         info: &ClusterInfo,
-        file: &FileEntry,
         peer: PeerId,
-    ) -> Result<(), NotFilled> {
-        let unknown = |why: anyhow::Error| NotFilled {
-            answered: false,
-            why: format!("peer {peer}: {why:#}"),
+        uuid: &str,
+        order: &LoadOrder,
+    ) -> Result<LoadState> {
+        let mut request = LoadRequest {
+            peer,
+            uuid: uuid.to_owned(),
+            start: Some(order.clone()),
+            wait_for: Some(order.shard),
         };
-        let site = self.site;
-        let holder = qdrant_of(&site.client, info, peer).map_err(unknown)?;
-        let host: IpAddr = host_of_peer(info, peer).map_err(unknown)?;
-        let at = SocketAddr::new(host, site.port);
-        let (backup, index) = (self.manifest.backup, self.entry.index);
-        let from = Recovery {
-            location: format!(
-                "http://{at}{}",
-                site.served_at(serve_file::path(backup, index, file.shard, file.peer))
-            ),
-            sha256: file.sha256.map(|hash| hash.to_string()),
-            api_key: site.key.as_ref().map(|key| key.expose().to_owned()),
-        };
-        let longest = Duration::from_secs(60 + file.bytes / BYTES_PER_SECOND);
-        let filled = holder
-            .recover_shard(&self.name.0, file.shard.0, &from, longest)
-            .await;
-        filled.map_err(|error| NotFilled {
-            answered: error.code().is_some(),
-            why: format!("peer {peer}: {}", chain(&error)),
-        })
-    }
-
-    /// Waits until the copies that were filled are Active, still the only ones, and count the same.
-    pub(super) async fn compare(&self, holders: &Holders, uuid: &str) -> Done<()> {
-        let began = Instant::now();
         loop {
-            match self.compare_once(holders, uuid).await {
-                Ok(()) => return Ok(()),
-                Err(Failed::Wait(why)) if began.elapsed() > SETTLE => {
-                    return Err(Failed::Wait(format!(
-                        "{} is not restored: {why}",
-                        self.name
-                    )));
-                }
-                Err(Failed::Wait(_)) => self.site.next_post().await?,
-                Err(other) => return Err(other),
+            let loads = self.site.request_loads(info, &request).await?;
+            let load = loads.and_then(|mut loads| loads.remove(&order.shard));
+            match load.filter(|load| load.file == order.file) {
+                Some(load) if load.state == LoadState::Running => request.start = None,
+                Some(load) => return Ok(load.state),
+                None => return Err(anyhow!("the task reports no load of {}", order.file)),
             }
         }
-    }
-
-    async fn compare_once(&self, holders: &Holders, uuid: &str) -> Done<()> {
-        let (site, name) = (self.site, self.name);
-        let view = site.survey(self.place).await?;
-        let now = everything::copies_are_placed(&view, name, self.entry)?;
-        if now != *holders {
-            return Err(Failed::Wait("its copies are elsewhere now".to_owned()));
-        }
-        let info = site.info().await?;
-        for file in &self.entry.files {
-            let mut counts = BTreeMap::new();
-            for peer in holders.get(&file.shard).into_iter().flatten() {
-                let holder = qdrant_of(&site.client, &info, *peer)?;
-                let holder = holder.with_timeout(COUNT);
-                let count = holder
-                    .count_copy(&name.0, file.shard.0, !file.is_estimated())
-                    .await;
-                counts.insert(*peer, count.map_err(|error| wait(&error))?);
-            }
-            let agreed = everything::agree(file, &counts);
-            let agreed = agreed.map_err(|differ| {
-                Failed::Wait(format!("shard {} of {name}: {differ}", file.shard))
-            })?;
-            if let Agreement::Differs { restored } = agreed {
-                tracing::warn!(
-                    event = events::RESTORE_COUNTS,
-                    "shard {} of {name}: {restored} points, {} before and {} after it was taken",
-                    file.shard,
-                    file.before.points,
-                    file.after.points
-                );
-            }
-        }
-        // What was counted is what we made.
-        self.still_ours(uuid).await
     }
 }

@@ -13,6 +13,7 @@ use planner::records::{
 use qdrant_api::{Alias, AliasChange, CollectionIdentity};
 
 use super::APPLY_SECS;
+use super::batch::{Outcome, Source};
 use super::context::Counts;
 use super::driver::{Restore, RestoreRecord};
 use super::outcome::{Done, Failed, named, wait};
@@ -22,8 +23,8 @@ impl RestoreRecord for RestoreJob {
     async fn next(restore: &Restore<'_, Self>) -> Done<()> {
         match job::next_job_step(&restore.record) {
             JobStep::Over => Ok(()),
-            JobStep::Begin(name) => restore.claim(&name).await,
-            JobStep::Make(name) => restore.make(&name).await,
+            JobStep::Begin(names) => restore.claim(&names).await,
+            JobStep::Make(names) => restore.make(&names).await,
             JobStep::Check => restore.check().await,
             JobStep::Name => restore.name().await,
             JobStep::Undo(names, why) => restore.undo(&names, &why).await,
@@ -46,6 +47,10 @@ impl RestoreRecord for RestoreJob {
         Some(&self.token)
     }
 
+    fn after_restoring(&self, name: &CollectionName, uuid: String) -> Self {
+        job::moved(self, name, JobCollectionState::Done { uuid })
+    }
+
     fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool) {
         let after = job::failed(self, &format!("backup {backup}{}: {why}", self.in_store()));
         let given_up = after.state != RestoreJobState::Running;
@@ -63,45 +68,71 @@ impl Restore<'_, RestoreJob> {
         self.write(&undoing).await
     }
 
-    /// Has on record that this one is made, when nothing has its name.
-    async fn claim(&self, name: &CollectionName) -> Done<()> {
+    /// Records that the job creates these collections, if their names are free.
+    async fn claim(&self, names: &[CollectionName]) -> Done<()> {
         let client = &self.site.client;
         let aliases = client.aliases().await.map_err(|error| wait(&error))?;
-        let is_alias = aliases.iter().any(|alias| alias.alias_name == name.0);
-        let there = client.collections().await.map_err(|error| wait(&error))?;
-        if is_alias || there.contains(&name.0) {
-            return self.give_up(format!("there is a {name} by now")).await;
+        let collections = client.collections().await.map_err(|error| wait(&error))?;
+        let mut after = self.record.clone();
+        for name in names {
+            if aliases.iter().any(|alias| alias.alias_name == name.0)
+                || collections.contains(&name.0)
+            {
+                return self.give_up(format!("there is a {name} by now")).await;
+            }
+            after = job::moved(&after, name, JobCollectionState::Making);
         }
-        self.write(&job::moved(&self.record, name, JobCollectionState::Making))
-            .await
+        self.write(&after).await
     }
 
-    /// Makes one collection anew, fills all copies of each shard with the same file, and compares them.
-    async fn make(&self, name: &CollectionName) -> Done<()> {
-        let Some(piece) = self.record.pieces.get(name) else {
-            return Ok(());
-        };
+    async fn make(&self, names: &[CollectionName]) -> Done<()> {
         let backup = self.record.backup;
         let manifest = match self.source_manifest().await? {
             Counts::Yes(manifest) => manifest,
             Counts::No(why) => return self.give_up(why).await,
         };
-        let all = &manifest.collections;
-        let entry = all
+        let mut sources = Vec::new();
+        for (name, piece) in self
+            .record
+            .pieces
             .iter()
-            .find(|there| there.name == piece.from && there.complete);
-        let Some(entry) = entry else {
+            .filter(|(name, _)| names.contains(name))
+        {
             let from = &piece.from;
-            return self
-                .give_up(format!("backup {backup} has no complete {from}"))
-                .await;
-        };
-        match self.delete_own(name).await? {
-            Deletion::Yes => {}
-            Deletion::Foreign(why) => return self.give_up(why).await,
+            let mut entries = manifest.collections.iter();
+            let Some(entry) = entries.find(|entry| entry.name == *from && entry.complete) else {
+                return self
+                    .give_up(format!("backup {backup} has no complete {from}"))
+                    .await;
+            };
+            sources.push(Source {
+                manifest: &manifest,
+                entry,
+                name,
+            });
         }
-        let done = |uuid| job::moved(&self.record, name, JobCollectionState::Done { uuid });
-        self.restore_collection(&manifest, entry, name, done).await
+        let existing = self.existing(&sources).await?;
+        for name in &existing.leftovers {
+            if let Deletion::Foreign(why) = self.delete_own(name).await? {
+                return self.give_up(why).await;
+            }
+        }
+        let Outcome { record, failures } = self.restore_batch(&sources, &existing).await;
+        let mut first_failure = None;
+        for (_, failed) in failures {
+            if let Failed::Set(backup, why) = failed {
+                let after = record
+                    .as_ref()
+                    .unwrap_or(&self.record)
+                    .after_bad_backup(backup, &why);
+                return self.count_failure(after, backup, why).await;
+            }
+            first_failure = first_failure.or(Some(failed));
+        }
+        if let Some(record) = &record {
+            self.write_with_retries(record).await?;
+        }
+        first_failure.map_or(Ok(()), Err)
     }
 
     /// Deletes what there is of a collection that the job makes.

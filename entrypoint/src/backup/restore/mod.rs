@@ -6,7 +6,9 @@
 //! | [`driver`] | one step of either, and what they share |
 //! | [`everything`] | the steps of the restore of everything |
 //! | [`job`] | the steps of one by hand |
-//! | [`collection`], [`fill`] | one collection, from nothing to copies that are the same |
+//! | [`batch`], [`coalesce`] | several collections at a time, new or resumed |
+//! | [`collection`], [`fill`], [`compare`] | one collection: create it, load its replicas, compare them |
+//! | [`loader`] | on every task: loads its own replicas and remembers the results |
 //! | [`aliases_and_quotas`] | what comes back beside the collections |
 //! | [`missing_data`] | what is not in the store, and what could not be brought back |
 //! | [`other_store`] | a manual restore from another cluster's store |
@@ -16,13 +18,17 @@
 //! | [`outcome`] | how a step came to nothing |
 
 mod aliases_and_quotas;
+mod batch;
+mod coalesce;
 mod collection;
+mod compare;
 mod context;
 mod driver;
 mod everything;
 mod fill;
 mod job;
 mod lapse;
+pub(crate) mod loader;
 mod missing_data;
 mod other_store;
 mod outcome;
@@ -41,8 +47,9 @@ use self::lapse::LAPSE;
 use super::RestoreSources;
 use super::announced_wait::AnnouncedWait;
 use super::idle::Idle;
-use crate::config::{RepairMode, Secret};
+use crate::config::{Config, RepairMode};
 use crate::events;
+use crate::platform::discovery::Prober;
 use crate::qdrant::metadata;
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 use crate::runtime::pause;
@@ -77,16 +84,14 @@ enum Step {
 }
 
 impl Restorer {
-    /// One that has done nothing yet. `client` asks our own Qdrant; on `port` every task lends files to
-    /// who has `key`. With dry-run it only says that it waits.
+    /// `client` calls this task's Qdrant, and `prober` the control ports of all tasks.
     pub(crate) fn new(
+        config: &Config,
         client: Client,
+        prober: Prober,
         sources: RestoreSources,
         board: channel::Sender<Board>,
         posts: Leadership,
-        port: u16,
-        key: Option<Secret>,
-        mode: RepairMode,
     ) -> Self {
         Self {
             site: RestoreContext {
@@ -96,10 +101,12 @@ impl Restorer {
                 other_store_job: None,
                 board,
                 posts,
-                port,
-                key,
+                port: config.control_port,
+                key: config.qdrant.api_key.clone(),
+                prober,
+                unusable: Default::default(),
             },
-            mode,
+            mode: config.heal,
             said: AnnouncedWait::default(),
             stalled: Instant::now(),
             at_hand: false,
@@ -142,29 +149,11 @@ impl Restorer {
         let (site, place, stalled) = (&self.site, self.site.place()?, self.stalled.elapsed());
         match job {
             Some((basis, record)) => {
-                Restore {
-                    site: &site.for_job(&record)?,
-                    place,
-                    basis,
-                    record,
-                    stalled,
-                }
-                .step()
-                .await?
+                Restore::step(&site.for_job(&record)?, place, basis, record, stalled).await?
             }
             None => match everything::on_record(site, &place).await? {
                 Some((_, record)) if record.finished => return Ok(Step::Over),
-                Some((basis, record)) => {
-                    Restore {
-                        site,
-                        place,
-                        basis,
-                        record,
-                        stalled,
-                    }
-                    .step()
-                    .await?
-                }
+                Some((basis, record)) => Restore::step(site, place, basis, record, stalled).await?,
                 None => {}
             },
         }

@@ -1,45 +1,96 @@
-//! Shows how many bytes of a restore have arrived, how fast, and how long the rest will take.
+//! Shows what a batch of collections is doing: its phase, the bytes loaded, the rate and the time left.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use planner::backup::restore::everything::Holders;
 use planner::ids::PeerId;
+use planner::names::CollectionName;
+use planner::records::backup::ids::BackupId;
 
 use super::PAUSE;
-use super::collection::Making;
+use super::context::RestoreContext;
 
-impl Making<'_> {
-    /// Keeps the restore's activity up to date while `holders` are filled.
-    pub(super) async fn show_bytes(&self, activity: &str, holders: &Holders) -> Infallible {
-        let replicas = |shard| holders.get(shard).map_or(0, |peers| peers.len() as u64);
-        let total = self
-            .entry
-            .files
-            .iter()
-            .map(|file| file.bytes.saturating_mul(replicas(&file.shard)))
-            .sum();
-        // The collections to come are taken to have as many replicas as this one.
-        let later = self
-            .later
-            .saturating_mul(holders.keys().map(replicas).max().unwrap_or(1));
-        let (began, mut before, mut done) = (Instant::now(), self.served(), 0_u64);
-        loop {
-            tokio::time::sleep(PAUSE).await;
-            for (peer, now) in self.served() {
-                let since = before
-                    .insert(peer, now)
-                    .map_or(0, |then| now.saturating_sub(then));
-                done = done.saturating_add(since);
-            }
-            if let Some(figures) = figures(done, total, later, began.elapsed()) {
-                self.site.show(&format!("{activity}: {figures}"));
-            }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Creating,
+    Placing,
+    Loading,
+    Comparing,
+}
+
+pub(super) struct Progress<'a> {
+    site: &'a RestoreContext,
+    /// The size of one replica of each collection that follows this batch.
+    later: u64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    phases: BTreeMap<CollectionName, (Phase, BackupId)>,
+    first_load: Option<Instant>,
+    loaded: u64,
+    total: u64,
+    /// The later collections are assumed to have this many replicas.
+    replicas: u64,
+}
+
+impl<'a> Progress<'a> {
+    pub(super) fn new(site: &'a RestoreContext, later: u64) -> Self {
+        Self {
+            site,
+            later,
+            state: Mutex::default(),
         }
     }
 
-    /// What each task says that it has served.
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn enter(&self, name: &CollectionName, backup: BackupId, phase: Phase) {
+        self.state().phases.insert(name.clone(), (phase, backup));
+        self.show();
+    }
+
+    pub(super) fn leave(&self, name: &CollectionName) {
+        self.state().phases.remove(name);
+        self.show();
+    }
+
+    /// Adds one replica to load, of a shard that has `replicas` in all.
+    pub(super) fn expect(&self, bytes: u64, replicas: usize) {
+        let mut state = self.state();
+        state.first_load.get_or_insert_with(Instant::now);
+        state.total = state.total.saturating_add(bytes);
+        state.replicas = state.replicas.max(replicas as u64);
+    }
+
+    fn show(&self) {
+        let text = self.state().describe(self.later, Instant::now());
+        if let Some(text) = text {
+            self.site.show(&text);
+        }
+    }
+
+    /// Adds up the bytes that the tasks serve to their Qdrants.
+    pub(super) async fn count_bytes(&self) -> Infallible {
+        let mut before = self.served();
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            for (peer, now) in self.served() {
+                let more = before
+                    .insert(peer, now)
+                    .map_or(0, |then| now.saturating_sub(then));
+                let mut state = self.state();
+                state.loaded = state.loaded.saturating_add(more);
+            }
+            self.show();
+        }
+    }
+
     fn served(&self) -> BTreeMap<PeerId, u64> {
         let posts = self.site.posts.borrow();
         let others = posts.iter().flat_map(|post| &post.peers);
@@ -52,18 +103,39 @@ impl Making<'_> {
     }
 }
 
-/// `None` until something has arrived.
-fn figures(done: u64, total: u64, later: u64, elapsed: Duration) -> Option<String> {
-    // A replica that is tried again is counted twice.
-    let done = done.min(total);
-    let rate = done as f64 / elapsed.as_secs_f64();
-    let left =
-        Duration::try_from_secs_f64((total - done).saturating_add(later) as f64 / rate).ok()?;
-    let left = humantime::format_duration(Duration::from_secs(left.as_secs()));
-    let (done, total, rate) = (done as f64 / 1e6, total as f64 / 1e6, rate / 1e6);
-    Some(format!(
-        "{done:.0} of {total:.0} MB at {rate:.1} MB/s; the restore needs about {left} more"
-    ))
+impl State {
+    /// Names the collection that is furthest behind.
+    fn describe(&self, later: u64, now: Instant) -> Option<String> {
+        let (name, (phase, backup)) = self.phases.iter().min_by_key(|(_, (phase, _))| *phase)?;
+        let what = match self.phases.len() - 1 {
+            0 => name.to_string(),
+            others => format!("{name} and {others} more"),
+        };
+        let activity = match phase {
+            Phase::Creating => format!("Creating {what} from backup {backup}"),
+            Phase::Placing => format!("Placing the replicas of {what}"),
+            Phase::Loading => format!("Loading {what} from backup {backup}"),
+            Phase::Comparing => return Some(format!("Comparing the replicas of {what}")),
+        };
+        Some(match self.throughput(later, now) {
+            Some(throughput) => format!("{activity}: {throughput}"),
+            None => activity,
+        })
+    }
+
+    /// `None` until the first byte has arrived.
+    fn throughput(&self, later: u64, now: Instant) -> Option<String> {
+        // A replica that is retried is counted twice.
+        let loaded = self.loaded.min(self.total);
+        let rate = loaded as f64 / (now - self.first_load?).as_secs_f64();
+        let left = (self.total - loaded).saturating_add(later.saturating_mul(self.replicas));
+        let left = Duration::try_from_secs_f64(left as f64 / rate).ok()?;
+        let left = humantime::format_duration(Duration::from_secs(left.as_secs()));
+        let (loaded, total, rate) = (loaded as f64 / 1e6, self.total as f64 / 1e6, rate / 1e6);
+        Some(format!(
+            "{loaded:.0} of {total:.0} MB at {rate:.1} MB/s; the restore needs about {left} more"
+        ))
+    }
 }
 
 #[cfg(test)]
@@ -73,12 +145,30 @@ mod tests {
     #[test]
     fn the_time_left_includes_the_collections_to_come() {
         const MB: u64 = 1_000_000;
-        let shown = |done| figures(done * MB, 3_000 * MB, 6_000 * MB, Duration::from_secs(10));
-        assert_eq!(shown(0), None);
+        let (began, backup) = (Instant::now(), "20260228T091500Z".parse().unwrap());
+        let phases = [("a", Phase::Comparing), ("b", Phase::Loading)];
+        let shown = |loaded| {
+            let state = State {
+                phases: phases
+                    .map(|(name, phase)| (CollectionName(name.to_owned()), (phase, backup)))
+                    .into(),
+                first_load: Some(began),
+                loaded: loaded * MB,
+                total: 3_000 * MB,
+                replicas: 3,
+            };
+            state
+                .describe(2_000 * MB, began + Duration::from_secs(10))
+                .unwrap()
+        };
         assert_eq!(
-            shown(1_000).unwrap(),
-            "1000 of 3000 MB at 100.0 MB/s; the restore needs about 1m 20s more"
+            shown(0),
+            "Loading b and 1 more from backup 20260228T091500Z"
         );
-        assert!(shown(4_000).unwrap().starts_with("3000 of 3000 MB"));
+        assert!(
+            shown(1_000)
+                .ends_with(": 1000 of 3000 MB at 100.0 MB/s; the restore needs about 1m 20s more")
+        );
+        assert!(shown(4_000).contains(": 3000 of 3000 MB"));
     }
 }

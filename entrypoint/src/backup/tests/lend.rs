@@ -23,6 +23,7 @@ use super::{Bench, LONG, SHORT, bench};
 use crate::api::control_port;
 use crate::api::control_port::tests::{board, config, watching};
 use crate::backup::request::BackupRequests;
+use crate::backup::restore::loader::ReplicaLoader;
 use crate::backup::restore_request::Restoring;
 use crate::backup::serve_file::{self, FileServer};
 use crate::backup::{BackupStore, RestoreSources};
@@ -63,6 +64,7 @@ impl Port {
         let restoring = Restoring::new(&config(&[]), qdrant.clone(), sources.clone());
         let backups = control_port::BackupHandles {
             file_server,
+            loader: ReplicaLoader::new(qdrant.clone(), 0, None),
             asking,
             restoring,
             sources,

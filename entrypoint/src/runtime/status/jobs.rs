@@ -1,6 +1,6 @@
 //! The part of the status that each job writes. All are flattened into `/v1/status`, under their released names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -114,9 +114,9 @@ pub struct RestoreStatus {
     /// The text of `restore_fails`.
     #[serde(skip)]
     pub alarm: Option<String>,
-    /// The controller leaves this collection alone while its replicas are filled.
+    /// The controller leaves these collections alone while their replicas are filled.
     #[serde(skip)]
-    pub filling: Option<CollectionName>,
+    pub filling: BTreeSet<CollectionName>,
     /// Restored and all collections of the last restore.
     #[serde(skip)]
     pub progress: Option<(usize, usize)>,

@@ -2,8 +2,8 @@
 //! collection is complete.
 //!
 //! All that is remembered is in [`RestoreProgress`], which is committed by Raft: a controller that
-//! takes over goes on with what is not *done*. What is pending is half, whatever there is of it,
-//! and is made again from the beginning. Files of one backup go to every copy of a shard, so copies
+//! takes over goes on with what is not *done*. A pending collection is resumed if
+//! [`super::replicas`] allows it, and otherwise deleted and restored again. Files of one backup go to every copy of a shard, so copies
 //! that do not count the same are not restored.
 //!
 //! No task is ready before the end, because clients would create the collections that are missing.

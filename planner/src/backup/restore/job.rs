@@ -10,6 +10,7 @@
 use derive_more::Display;
 
 use crate::backup::restore::everything::{TRIES, Uuids, lost_among};
+use crate::backup::restore::replicas::BATCH;
 use crate::ids::Token;
 use crate::names::CollectionName;
 use crate::obstacle::Obstacle;
@@ -21,10 +22,10 @@ use crate::repair::cluster_view::ClusterView;
 pub enum JobStep {
     /// Nothing.
     Over,
-    /// This one is to be made, and nothing of it is there: that it is begun is written down first.
-    Begin(CollectionName),
-    /// What there is of this one goes, and it is made.
-    Make(CollectionName),
+    /// Record that these collections are being restored, before any of them is created.
+    Begin(Vec<CollectionName>),
+    /// Restore or resume these collections.
+    Make(Vec<CollectionName>),
     /// All are made: a last look, and then names may be given.
     Check,
     /// Names and aliases are given, and the mark is taken off.
@@ -46,19 +47,18 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
             JobStep::Undo(begun.map(|(name, _)| name.clone()).collect(), why.clone())
         }
         RestoreJobState::Running => {
-            // What is half there first: the less there is of it, the better.
-            let at = |wanted| {
-                let mut pieces = job.pieces.iter();
-                pieces
-                    .find(|(_, piece)| piece.at == wanted)
-                    .map(|(name, _)| name.clone())
+            // Half-restored collections come first, so that few exist at a time.
+            let batch = |wanted| {
+                let pieces = job.pieces.iter().filter(|(_, piece)| piece.at == wanted);
+                let names: Vec<_> = pieces.map(|(name, _)| name.clone()).take(BATCH).collect();
+                (!names.is_empty()).then_some(names)
             };
             match (
-                at(JobCollectionState::Making),
-                at(JobCollectionState::Waiting),
+                batch(JobCollectionState::Making),
+                batch(JobCollectionState::Waiting),
             ) {
-                (Some(name), _) => JobStep::Make(name),
-                (None, Some(name)) => JobStep::Begin(name),
+                (Some(names), _) => JobStep::Make(names),
+                (None, Some(names)) => JobStep::Begin(names),
                 (None, None) => JobStep::Check,
             }
         }

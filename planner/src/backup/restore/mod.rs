@@ -7,5 +7,6 @@ pub mod everything;
 pub mod fallback;
 pub mod job;
 pub mod other_store;
+pub mod replicas;
 pub mod request;
 pub mod shard_keys;

@@ -1,0 +1,218 @@
+//! Restores several collections at a time, and resumes those that an earlier step or controller began to load.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::future::join_all;
+use planner::backup::restore::replicas;
+use planner::ids::PeerId;
+use planner::names::CollectionName;
+use planner::observed::Observed;
+use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry};
+use planner::repair::cluster_view::ClusterView;
+use qdrant_api::CollectionIdentity;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::coalesce::Coalesced;
+use super::collection::{Making, carries_mark};
+use super::context::RestoreContext;
+use super::driver::{Restore, RestoreRecord};
+use super::outcome::{Done, Failed, wait};
+use super::progress::Progress;
+use crate::backup::serve_file;
+use crate::events;
+
+/// Raft applies creations one after the other, and a long queue would delay its health probes.
+const CREATIONS: usize = 4;
+/// As many files as a task reads from the store at a time.
+const LOADS_PER_TASK: usize = 4;
+
+/// A collection in a backup, and the name under which it is restored.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    pub(super) manifest: &'a BackupManifest,
+    pub(super) entry: &'a CollectionEntry,
+    pub(super) name: &'a CollectionName,
+}
+
+impl Source<'_> {
+    /// The path under which each task's control port serves `file`.
+    pub(super) fn path(&self, site: &RestoreContext, file: &FileEntry) -> String {
+        site.served_at(serve_file::path(
+            self.manifest.backup,
+            self.entry.index,
+            file.shard,
+            file.peer,
+        ))
+    }
+
+    fn bytes(&self) -> u64 {
+        self.entry.files.iter().map(|file| file.bytes).sum()
+    }
+}
+
+/// What the collections of one batch share.
+pub(super) struct Batch<'a> {
+    pub(super) sources: &'a [Source<'a>],
+    pub(super) progress: Progress<'a>,
+    pub(super) creations: Semaphore,
+    /// Both reads cover all collections, so one read per replica would take quadratic time.
+    pub(super) identities: Coalesced<BTreeMap<String, CollectionIdentity>>,
+    pub(super) survey: Coalesced<ClusterView>,
+    loads: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,
+}
+
+impl Batch<'_> {
+    pub(super) async fn load_slot(&self, peer: PeerId) -> Done<OwnedSemaphorePermit> {
+        let slots = {
+            let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+            let new = || Arc::new(Semaphore::new(LOADS_PER_TASK));
+            loads.entry(peer).or_insert_with(new).clone()
+        };
+        slots.acquire_owned().await.map_err(|error| wait(&error))
+    }
+}
+
+/// The collections of a batch that already exist.
+#[derive(Default)]
+pub(super) struct Existing {
+    /// Each with its uuid.
+    resumable: BTreeMap<CollectionName, String>,
+    /// The caller deletes these before the batch starts, if the planner allows it.
+    pub(super) leftovers: Vec<CollectionName>,
+}
+
+/// How the collections of a batch ended.
+pub(super) struct Outcome<R> {
+    /// The record with the restored collections, if there are any. It is not written yet.
+    pub(super) record: Option<R>,
+    pub(super) failures: Vec<(CollectionName, Failed)>,
+}
+
+impl<R: RestoreRecord> Restore<'_, R> {
+    pub(super) async fn existing(&self, sources: &[Source<'_>]) -> Done<Existing> {
+        let (site, mut existing) = (self.site, Existing::default());
+        let identities = site.identities().await?;
+        if !sources
+            .iter()
+            .any(|source| identities.contains_key(&source.name.0))
+        {
+            return Ok(existing);
+        }
+        let view = site.survey(&self.place).await?;
+        for source in sources {
+            let Some(identity) = identities.get(&source.name.0) else {
+                continue;
+            };
+            let uuid = identity.uuid.as_ref();
+            let uuid = uuid.filter(|uuid| {
+                carries_mark(identity, self.record.mark()) && !site.is_unusable(uuid)
+            });
+            match uuid {
+                Some(uuid) if self.may_resume(&view, source, uuid).await? => {
+                    existing.resumable.insert(source.name.clone(), uuid.clone());
+                }
+                _ => existing.leftovers.push(source.name.clone()),
+            }
+        }
+        Ok(existing)
+    }
+
+    async fn may_resume(&self, view: &ClusterView, source: &Source<'_>, uuid: &str) -> Done<bool> {
+        let name = source.name;
+        let collection = view.collections.known().and_then(|all| all.get(name));
+        let Some(Observed::Known(collection)) = collection else {
+            return Err(Failed::Wait(format!("cannot read the replicas of {name}")));
+        };
+        let peers = view
+            .peers
+            .iter()
+            .filter(|(_, peer)| !peer.liveness.is_dead());
+        let reports = self
+            .site
+            .load_reports(peers.map(|(id, _)| *id).collect(), uuid)
+            .await?;
+        let files = source.entry.files.iter();
+        let files = files
+            .map(|file| (file.shard, source.path(self.site, file)))
+            .collect();
+        let verdict = replicas::may_resume(view, collection, &files, &reports);
+        if let Err(why) = &verdict {
+            tracing::debug!("Cannot resume the restore of {name}: {why}");
+        }
+        Ok(verdict.is_ok())
+    }
+
+    /// Restores `sources`. Those that `existing` does not resume must not exist.
+    pub(super) async fn restore_batch(
+        &self,
+        sources: &[Source<'_>],
+        existing: &Existing,
+    ) -> Outcome<R> {
+        let batch = Batch {
+            sources,
+            progress: Progress::new(self.site, self.bytes_after(sources)),
+            creations: Semaphore::new(CREATIONS),
+            identities: Coalesced::default(),
+            survey: Coalesced::default(),
+            loads: Mutex::default(),
+        };
+        let restores = sources.iter().map(|source| {
+            let making = Making {
+                site: self.site,
+                place: &self.place,
+                basis: &self.basis,
+                batch: &batch,
+                source: *source,
+                mark: self.record.mark(),
+                resumed: existing.resumable.get(source.name).map(String::as_str),
+            };
+            async move {
+                let result = making.make().await;
+                making.batch.progress.leave(source.name);
+                result
+            }
+        });
+        let results = tokio::select! {
+            results = join_all(restores) => results,
+            never = batch.progress.count_bytes() => match never {},
+        };
+        let mut outcome = Outcome {
+            record: None,
+            failures: Vec::new(),
+        };
+        for (source, result) in sources.iter().zip(results) {
+            match result {
+                Ok(uuid) => {
+                    let before: &R = outcome.record.as_ref().unwrap_or(&self.record);
+                    outcome.record = Some(before.after_restoring(source.name, uuid));
+                    let (name, backup) = (source.name, source.manifest.backup);
+                    tracing::info!(
+                        event = events::RESTORE_COLLECTION,
+                        bytes = source.bytes(),
+                        "Restored {name} from backup {backup}"
+                    );
+                }
+                Err(failed) => outcome.failures.push((source.name.clone(), failed)),
+            }
+        }
+        outcome
+    }
+
+    /// The size of the collections that are left after this batch, as far as its first manifest lists them.
+    fn bytes_after(&self, sources: &[Source<'_>]) -> u64 {
+        let restored = self.record.restored();
+        let now: BTreeSet<_> = sources.iter().map(|source| &source.entry.name).collect();
+        let entries = sources
+            .iter()
+            .take(1)
+            .flat_map(|source| &source.manifest.collections);
+        let later = entries.filter(|entry| {
+            !now.contains(&entry.name) && restored.get(&entry.name) == Some(&false)
+        });
+        later
+            .flat_map(|entry| &entry.files)
+            .map(|file| file.bytes)
+            .sum()
+    }
+}

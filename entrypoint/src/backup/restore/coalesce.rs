@@ -1,0 +1,57 @@
+//! Shares one expensive read among the collections of a batch.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use tokio::sync::Mutex;
+
+/// Callers that queue behind a running read share the next one. A result always comes from a read that began after
+/// the call, so it is as fresh as a read of the caller's own.
+pub(super) struct Coalesced<T>(Mutex<Option<(Instant, Arc<T>)>>);
+
+impl<T> Default for Coalesced<T> {
+    fn default() -> Self {
+        Self(Mutex::new(None))
+    }
+}
+
+impl<T> Coalesced<T> {
+    pub(super) async fn get<E>(
+        &self,
+        read: impl Future<Output = Result<T, E>>,
+    ) -> Result<Arc<T>, E> {
+        let called = Instant::now();
+        let mut last = self.0.lock().await;
+        if let Some((began, value)) = &*last
+            && *began > called
+        {
+            return Ok(value.clone());
+        }
+        let began = Instant::now();
+        let value = Arc::new(read.await?);
+        *last = Some((began, value.clone()));
+        Ok(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn callers_share_only_reads_that_began_after_they_called() {
+        let (shared, reads) = (Coalesced::default(), Cell::new(0));
+        let get = || {
+            shared.get(async {
+                let number = reads.replace(reads.get() + 1);
+                tokio::task::yield_now().await;
+                Ok::<_, ()>(number)
+            })
+        };
+        let all = futures::future::try_join_all([get(), get(), get()]).await;
+        assert_eq!(all.unwrap(), [0, 1, 1].map(Arc::new));
+        assert_eq!(*get().await.unwrap(), 2);
+    }
+}

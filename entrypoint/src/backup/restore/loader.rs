@@ -1,0 +1,243 @@
+//! Loads this task's replicas from a backup when the controller orders it, and remembers the results.
+//!
+//! Qdrant finishes a recovery even after its caller has gone. Because the holder makes the call, its result outlives an
+//! election, and a repeated order joins the running load instead of starting a second one.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use planner::backup::restore::replicas::{self, Load, LoadState, Loads};
+use planner::ids::PeerId;
+use planner::names::{CollectionName, ShardId};
+use qdrant_api::{Client, Cluster, Recovery};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::config::Secret;
+use crate::log::chain;
+use crate::qdrant::other_qdrant::host_of_peer;
+
+pub(crate) const ROUTE: &str = "/v1/replica-loads";
+/// The longest time for which a response waits for a running load.
+pub(super) const LONG_POLL: Duration = Duration::from_secs(2);
+/// A load times out after a minute, plus a second for this many bytes.
+const BYTES_PER_SECOND: u64 = 1 << 20;
+
+/// Asks a task for its loads of one collection.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LoadRequest {
+    /// Addresses are reused, so the request names its recipient.
+    pub peer: PeerId,
+    /// Qdrant's uuid of the collection.
+    pub uuid: String,
+    /// Starts this load first, unless one of the same shard exists and has not failed.
+    pub start: Option<LoadOrder>,
+    /// Delays the response while this shard is being loaded.
+    pub wait_for: Option<ShardId>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LoadOrder {
+    /// The Raft term of the controller that gives the order.
+    pub term: u64,
+    pub collection: CollectionName,
+    pub shard: ShardId,
+    /// The file's path on the holder's own control port.
+    pub file: String,
+    pub sha256: Option<String>,
+    pub bytes: u64,
+}
+
+impl LoadOrder {
+    /// Makes the holder's `qdrant` replace its replica by the file that `control_port` serves.
+    pub(super) async fn run(
+        &self,
+        qdrant: &Client,
+        control_port: SocketAddr,
+        key: Option<&Secret>,
+    ) -> LoadState {
+        let from = Recovery {
+            location: format!("http://{control_port}{}", self.file),
+            sha256: self.sha256.clone(),
+            api_key: key.map(|key| key.expose().to_owned()),
+        };
+        let timeout = Duration::from_secs(60 + self.bytes / BYTES_PER_SECOND);
+        let recovery = qdrant.recover_shard(&self.collection.0, self.shard.0, &from, timeout);
+        match recovery.await {
+            Ok(()) => LoadState::Loaded,
+            Err(error) if error.code().is_some() => LoadState::Failed(chain(&error)),
+            Err(error) => LoadState::Unknown(chain(&error)),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct ReplicaLoader {
+    qdrant: Client,
+    control_port: u16,
+    key: Option<Secret>,
+    /// By the collection's uuid. Entries stay, because each one keeps a late order from overwriting its replica.
+    loads: Arc<watch::Sender<BTreeMap<String, Loads>>>,
+}
+
+impl ReplicaLoader {
+    pub(crate) fn new(qdrant: Client, control_port: u16, key: Option<Secret>) -> Self {
+        Self {
+            qdrant,
+            control_port,
+            key,
+            loads: Arc::default(),
+        }
+    }
+
+    pub(crate) async fn handle(&self, request: LoadRequest) -> Result<Loads> {
+        let LoadRequest {
+            peer,
+            uuid,
+            start,
+            wait_for,
+        } = request;
+        if let Some(order) = start {
+            self.start(peer, &uuid, order).await?;
+        }
+        let mut updates = self.loads.subscribe();
+        let ended = updates.wait_for(|all| {
+            let load = wait_for.and_then(|shard| all.get(&uuid)?.get(&shard));
+            load.is_none_or(|load| load.state != LoadState::Running)
+        });
+        // After a timeout the response reports the load as running.
+        drop(tokio::time::timeout(LONG_POLL, ended).await);
+        Ok(self.loads.borrow().get(&uuid).cloned().unwrap_or_default())
+    }
+
+    async fn start(&self, peer: PeerId, uuid: &str, order: LoadOrder) -> Result<()> {
+        // Anything else could change the host of the URL to which Qdrant sends the API key.
+        ensure!(
+            order.file.starts_with("/v1/"),
+            "{:?} is not the path of a backup's file",
+            order.file
+        );
+        let Cluster::Enabled(info) = self.qdrant.cluster().await? else {
+            bail!("Qdrant is not in cluster mode");
+        };
+        replicas::may_load(order.term, info.raft.term)?;
+        let control_port = SocketAddr::new(host_of_peer(&info, peer)?, self.control_port);
+        let is_new = self.loads.send_if_modified(|all| {
+            let loads = all.entry(uuid.to_owned()).or_default();
+            let state = loads.get(&order.shard).map(|load| &load.state);
+            let is_new = matches!(state, None | Some(LoadState::Failed(_)));
+            if is_new {
+                let (file, state) = (order.file.clone(), LoadState::Running);
+                loads.insert(order.shard, Load { file, state });
+            }
+            is_new
+        });
+        if is_new {
+            let (loader, uuid) = (self.clone(), uuid.to_owned());
+            tokio::spawn(async move {
+                let state = order
+                    .run(&loader.qdrant, control_port, loader.key.as_ref())
+                    .await;
+                let file = order.file;
+                loader.loads.send_modify(|all| {
+                    let loads = all.entry(uuid).or_default();
+                    loads.insert(order.shard, Load { file, state });
+                });
+            });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use axum::http::StatusCode;
+    use axum::routing::{get, put};
+    use axum::{Json, Router};
+    use serde_json::json;
+    use tokio::sync::{Mutex, mpsc};
+
+    use super::*;
+
+    /// A Qdrant in term 5 whose recoveries end with the status codes that the test sends.
+    async fn loader() -> (ReplicaLoader, mpsc::Sender<StatusCode>, Arc<AtomicUsize>) {
+        let (end, ends) = mpsc::channel(4);
+        let (ends, calls) = (Arc::new(Mutex::new(ends)), Arc::new(AtomicUsize::new(0)));
+        let cluster = json!({"status": "ok", "result": {
+            "status": "enabled", "peer_id": 1, "peers": {"1": {"uri": "http://127.0.0.1:6335/"}},
+            "raft_info": {"term": 5, "commit": 9, "pending_operations": 0, "leader": 1, "role": "Leader", "is_voter": true},
+            "consensus_thread_status": {"consensus_thread_status": "working", "last_update": "2026-01-01T00:00:00Z"},
+            "message_send_failures": {},
+        }});
+        let counter = calls.clone();
+        let recover = move || async move {
+            counter.fetch_add(1, Ordering::Relaxed);
+            let code: StatusCode = ends.lock().await.recv().await.unwrap();
+            (code, Json(json!({"status": "ok", "result": true})))
+        };
+        let qdrant = Router::new()
+            .route("/cluster", get(move || async move { Json(cluster) }))
+            .route("/collections/c/shards/0/snapshots/recover", put(recover));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(axum::serve(listener, qdrant).into_future());
+        let url = format!("http://{address}").parse().unwrap();
+        let client = Client::new(url, None, Duration::from_secs(5)).unwrap();
+        (ReplicaLoader::new(client, 6336, None), end, calls)
+    }
+
+    fn request(term: u64, file: &str, wait: bool) -> LoadRequest {
+        LoadRequest {
+            peer: PeerId(1),
+            uuid: "u".to_owned(),
+            start: Some(LoadOrder {
+                term,
+                collection: CollectionName("c".to_owned()),
+                shard: ShardId(0),
+                file: file.to_owned(),
+                sha256: None,
+                bytes: 1,
+            }),
+            wait_for: wait.then_some(ShardId(0)),
+        }
+    }
+
+    async fn order(loader: &ReplicaLoader, term: u64, wait: bool) -> LoadState {
+        let mut loads = loader.handle(request(term, "/v1/f", wait)).await.unwrap();
+        loads.remove(&ShardId(0)).unwrap().state
+    }
+
+    #[tokio::test]
+    async fn a_repeated_order_starts_a_load_only_after_a_failure() {
+        let (loader, end, calls) = loader().await;
+        end.send(StatusCode::BAD_REQUEST).await.unwrap();
+        assert!(matches!(
+            order(&loader, 5, true).await,
+            LoadState::Failed(_)
+        ));
+        assert_eq!(order(&loader, 5, false).await, LoadState::Running);
+        assert_eq!(order(&loader, 6, false).await, LoadState::Running);
+        end.send(StatusCode::OK).await.unwrap();
+        assert_eq!(order(&loader, 6, true).await, LoadState::Loaded);
+        assert_eq!(order(&loader, 7, false).await, LoadState::Loaded);
+        assert_eq!(calls.load(Ordering::Relaxed), 2);
+    }
+
+    #[tokio::test]
+    async fn an_order_of_a_former_controller_or_with_a_foreign_path_is_refused() {
+        let (loader, _end, _) = loader().await;
+        for (term, file, expected) in [
+            (4, "/v1/f", "Raft term 4"),
+            (5, "@127.0.0.1/", "not the path"),
+        ] {
+            let error = loader.handle(request(term, file, false)).await.unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+        assert!(loader.loads.borrow().is_empty());
+    }
+}

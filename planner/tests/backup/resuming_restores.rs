@@ -1,0 +1,102 @@
+//! When a half-restored collection is resumed, and when its loads are known to have ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use planner::backup::restore::replicas::{
+    Load, LoadState, Loads, all_loads_ended, has_lost_holder, may_load, may_resume,
+};
+use planner::ids::PeerId;
+use planner::names::ShardId;
+use planner::repair::cluster_view::ClusterView;
+use planner::repair::liveness::Liveness;
+
+use crate::sample::{cluster, collection};
+
+/// Peer 1 reports one load of shard 0; the other peers report none.
+fn reports(file: &str, state: LoadState) -> BTreeMap<PeerId, Loads> {
+    let mut reports: BTreeMap<_, _> = cluster()
+        .peers
+        .into_keys()
+        .map(|peer| (peer, Loads::new()))
+        .collect();
+    let file = file.to_owned();
+    reports.insert(PeerId(1), [(ShardId(0), Load { file, state })].into());
+    reports
+}
+
+fn with_dead(peers: &[u64]) -> ClusterView {
+    let mut view = cluster();
+    for peer in peers {
+        view.peers.get_mut(&PeerId(*peer)).unwrap().liveness = Liveness::Dead {
+            witnesses: BTreeSet::new(),
+            lasted: Duration::from_secs(30),
+        };
+    }
+    view
+}
+
+#[test]
+fn a_collection_is_resumed_only_with_known_loads_of_the_same_backup_and_a_live_replica() {
+    let files = [(ShardId(0), "new".to_owned())].into();
+    let (unknown, failed) = (
+        LoadState::Unknown("timeout".into()),
+        LoadState::Failed("400".into()),
+    );
+    for (dead, reports, refusal) in [
+        (&[][..], reports("new", LoadState::Running), None),
+        (&[], reports("new", failed), None),
+        (&[2, 3], reports("new", LoadState::Loaded), None),
+        (
+            &[],
+            BTreeMap::from([(PeerId(1), Loads::new())]),
+            Some("no task has begun"),
+        ),
+        (
+            &[],
+            reports("old", LoadState::Loaded),
+            Some("another backup"),
+        ),
+        (&[], reports("new", unknown), Some("unknown result")),
+        (
+            &[1, 2, 3],
+            reports("new", LoadState::Loaded),
+            Some("no Active replica"),
+        ),
+    ] {
+        let mut view = with_dead(dead);
+        let articles = collection(&mut view, "articles").clone();
+        match (may_resume(&view, &articles, &files, &reports), refusal) {
+            (Ok(()), None) => {}
+            (Err(why), Some(expected)) if why.to_string().contains(expected) => {}
+            other => panic!("{other:?} for {reports:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_resumed_collection_is_not_finished_while_a_peer_may_still_load_it() {
+    let view = cluster();
+    let mut loaded = reports("new", LoadState::Loaded);
+    assert_eq!(all_loads_ended(&view, &loaded), Ok(()));
+    for state in [LoadState::Running, LoadState::Unknown("timeout".into())] {
+        assert!(all_loads_ended(&view, &reports("new", state)).is_err());
+    }
+    loaded.remove(&PeerId(2));
+    assert!(all_loads_ended(&view, &loaded).is_err());
+}
+
+#[test]
+fn a_holder_is_lost_when_it_is_dead_or_removed() {
+    let holders = |peer| [(ShardId(0), [PeerId(peer)].into())].into();
+    let lost = [1, 2, 99].map(|peer| has_lost_holder(&with_dead(&[2]), &holders(peer)));
+    assert_eq!(lost, [false, true, true]);
+}
+
+#[test]
+fn an_order_from_an_earlier_term_is_refused() {
+    assert_eq!(
+        [4, 5, 6].map(|term| may_load(term, 5).is_ok()),
+        [false, true, true]
+    );
+}
