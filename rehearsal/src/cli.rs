@@ -24,7 +24,7 @@ use crate::world::Plan;
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub(crate) struct Args {
-    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-many`, `bench-verification`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
+    /// Scenario, `scenario/case`, `all`, or `bench-form`, `bench-repair`, `bench-backup`, `bench-large`, `bench-small`, `bench-slow-store`, `bench-many`, `bench-verification`, `bench-writes`, `bench-ordering`, `bench-failover` (figures)
     #[arg(default_value = "first-light")]
     pub scenario: String,
     /// List the scenarios
@@ -91,7 +91,10 @@ pub(crate) struct Args {
     /// Keep disks and logs
     #[arg(long)]
     pub keep: bool,
-    /// Points of `bench-backup`, `bench-verification` and `bench-large`
+    /// Create the store in this directory, for example on another device than the disks
+    #[arg(long, value_name = "DIR")]
+    pub store_in: Option<PathBuf>,
+    /// Points of `bench-backup`, `bench-slow-store`, `bench-verification` and `bench-large`
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: u64,
     /// Dimensions of each of them
@@ -177,6 +180,7 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
         seed: args.seed,
         quiet: args.quiet || args.repeat > 1,
         keep: args.keep,
+        store_in: args.store_in.clone(),
         times: args.times.map(usize::from),
         faults: args.faults.into(),
         fault_filter: args.fault_filter.clone(),
@@ -203,7 +207,14 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
             };
             return bench::verification::main(&plan, runs, amount).await;
         }
-        "bench-large" => return bench::backup::large::main(&plan, tasks, args.points).await,
+        "bench-large" => return bench::backup::large::main(&plan, tasks, runs, args.points).await,
+        "bench-small" => {
+            return bench::backup::small::main(&plan, tasks, runs, plan.times.unwrap_or(100)).await;
+        }
+        "bench-slow-store" => {
+            return bench::backup::slow_store::main(&plan, runs, args.points, args.dim.into())
+                .await;
+        }
         "bench-many" => {
             return bench::many::main(&plan, tasks, runs, plan.times.unwrap_or(300)).await;
         }

@@ -63,6 +63,8 @@ pub(crate) struct Plan {
     pub quiet: bool,
     /// Keep the folders with disks and logs.
     pub keep: bool,
+    /// Where the store is created, if not beside the disks of the tasks.
+    pub store_in: Option<PathBuf>,
     /// How often scenarios that repeat something do so, when the command says it.
     pub times: Option<usize>,
     /// How many faults `chaos` has.
@@ -121,6 +123,7 @@ pub(crate) struct World {
     _server: Server,
     // Last, so that disks vanish after everything that writes to them.
     folder: TempDir,
+    _store_folder: Option<TempDir>,
 }
 
 impl Drop for World {
@@ -159,10 +162,13 @@ impl World {
         let server = Server::bind(network.dns(), dns.clone(), "vpc")
             .await
             .context("start DNS")?;
+        let store_folder = plan.store_in.as_ref().map(tempfile::tempdir_in).transpose();
+        let store_folder = store_folder.context("create the store's folder")?;
+        let store_in = store_folder.as_ref().unwrap_or(&folder).path();
         let efs = match (setup.bucket, setup.breakable_store) {
-            (true, _) => Efs::bucket(folder.path())?,
-            (false, true) => Efs::breakable(folder.path())?,
-            (false, false) => Efs::plain(folder.path())?,
+            (true, _) => Efs::bucket(store_in)?,
+            (false, true) => Efs::breakable(store_in)?,
+            (false, false) => Efs::plain(store_in)?,
         };
         let breakable = match setup.breakable_qdrant {
             true => Some(Breakable::new(folder.path(), &plan.qdrant.program)?),
@@ -266,6 +272,7 @@ impl World {
             client,
             _server,
             folder,
+            _store_folder: store_folder,
         })
     }
 

@@ -7,10 +7,12 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
 use serde_json::json;
+use tokio::process::Command;
 
 use super::{Amount, COLLECTION, LIMIT, Loaded, cluster, restore};
-use crate::bench::broken;
+use crate::bench::{Pair, broken};
 use crate::direct::Weight;
 use crate::timing;
 use crate::world::Plan;
@@ -24,7 +26,7 @@ const WEIGHT: Weight = Weight {
 ///
 /// # Errors
 /// When a step fails.
-pub(crate) async fn main(plan: &Plan, tasks: usize, points: u64) -> Result<ExitCode> {
+pub(crate) async fn main(plan: &Plan, tasks: usize, runs: usize, points: u64) -> Result<ExitCode> {
     let amount = Amount {
         points,
         dimensions: WEIGHT.dimensions,
@@ -35,10 +37,15 @@ pub(crate) async fn main(plan: &Plan, tasks: usize, points: u64) -> Result<ExitC
     loaded.print_memory().await;
     repair(&loaded).await?;
     loaded.print_memory().await;
-    println!(
-        "restore: {:.1} s",
-        restore::lose(&loaded, &backup).await?.restored
-    );
+    let (mut restores, mut copies) = (Vec::new(), Vec::new());
+    for run in 1..=runs {
+        let restore = restore::lose(&loaded.world, &backup).await?.restored;
+        let copy = copy_disks(&loaded).await?;
+        println!("run {run}: restore {restore:.1} s, cp and sync {copy:.1} s");
+        restores.push(restore);
+        copies.push(copy);
+    }
+    Pair::of(restores, copies).print("restore, beside cp and sync of the restored replicas");
     loaded.print_memory().await;
     let path = format!("/collections/{COLLECTION}/points/count");
     for host in loaded.hosts() {
@@ -50,6 +57,33 @@ pub(crate) async fn main(plan: &Plan, tasks: usize, points: u64) -> Result<ExitC
     }
     loaded.world.end().await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Copies the disks of all tasks at once and syncs the copies. Returns the seconds.
+async fn copy_disks(loaded: &Loaded) -> Result<f64> {
+    async fn run(command: &mut Command) -> Result<()> {
+        ensure!(command.status().await?.success(), "{command:?} failed");
+        Ok(())
+    }
+    let target = tempfile::tempdir_in(loaded.world.folder())?;
+    run(&mut Command::new("sync")).await?;
+    let (tasks, begun) = (loaded.world.ecs.running(), Instant::now());
+    let copies = tasks.iter().map(|task| {
+        let (from, to) = (
+            task.disk.join("storage/collections"),
+            target.path().join(&task.id),
+        );
+        async move {
+            run(Command::new("cp")
+                .args(["-r", "--reflink=never"])
+                .arg(from)
+                .arg(to))
+            .await
+        }
+    });
+    try_join_all(copies).await?;
+    run(&mut Command::new("sync")).await?;
+    Ok(begun.elapsed().as_secs_f64())
 }
 
 async fn repair(loaded: &Loaded) -> Result<()> {

@@ -22,8 +22,9 @@ use crate::report::figures::Spread;
 
 /// Writes in a second.
 const RATE: u32 = 100;
-/// Of a window in which no backup is made.
-const WINDOW: Duration = Duration::from_secs(4);
+/// Five windows hold 10,000 writes each way. With fewer, one stall is the whole 99th percentile.
+const WRITE_WINDOW: Duration = Duration::from_secs(20);
+const SEARCH_WINDOW: Duration = Duration::from_secs(4);
 /// After a window, so that none has what is left of the other.
 const BETWEEN: Duration = Duration::from_secs(2);
 
@@ -113,14 +114,26 @@ pub(super) async fn measure(loaded: &Loaded, runs: usize, searches: bool) -> Res
     let (mut without, mut with) = (Windows::default(), Windows::default());
     let mut streamed = Windows::default();
     let mut backups = Vec::new();
+    let window = if searches {
+        SEARCH_WINDOW
+    } else {
+        WRITE_WINDOW
+    };
     // What connections and caches cost at first is nobody's.
     writer.during(tokio::time::sleep(BETWEEN)).await?;
     for run in 1..=runs {
-        let ((), quiet) = writer.during(tokio::time::sleep(WINDOW)).await?;
+        let ((), quiet) = writer.during(tokio::time::sleep(window)).await?;
         without.add(quiet)?;
-        let (backup, busy) = writer.during(loaded.backup()).await?;
+        let back_to_back = async {
+            let begun = Instant::now();
+            while begun.elapsed() < window {
+                backups.push(loaded.backup().await?.lasted()?.as_secs_f64());
+            }
+            anyhow::Ok(())
+        };
+        let (made, busy) = writer.during(back_to_back).await?;
+        made?;
         with.add(busy)?;
-        backups.push(backup?.lasted()?.as_secs_f64());
         tokio::time::sleep(BETWEEN).await;
         let (bare, beside) = writer.during(loaded.bare_streams()).await?;
         bare?;

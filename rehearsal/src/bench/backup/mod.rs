@@ -6,8 +6,11 @@
 
 pub(crate) mod large;
 mod latency;
+mod plain;
 mod publish;
 mod restore;
+pub(crate) mod slow_store;
+pub(crate) mod small;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -130,11 +133,15 @@ async fn cluster(plan: &Plan, tasks: usize, copies: usize) -> Result<World> {
         "each copy needs a task of its own: give --tasks {} or more",
         SHARDS * COPIES
     );
+    start(plan, Setup::new(tasks), copies).await
+}
+
+async fn start(plan: &Plan, mut setup: Setup, copies: usize) -> Result<World> {
     let quiet = Plan {
         quiet: true,
         ..plan.clone()
     };
-    let mut setup = Setup::new(tasks);
+    let tasks = setup.size;
     let env = [
         // Eager rounds would take the cores from what is measured, and short time-outs end in a busy disk.
         ("ENTRYPOINT_HEARTBEAT", "2s"),
@@ -147,6 +154,8 @@ async fn cluster(plan: &Plan, tasks: usize, copies: usize) -> Result<World> {
         // Hardly a scheduled time comes.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h"),
+        // It would read each new backup during the next measurement.
+        ("ENTRYPOINT_BACKUP_VERIFY", "off"),
         ("QDRANT__LOG_LEVEL", "WARN"),
     ];
     setup
@@ -158,6 +167,40 @@ async fn cluster(plan: &Plan, tasks: usize, copies: usize) -> Result<World> {
     world.rest(tasks).await.map_err(broken)?;
     world.observer.slow_down();
     Ok(world)
+}
+
+/// Requests a backup of one collection or all, and waits for its manifest.
+async fn backup(world: &World, collection: Option<&str>) -> Result<Backup> {
+    let task = world.leader().map_err(broken)?;
+    let token = backups::ask(&task, collection).await?;
+    let limit = Instant::now() + LIMIT;
+    while Instant::now() < limit {
+        match backups::all(world)?
+            .into_iter()
+            .find(|backup| backup.answers(&token))
+        {
+            Some(backup) if backup.tombstone => bail!("backup {} was cancelled", backup.id),
+            Some(backup) if backup.manifest.is_some() => {
+                backup.files()?;
+                return Ok(backup);
+            }
+            // Durations come from the files' times, so faster polling would only disturb the measurement.
+            _ => tokio::time::sleep(timing::LOOK).await,
+        }
+    }
+    bail!("no backup after {LIMIT:?}");
+}
+
+/// The size of one replica of everything in the backup.
+fn size_of(backup: &Backup) -> u64 {
+    let collections = backup
+        .manifest
+        .iter()
+        .flat_map(|manifest| &manifest.collections);
+    collections
+        .flat_map(|entry| &entry.files)
+        .map(|file| file.bytes)
+        .sum()
 }
 
 /// A cluster with the collection in it.
@@ -239,25 +282,8 @@ impl Loaded {
         bail!("the copies are not settled after {LIMIT:?}");
     }
 
-    /// Asks for a backup and waits for its manifest.
     async fn backup(&self) -> Result<Backup> {
-        let task = self.world.leader().map_err(broken)?;
-        let token = backups::ask(&task, None).await?;
-        let limit = Instant::now() + LIMIT;
-        while Instant::now() < limit {
-            let all = backups::all(&self.world)?;
-            let of = |backup: &Backup| backup.answers(&token);
-            match all.into_iter().find(of) {
-                Some(backup) if backup.tombstone => bail!("backup {} was given up", backup.id),
-                Some(backup) if backup.manifest.is_some() => {
-                    backup.files()?;
-                    return Ok(backup);
-                }
-                // Times are told by the files: looking more often would only cost what is measured.
-                _ => tokio::time::sleep(timing::LOOK).await,
-            }
-        }
-        bail!("no backup after {LIMIT:?}");
+        backup(&self.world, None).await
     }
 
     /// Has Qdrant stream each shard once, all at once, to somebody who throws it away: what a backup costs

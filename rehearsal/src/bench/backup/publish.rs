@@ -25,11 +25,7 @@ pub(super) struct Publishing {
 
 pub(super) async fn measure(loaded: &Loaded, runs: usize) -> Result<Publishing> {
     let first = loaded.backup().await?;
-    let collections = first.manifest.iter().flat_map(|made| &made.collections);
-    let set_bytes = collections
-        .flat_map(|it| &it.files)
-        .map(|file| file.bytes)
-        .sum();
+    let set_bytes = super::size_of(&first);
     let [mut ours, mut streams, mut read, mut added] = [const { Vec::new() }; 4];
     let more = loaded.amount.points.div_ceil(100);
     for run in 0..runs as u64 {

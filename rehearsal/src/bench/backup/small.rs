@@ -1,0 +1,68 @@
+//! `bench-small`: a disaster recovery of many small collections, beside the best parallelism on plain Qdrant.
+
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use futures::{StreamExt as _, TryStreamExt as _};
+
+use super::plain::{Files, Source};
+use super::{COPIES, SHARDS, backup, cluster, restore};
+use crate::bench::{Pair, broken};
+use crate::direct::{Direct, Weight};
+use crate::world::Plan;
+
+const WEIGHT: Weight = Weight {
+    dimensions: 4,
+    payload: 0,
+};
+const POINTS: u64 = 20;
+/// The first run tries each parallelism, and the later runs use the best.
+const AT_ONCE: [usize; 3] = [2, 8, 32];
+
+pub(crate) async fn main(
+    plan: &Plan,
+    tasks: usize,
+    runs: usize,
+    collections: usize,
+) -> Result<ExitCode> {
+    let (world, direct) = (cluster(plan, tasks, COPIES).await?, Direct::new()?);
+    let host = world.leader().map_err(broken)?.address.to_string();
+    let create = |number| {
+        let (direct, host, name) = (&direct, &host, format!("c{number}"));
+        async move {
+            direct.create(host, &name, WEIGHT, SHARDS, COPIES).await?;
+            direct
+                .upsert(host, &name, 0..POINTS, WEIGHT, "wait=true")
+                .await
+        }
+    };
+    futures::stream::iter(0..collections)
+        .map(create)
+        .buffer_unordered(4)
+        .try_collect::<()>()
+        .await?;
+    let backup = backup(&world, None).await?;
+    println!("first backup: {:.1?}", backup.lasted()?);
+    let files = Files::export(&world, &backup, WEIGHT)?;
+    let (mut ours, mut plain, mut candidates) = (Vec::new(), Vec::new(), AT_ONCE.to_vec());
+    for run in 1..=runs {
+        let seconds = restore::lose(&world, &backup).await?.restored;
+        println!("run {run}: {seconds:.1} s");
+        ours.push(seconds);
+        let mut tried = Vec::new();
+        for at_once in candidates {
+            let seconds = files
+                .restore(plan, Source::Directory, at_once, POINTS)
+                .await?;
+            println!("run {run}: plain Qdrant, {at_once} at a time: {seconds:.1} s");
+            tried.push((seconds, at_once));
+        }
+        let best = tried.into_iter().min_by(|a, b| a.0.total_cmp(&b.0));
+        let (seconds, at_once) = best.context("no parallelism was tried")?;
+        plain.push(seconds);
+        candidates = vec![at_once];
+    }
+    world.end().await;
+    Pair::of(ours, plain).print(&format!("restore of {collections} collections"));
+    Ok(ExitCode::SUCCESS)
+}
