@@ -1,38 +1,37 @@
-//! Backups in the running task: observes what `planner::backup` decides about, and carries it out.
+//! The I/O side of backups: gathers the inputs of `planner::backup` and carries out its decisions.
 //!
-//! It moves records and files between the async side and the store, each call within its deadline,
-//! and believes nothing that `planner::records::backup::read` refuses. All that is remembered of
-//! backups is in the store: whoever leads next goes on from there.
+//! Every store call has a deadline, and every record is validated by `planner::records::backup::read`. All backup
+//! state is in the store, so the next leader resumes from there.
 //!
-//! | module | owns |
+//! | module | responsibility |
 //! |---|---|
-//! | [`store`] | [`BackupStore`]: the backups, their records, what is in each |
-//! | [`folder`] | what retention, restore and the end of a backup read of one backup |
-//! | [`catalog`] | the same of all backups |
-//! | [`file`] | [`FileWriter`], [`FileReader`]: one shard on its way into a backup, or out of it |
-//! | [`error`] | what can go wrong, as one line each |
-//! | [`current_work`] | which backup this task has a part in, as the rounds hear it |
-//! | [`worker`] | a task's own part: the shards that a plan names it for |
-//! | [`scheduler`] | beside the controller: when a backup is due, and what becomes of it |
-//! | [`final_backup`] | the final backup of a task with which everything ends |
-//! | [`restore`] | beside the controller: brings back everything after a total loss, and what a person asked for |
-//! | [`restore_request`] | what people ask for about restores, in Qdrant's key map |
-//! | [`request`] | a request for a backup, in Qdrant's key map |
-//! | `announced_wait` | what somebody waits for, logged once in a while |
-//! | [`run`] | one backup from plan to manifest, for the scheduler and the final backup |
-//! | `cluster_settings` | quotas and numbers of copies, which no collection's description has |
-//! | `idle` | no questions for requests while Raft stands still |
-//! | `cluster_view` | the cluster as scheduler and restorer see it |
-//! | [`prune`] | which backups go, and how |
-//! | `repository` | the backup repository in the store, which holds the shards where that is chosen |
-//! | `increment` | what has changed of a shard becomes a full snapshot there |
-//! | `repository_snapshots` | one snapshot for each backup in it; the rest is pruned |
-//! | [`serve_file`] | a file of a backup for this task's own Qdrant, through the control port |
+//! | [`store`] | [`BackupStore`]: lists backups, and reads and writes their records and files |
+//! | [`folder`] | reads one backup for retention, restore and completion |
+//! | [`catalog`] | reads all backups |
+//! | [`file`] | [`FileWriter`], [`FileReader`]: stream one shard into or out of a backup |
+//! | [`error`] | error types with one-line messages |
+//! | [`current_work`] | the backup that this task takes part in, updated by the reconcile loop |
+//! | [`worker`] | backs up the shards that a plan assigns to this task |
+//! | [`scheduler`] | on the leader: starts backups when they are due, and tracks them |
+//! | [`final_backup`] | the final backup before the whole cluster stops |
+//! | [`restore`] | on the leader: disaster recovery and manual restores |
+//! | [`restore_request`] | restore requests, stored in Qdrant's cluster metadata |
+//! | [`request`] | backup requests, stored in Qdrant's cluster metadata |
+//! | `announced_wait` | rate-limits log messages about waiting |
+//! | [`run`] | runs one backup from plan to manifest, for the scheduler and the final backup |
+//! | `cluster_settings` | quotas and replica counts, which are not part of a collection's description |
+//! | `idle` | skips polling for requests while Raft commits nothing |
+//! | `cluster_view` | the view of the cluster for the scheduler and the restorer |
+//! | [`prune`] | deletes expired backups |
+//! | `repository` | the restic repository in the store, which holds the shards if enabled |
+//! | `increment` | builds a full snapshot in the repository from a shard's changes |
+//! | `repository_snapshots` | keeps one restic snapshot per backup; unreferenced data is pruned |
+//! | [`serve_file`] | serves backup files to the local Qdrant through the control port |
 //! | `other_store` | another cluster's store, opened read-only for a restore |
-//! | [`serve_other_store`] | files from that store for this task's Qdrant |
-//! | [`verify`] | verification: files are read again, and restored into a scratch Qdrant |
-//! | `sample_points` | some points of a shard, for the comparison with what is restored |
-//! | [`check_files`] | whether the files of a backup are what its manifest says |
+//! | [`serve_other_store`] | serves files from that store to the local Qdrant |
+//! | [`verify`] | verification: rereads files and restores them into a scratch Qdrant |
+//! | `sample_points` | samples points of a shard to compare with a test restore |
+//! | [`check_files`] | checks the files of a backup against its manifest |
 //! | [`pin`] | protects a backup from deletion |
 
 pub mod archive;
@@ -89,8 +88,7 @@ pub use ::repository::OPEN;
 use crate::config::{BackupInterval, Config};
 use crate::store::{BadKey, Key};
 
-/// The key of a thing in a backup. The only way to name something in the store from here, so that
-/// nothing outside of a backup can be.
+/// The store key of an entry in a backup. It always lies inside that backup's folder.
 fn key(backup: BackupId, entry: BackupEntry) -> Result<Key, BadKey> {
     Key::new(format!(
         "{}/{}",
@@ -99,7 +97,7 @@ fn key(backup: BackupId, entry: BackupEntry) -> Result<Key, BadKey> {
     ))
 }
 
-/// That a backup is being deleted.
+/// Builds the record that marks a backup as being deleted.
 fn tombstone(backup: BackupId, cluster: &StoreId, task: &TaskId, at: Utc, why: &str) -> Tombstone {
     Tombstone {
         format: FORMAT,
@@ -111,13 +109,13 @@ fn tombstone(backup: BackupId, cluster: &StoreId, task: &TaskId, at: Utc, why: &
     }
 }
 
-/// The wall clock; `None` while it is before 1970 or after what a backup can be named after.
+/// The system time, or `None` if it is before 1970 or too late for a backup id.
 fn now() -> Option<Utc> {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     Utc::from_unix(since.ok()?.as_secs())
 }
 
-/// When backups are made and how long they are kept; `None` where none are.
+/// The backup interval and retention policy, or `None` if backups are disabled.
 pub(crate) fn retention_settings(config: &Config) -> Option<retention::RetentionSettings> {
     let BackupInterval::Every(interval) = config.backups else {
         return None;

@@ -1,6 +1,6 @@
-//! The backup repository in the store: a restic repository in `restic/`, beside the backups.
+//! The backup repository: a restic repository in the store's `restic/` folder.
 //!
-//! It must not know what a shard or a backup is; that is [`super::store`]'s.
+//! Backups and their layout are the concern of [`super::store`], not of this module.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -17,13 +17,13 @@ use crate::log::chain;
 use crate::runtime::status::BackupBytes;
 use crate::store::{BlobReader, Key, Prefix, Store, StoreError, remove_leftovers};
 
-/// Its folder in the store.
+/// The repository's folder in the store.
 pub(super) const FOLDER: &str = "restic";
 
-/// How much of a file is read at once.
+/// The size of the read buffer.
 const BUFFER: usize = 256 * 1024;
 
-/// The repository of one store, opened when it is needed. All calls block.
+/// The repository of one store, opened lazily. All calls block.
 pub struct BackupRepository {
     store: Arc<dyn Store>,
     password: String,
@@ -38,7 +38,7 @@ pub struct BackupRepository {
 }
 
 impl BackupRepository {
-    /// `password`: [`repository::OPEN`] where nobody gives one.
+    /// Pass [`repository::OPEN`] as `password` if none is configured.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, password: &str) -> Self {
         Self {
@@ -68,45 +68,45 @@ impl BackupRepository {
         }
     }
 
-    /// The repository; it is made when there is none.
+    /// Opens the repository, creating it if it does not exist.
     pub(super) fn open(&self) -> Result<Arc<Repository>, StoreError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(there) = open.as_ref()
-            && there.is_still_there().map_err(translated)?
+        if let Some(repository) = open.as_ref()
+            && repository.is_still_there().map_err(translated)?
         {
-            return Ok(Arc::clone(there));
+            return Ok(Arc::clone(repository));
         }
-        let place = || Arc::new(Place(Arc::clone(&self.store)));
+        let files = || Arc::new(StoreFiles(Arc::clone(&self.store)));
         let previous = self.previous_password.as_deref();
-        let mut opened = Repository::open_with_previous(place(), &self.password, previous);
+        let mut opened = Repository::open_with_previous(files(), &self.password, previous);
         for password in &self.fallback_passwords {
             if matches!(opened, Err(Error::Password { .. })) {
-                opened = Repository::open(place(), password);
+                opened = Repository::open(files(), password);
             }
         }
         let opened = opened.map_err(translated)?;
         Ok(Arc::clone(open.insert(Arc::new(opened))))
     }
 
-    /// The same; `None` when there is none, and none is made.
+    /// Opens the repository only if it exists.
     pub(super) fn existing(&self) -> Result<Option<Arc<Repository>>, StoreError> {
         let config = key(Kind::Config, Id([0; 32]))?;
         let index = Prefix::new(format!("{FOLDER}/{}", Kind::Index.folder()))?;
-        let mut there = self.store.shows(&config)?;
-        if !there {
-            // The configuration alone may be lost.
+        let mut exists = self.store.shows(&config)?;
+        if !exists {
+            // A repository that has lost only its config file still has index files.
             self.store.blobs(&index, &mut |_| {
-                there = true;
+                exists = true;
                 ControlFlow::Break(())
             })?;
         }
-        match there {
+        match exists {
             true => self.open().map(Some),
             false => Ok(None),
         }
     }
 
-    /// Finds lost and damaged files, so that nothing new relies on them, and names them.
+    /// Finds missing and corrupt files, so that new backups do not depend on them, and returns their names.
     pub(super) fn mend(&self) -> Result<Vec<String>, StoreError> {
         self.open()?.mend().map_err(translated)
     }
@@ -124,7 +124,7 @@ impl BackupRepository {
         for file in repository.mend().map_err(translated)? {
             tracing::warn!(
                 event = events::REPOSITORY_MENDED,
-                "{file} was lost or damaged"
+                "Backup repository file {file} was missing or corrupt"
             );
         }
         self.password_added.store(true, Ordering::Relaxed);
@@ -135,26 +135,26 @@ impl BackupRepository {
         Ok(())
     }
 
-    /// Takes out what no snapshot needs, and what killed writers have left. It may take minutes.
+    /// Removes data that no restic snapshot references, and leftovers of killed writers. It may take minutes.
     pub(super) fn prune(&self) -> Result<Pruned, StoreError> {
-        let Some(there) = self.existing()? else {
+        let Some(repository) = self.existing()? else {
             return Ok(Pruned::default());
         };
         let (now, patience) = (jiff::Timestamp::now(), Patience::default());
-        // First, for it makes room; a file that cannot be removed must not stop the prune.
+        // Remove leftovers first to free space. A file that cannot be removed must not stop the prune.
         let young = patience.young.unsigned_abs();
         if let Err(error) = remove_leftovers(self.store.as_ref(), &Prefix::new(FOLDER)?, young) {
             tracing::warn!(event = events::BACKUP_KEPT, "{}", chain(&error));
         }
-        match there.prune(now, patience).map_err(translated) {
+        match repository.prune(now, patience).map_err(translated) {
             Err(error) if error.is_full() => {
-                there.prune_in_place(now, patience).map_err(translated)
+                repository.prune_in_place(now, patience).map_err(translated)
             }
             pruned => pruned,
         }
     }
 
-    /// Begins to write the shard that Qdrant has in this folder. Unless that ends well, it is read whole next time.
+    /// Starts writing the shard in Qdrant's `folder`. Unless the write succeeds, the next backup reads the whole shard.
     pub(super) fn begin(&self, folder: &Path) -> Result<Increment, StoreError> {
         let writer = self.open()?.write().map_err(translated)?;
         self.remembered().retain(|_, shard| shard.is_trusted());
@@ -162,7 +162,7 @@ impl BackupRepository {
         Ok(Increment::new(writer, folder.to_owned(), before))
     }
 
-    /// Makes that shard durable, and remembers it.
+    /// Makes the shard durable, and remembers its files for the next incremental backup.
     pub(super) fn finish(&self, folder: PathBuf, shard: Increment) -> Result<Written, StoreError> {
         self.bytes().read += shard.read();
         let shard = shard.finish().map_err(translated)?;
@@ -182,28 +182,28 @@ impl BackupRepository {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a shard by its folder; `None`: there is no repository.
+    /// Opens a shard by its restic tree. Returns `None` if the repository does not exist.
     ///
     /// # Errors
-    /// The store's; that something of it is not there or has changed is one of them.
+    /// A store error, which includes missing or corrupt data of the shard.
     pub fn shard(&self, tree: Sha256) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
-        self.reader(|there| there.read(tree))
+        self.reader(|repository| repository.read(tree))
     }
 
     pub(super) fn reader(
         &self,
         open: impl FnOnce(&Arc<Repository>) -> Result<Reader, Error>,
     ) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
-        let Some(there) = self.existing()? else {
+        let Some(repository) = self.existing()? else {
             return Ok(None);
         };
         Ok(Some(Box::new(RepositoryFile(
-            open(&there).map_err(translated)?,
+            open(&repository).map_err(translated)?,
         ))))
     }
 }
 
-/// A shard on its way out.
+/// Reads a shard from the repository as if it were a plain file.
 struct RepositoryFile(Reader);
 
 impl BlobReader for RepositoryFile {
@@ -216,7 +216,7 @@ impl BlobReader for RepositoryFile {
     }
 }
 
-/// The store's own error, where it is one.
+/// Converts a repository error, unwrapping the underlying store error if there is one.
 pub(super) fn translated(error: Error) -> StoreError {
     match error {
         Error::Files(fault) => match fault.downcast::<StoreError>() {
@@ -231,22 +231,22 @@ fn key(kind: Kind, id: Id) -> Result<Key, StoreError> {
     Ok(Key::new(format!("{FOLDER}/{}", kind.path(id)))?)
 }
 
-/// The store as the repository sees it.
-struct Place(Arc<dyn Store>);
+/// Adapts the store to the repository's [`Files`] trait.
+struct StoreFiles(Arc<dyn Store>);
 
-impl Place {
+impl StoreFiles {
     fn list_folder(&self, folder: &str) -> Result<Vec<(Id, u64)>, StoreError> {
         let prefix = Prefix::new(format!("{FOLDER}/{folder}"))?;
         let mut found = Vec::new();
         self.0.blobs(&prefix, &mut |listed| {
-            // What is not named like one is none.
+            // Ignore files whose name is not a restic id.
             found.extend(listed.key.name().parse().ok().map(|id| (id, listed.size)));
             ControlFlow::Continue(())
         })?;
         Ok(found)
     }
 
-    /// Shows `each` all bytes of a file without hashing them; `false`: the file does not exist.
+    /// Passes a file's bytes to `each` without hashing them. Returns `false` if the file does not exist.
     fn stream(&self, key: &Key, mut each: impl FnMut(&[u8])) -> Result<bool, StoreError> {
         let Some(mut reader) = self.0.blob(key)? else {
             return Ok(false);
@@ -266,7 +266,7 @@ impl Place {
         Ok(exists.then_some(content))
     }
 
-    /// Writes a file and compares what the store returns with it: whatever is added later refers to it.
+    /// Writes a file and verifies it by reading it back, because later backups depend on it.
     fn create(&self, key: &Key, bytes: &[u8]) -> Result<(), StoreError> {
         let mut writer = self.0.begin(key)?;
         writer.write(bytes)?;
@@ -285,7 +285,7 @@ impl Place {
     }
 }
 
-impl Files for Place {
+impl Files for StoreFiles {
     fn describe(&self) -> String {
         format!("{}/{FOLDER}", self.0.describe().trim_end_matches('/'))
     }
@@ -294,7 +294,7 @@ impl Files for Place {
         if kind == Kind::Config {
             let id = Id([0; 32]);
             let config = self.0.blob(&key(kind, id)?)?;
-            return Ok(config.map(|there| (id, there.size())).into_iter().collect());
+            return Ok(config.map(|file| (id, file.size())).into_iter().collect());
         }
         Ok(self.list_folder(kind.folder())?)
     }

@@ -1,8 +1,8 @@
-//! A person's request for a restore, one record in Qdrant's key map: a job beside what is served, or
-//! a decision while a new cluster waits for its restore.
+//! Handles an operator's restore request and stores it in Qdrant's cluster metadata: either a manual restore job, or a
+//! decision during disaster recovery.
 //!
-//! What speaks against it is said to who asks, at once, and nothing is written. The key map has no
-//! compare-and-set: who asks reads its own record back, and is told when another one stands there.
+//! An invalid request is rejected immediately and nothing is written. The cluster metadata has no compare-and-set, so
+//! the handler reads its job back and reports a conflict if it finds another one.
 
 mod on_record;
 mod other_store;
@@ -41,64 +41,63 @@ use crate::qdrant::metadata::{self, MetadataError};
 use crate::qdrant::probe_commit;
 use crate::runtime::pause;
 
-/// Whose backups are ours is not known yet.
-const UNNAMED: &str = "the store has not said yet which cluster this is";
+const STORE_ID_UNKNOWN: &str = "the cluster's identity has not been read from the store yet";
 
-/// What is longer is no name.
-const LONGEST_NAME: usize = 200;
+/// The maximum length of an owner, in bytes.
+const MAX_OWNER_BYTES: usize = 200;
 
 /// The body of `DELETE /v1/restores`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CallOff {
-    /// Who.
+    /// The operator who cancels the restore.
     pub owner: String,
 }
 
-/// What was asked for, as it is on record, or would be.
+/// The record that an accepted request wrote, or would write in a dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Taken {
-    /// A restore beside what is served.
+    /// A manual restore into a serving cluster.
     Job(RestoreJob),
-    /// A decision about what is restored, and what is not.
+    /// A decision to use a specific backup or to accept data loss.
     Wish(RestoreDecision),
 }
 
-/// Where restores are: `GET /v1/restores`.
+/// The response of `GET /v1/restores`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The restore with which this generation began.
+    /// The disaster recovery that started this generation.
     pub everything: Option<RestoreProgress>,
-    /// The last one by hand.
+    /// The most recent manual restore.
     pub job: Option<RestoreJob>,
 }
 
-/// Why it was not taken.
+/// Why a restore request was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum NotTaken {
-    /// What is asked for makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Bad(String),
-    /// It is not there.
+    /// The backup, collection or job does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// Something that is there is in the way.
+    /// The request conflicts with the current state.
     #[error("{0}")]
     InTheWay(String),
-    /// It cannot be said now.
+    /// Required state is temporarily unreadable.
     #[error("{0}")]
     Unread(String),
     /// Qdrant did not list its collections or aliases.
-    #[error("ask Qdrant")]
+    #[error("cannot query Qdrant")]
     Qdrant(#[from] Box<qdrant_api::Error>),
-    /// A record was not read or written.
-    #[error("access the cluster metadata")]
+    /// A record could not be read or written.
+    #[error("cannot access the cluster metadata")]
     Metadata(#[from] MetadataError),
 }
 
 impl NotTaken {
-    /// As the control port says it.
+    /// The HTTP status that the control port returns.
     pub(crate) fn code(&self) -> StatusCode {
         match self {
             Self::Bad(_) => StatusCode::BAD_REQUEST,
@@ -115,7 +114,7 @@ fn bad<T>(why: impl Into<String>) -> Result<T, NotTaken> {
     Err(NotTaken::Bad(why.into()))
 }
 
-fn in_the_way<T>(why: impl Into<String>) -> Result<T, NotTaken> {
+fn conflict<T>(why: impl Into<String>) -> Result<T, NotTaken> {
     Err(NotTaken::InTheWay(why.into()))
 }
 
@@ -136,18 +135,18 @@ impl From<qdrant_api::Error> for NotTaken {
     }
 }
 
-/// The cluster, as our own task knows it.
+/// This task's view of the cluster.
 #[derive(Clone, Debug)]
 pub struct Here {
-    /// The store's own name.
+    /// The store's identity, once it has been read.
     pub store: Option<StoreId>,
-    /// The oldest Qdrant among the members.
+    /// The oldest Qdrant version among the members.
     pub oldest_qdrant: Observed<String>,
     /// A member that cannot restore from another cluster's store.
     pub outdated_member: Option<TaskId>,
 }
 
-/// Takes what people ask for, for the control port.
+/// Handles restore requests for the control port.
 #[derive(Clone)]
 pub struct Restoring {
     qdrant: Client,
@@ -158,7 +157,7 @@ pub struct Restoring {
 }
 
 impl Restoring {
-    /// One that asks our own Qdrant, for backups in `sources`.
+    /// Creates a handler that uses the local Qdrant and the backups in `sources`.
     pub fn new(config: &Config, qdrant: Client, sources: RestoreSources) -> Self {
         Self {
             qdrant,
@@ -169,45 +168,45 @@ impl Restoring {
         }
     }
 
-    /// Puts it on record, unless it only asks what would be.
+    /// Validates the request and, unless it is a dry run, records it.
     ///
     /// # Errors
-    /// Nothing would come of it, or something is in the way, or it is not known whether it was written.
+    /// The request is invalid or conflicts with the current state, or the result of the write is unknown.
     pub async fn take(&self, ask: Ask, here: Here) -> Result<Taken, NotTaken> {
         let by = owner(&ask.owner)?;
         ask.makes_sense()?;
         if self.dry_run && !ask.dry_run {
-            return in_the_way("nothing is changed with dry-run (ENTRYPOINT_REPAIR)");
+            return conflict("restores are disabled because ENTRYPOINT_REPAIR is dry-run");
         }
         if let Some(pause) = pause::read(&self.qdrant).await? {
             let (owner, reason) = (pause.owner, pause.reason);
-            return in_the_way(format!(
-                "paused by {owner}: {reason}; `entrypoint resume` ends it"
+            return conflict(format!(
+                "paused by {owner}: {reason}; run `entrypoint resume` first"
             ));
         }
-        let at = now().ok_or_else(|| NotTaken::Unread("the wall clock says no time".to_owned()))?;
+        let at = now().ok_or_else(|| NotTaken::Unread("system time is out of range".to_owned()))?;
         let everything = metadata::RESTORE.read(&self.qdrant).await?;
         if let Some(record) = everything.filter(|record| !record.finished) {
             return self.decide(&ask, record, &here, by, at).await;
         }
         if ask.accept_loss {
-            return self.give_up_earlier(&ask, &here, by, at).await;
+            return self.accept_earlier_loss(&ask, &here, by, at).await;
         }
         if !self.url_recovery {
-            return in_the_way(
-                "Qdrant may not fetch snapshots (QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY is false): remove that from the task definition for the time of the restore",
+            return conflict(
+                "Qdrant is not allowed to download snapshots (QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY is false): remove that variable from the task definition for the duration of the restore",
             );
         }
         if let Some(job) = self.job().await?.filter(|job| !job.is_over()) {
-            return in_the_way(format!(
-                "a restore from backup {}, asked for by {} at {}, is not over: `entrypoint restore --call-off` ends it",
+            return conflict(format!(
+                "a restore from backup {}, requested by {} at {}, is still running: wait, or cancel it with `entrypoint restore --call-off`",
                 job.backup, job.by, job.at
             ));
         }
-        let there = self.existing().await?;
+        let existing = self.existing().await?;
         let (manifest, source) = match &ask.from {
             Some(url) => self.manifest_in_other_store(url, &ask, &here).await?,
-            None => (self.manifest(&ask, &here, &there).await?, None),
+            None => (self.manifest(&ask, &here, &existing).await?, None),
         };
         let job = RestoreJob {
             format: FORMAT,
@@ -216,20 +215,26 @@ impl Restoring {
             at,
             backup: manifest.backup,
             source,
-            pieces: job_collections(&ask, &manifest, &there)?,
+            pieces: job_collections(&ask, &manifest, &existing)?,
             tries: 0,
             state: RestoreJobState::Running,
         };
         if !ask.dry_run {
-            // The look at the store took its time.
-            self.applied().await?;
+            // Reading the store takes time, so check again for a concurrent request.
+            self.catch_up().await?;
             if let Some(other) = self.job().await?.filter(|job| !job.is_over()) {
-                return in_the_way(format!("{} was quicker, at {}", other.by, other.at));
+                return conflict(format!(
+                    "{} requested another restore first, at {}",
+                    other.by, other.at
+                ));
             }
             metadata::RESTORE_JOB.write(&self.qdrant, &job).await?;
             let now = self.job().await?;
             if let Some(other) = now.filter(|now| now.token != job.token) {
-                return in_the_way(format!("{} was quicker, at {}", other.by, other.at));
+                return conflict(format!(
+                    "{} requested another restore first, at {}",
+                    other.by, other.at
+                ));
             }
         }
         Ok(Taken::Job(job))
@@ -253,7 +258,7 @@ impl Restoring {
         })
     }
 
-    /// A decision about the restore of everything.
+    /// Handles a request that arrives during disaster recovery.
     async fn decide(
         &self,
         ask: &Ask,
@@ -267,12 +272,12 @@ impl Restoring {
             (Some(backup), false) if !beside => DecidedRestore::Use(backup),
             (None, true) => DecidedRestore::AcceptLoss,
             _ => {
-                return in_the_way(
-                    "everything is being restored: until that is finished only --backup ID alone, which is taken instead, and --accept-loss can be asked for",
+                return conflict(
+                    "disaster recovery is in progress: until it finishes, the only accepted requests are --backup ID alone, which switches to that backup, and --accept-loss",
                 );
             }
         };
-        let mut wish = RestoreDecision {
+        let mut decision = RestoreDecision {
             format: FORMAT,
             generation: record.generation.clone(),
             by,
@@ -283,21 +288,21 @@ impl Restoring {
         let done = record.collections.iter();
         let done = done.filter(|(_, at)| matches!(at, records::CollectionProgress::Done { .. }));
         let mut kept: BTreeSet<_> = done.map(|(name, _)| name.clone()).collect();
-        let there = self.backups(here).await;
+        let catalog = self.backups(here).await;
         if let DecidedRestore::Use(backup) = what {
             if !matches!(self.backup_store.deletion(backup).await, Ok(None)) {
-                return in_the_way(format!(
-                    "backup {backup} is being deleted, or that is not known"
+                return conflict(format!(
+                    "backup {backup} is being deleted, or its deletion status is unreadable"
                 ));
             }
             let manifest = self.read(backup).await?;
             if here.store.as_ref() != Some(&manifest.source.cluster) {
-                return in_the_way(format!("backup {backup} is of another cluster"));
+                return conflict(format!("backup {backup} belongs to another cluster"));
             }
             let oldest = here.oldest_qdrant.known().map(String::as_str);
             let made_by = &manifest.source.qdrant;
             if !ask.newer_qdrant && is_older(oldest, Some(made_by)) != Some(false) {
-                let seen = there.as_ref().map_or(&[][..], BackupCatalog::seen);
+                let seen = catalog.as_ref().map_or(&[][..], BackupCatalog::seen);
                 match seen
                     .iter()
                     .find(|seen| seen.id == backup)
@@ -305,9 +310,9 @@ impl Restoring {
                 {
                     Some(contents) => opens(backup, contents, ask)?,
                     None => {
-                        return in_the_way(format!(
-                            "Qdrant {made_by} made backup {backup}, and whether the one that is here can restore it is \
-                             not known: --newer-qdrant takes it all the same"
+                        return conflict(format!(
+                            "backup {backup} was created by Qdrant {made_by}, and the running version may not be able to \
+                             restore it: pass --newer-qdrant to restore it anyway"
                         ));
                     }
                 }
@@ -318,11 +323,13 @@ impl Restoring {
             let pending = begun.filter(|(_, at)| *at == records::CollectionProgress::Pending);
             kept = pending.map(|(name, _)| name).collect();
         }
-        wish.lost = match there {
-            Ok(there) => deleted_collections::lost(there.seen(), &kept),
-            // A cluster whose store is gone must not wait for it: then it costs what is known to be missing.
+        decision.lost = match catalog {
+            Ok(catalog) => deleted_collections::lost(catalog.seen(), &kept),
+            // The store may be gone for good, so do not wait for it. Report the losses that the restore record shows.
             Err(NotTaken::Unread(why)) => {
-                tracing::warn!("what a decision costs is told by the restore alone: {why}");
+                tracing::warn!(
+                    "Cannot read the backups, so the list of lost collections may be incomplete: {why}"
+                );
                 let wanted = record.collections.keys();
                 wanted
                     .filter(|name| !kept.contains(name))
@@ -331,41 +338,46 @@ impl Restoring {
             }
             Err(why) => return Err(why),
         };
-        if let decision::DecisionEffect::Refused(why) = decision::effect_of(&record, &wish) {
-            return in_the_way(why);
+        if let decision::DecisionEffect::Refused(why) = decision::effect_of(&record, &decision) {
+            return conflict(why);
         }
-        self.decided(ask, wish).await
+        self.record_decision(ask, decision).await
     }
 
-    /// Puts the decision on record, unless it was only asked what it would be.
-    async fn decided(&self, ask: &Ask, wish: RestoreDecision) -> Result<Taken, NotTaken> {
+    /// Records the decision, unless this is a dry run.
+    async fn record_decision(
+        &self,
+        ask: &Ask,
+        decision: RestoreDecision,
+    ) -> Result<Taken, NotTaken> {
         if !ask.dry_run {
             metadata::RESTORE_DECISION
-                .write(&self.qdrant, &wish)
+                .write(&self.qdrant, &decision)
                 .await?;
         }
-        Ok(Taken::Wish(wish))
+        Ok(Taken::Wish(decision))
     }
 
-    /// A decision about what earlier lives of the cluster had, and nobody saw end: it is on record
-    /// as ended with the next backup, and no backup that lacks it is passed over for that any more.
-    async fn give_up_earlier(
+    /// Accepts the loss of collections that earlier generations had and whose deletion was never recorded. The next
+    /// backup records them as deleted, so backups without them are no longer skipped.
+    async fn accept_earlier_loss(
         &self,
         ask: &Ask,
         here: &Here,
         by: String,
         at: Utc,
     ) -> Result<Taken, NotTaken> {
-        self.applied().await?;
+        self.catch_up().await?;
         let formed = metadata::CLUSTER_IDENTITY.read(&self.qdrant).await?;
-        let formed = formed.ok_or_else(|| NotTaken::Unread("it is not formed yet".to_owned()))?;
+        let formed =
+            formed.ok_or_else(|| NotTaken::Unread("the cluster has not formed yet".to_owned()))?;
         let lost = unexplained_losses(self.backups(here).await?.seen());
         if lost.is_empty() {
-            return in_the_way(
-                "nothing is lost that could be accepted: no restore of everything waits, and the newest backup lacks nothing",
+            return conflict(
+                "there is no loss to accept: no disaster recovery is in progress, and no collection is missing from the newest backup",
             );
         }
-        let wish = RestoreDecision {
+        let decision = RestoreDecision {
             format: FORMAT,
             generation: formed.generation,
             by,
@@ -373,38 +385,40 @@ impl Restoring {
             what: DecidedRestore::AcceptLoss,
             lost,
         };
-        self.decided(ask, wish).await
+        self.record_decision(ask, decision).await
     }
 
-    /// Calls the job off that is not over.
+    /// Cancels the running manual restore.
     ///
     /// # Errors
-    /// There is none, or it is not known whether it was written.
+    /// No manual restore is running, or the result of the write is unknown.
     pub async fn call_off(&self, by: &str) -> Result<RestoreJob, NotTaken> {
         let by = owner(by)?;
-        let none = || NotTaken::NotFound("no restore by hand is under way".to_owned());
-        self.applied().await?;
+        let none = || NotTaken::NotFound("no manual restore is running".to_owned());
+        self.catch_up().await?;
         let job = self.job().await?.ok_or_else(none)?;
         let after = job::called_off(&job, &by).map_err(|_| none())?;
         metadata::RESTORE_JOB.write(&self.qdrant, &after).await?;
         let now = self.job().await?.filter(|now| now.token == after.token);
         match now {
-            // Worked off already, or as it was written.
+            // The cancellation is either recorded or already carried out.
             Some(now) if now.is_over() || now.state == after.state => Ok(now),
-            _ => in_the_way("the restorer wrote its own record just then: ask again"),
+            _ => {
+                conflict("a concurrent update of the restore overwrote the cancellation: try again")
+            }
         }
     }
 
-    /// What was committed is here: a task may lag, and what it reads then is of before.
-    async fn applied(&self) -> Result<(), NotTaken> {
+    /// Waits until the local Qdrant has applied all committed entries, so that the next read is not stale.
+    async fn catch_up(&self) -> Result<(), NotTaken> {
         let probed = probe_commit(&self.qdrant).await;
         probed.map_err(|error| NotTaken::Unread(chain(&error)))
     }
 
-    /// How far they are.
+    /// Returns the progress of disaster recovery and of the latest manual restore.
     ///
     /// # Errors
-    /// It could not be read.
+    /// A record is unreadable.
     pub async fn progress(&self) -> Result<Progress, NotTaken> {
         Ok(Progress {
             everything: metadata::RESTORE.read(&self.qdrant).await?,
@@ -414,35 +428,35 @@ impl Restoring {
 
     async fn job(&self) -> Result<Option<RestoreJob>, NotTaken> {
         match metadata::RESTORE_JOB.read(&self.qdrant).await {
-            Err(invalid @ MetadataError::Invalid { .. }) => in_the_way(invalid.to_string()),
+            Err(invalid @ MetadataError::Invalid { .. }) => conflict(invalid.to_string()),
             read => Ok(read?),
         }
     }
 
-    /// The manifest of the backup that is asked for, or of the newest that has what is wanted.
+    /// The manifest of the requested backup, or of the newest one that has the requested collections.
     async fn manifest(
         &self,
         ask: &Ask,
         here: &Here,
         existing: &ExistingCollections,
     ) -> Result<BackupManifest, NotTaken> {
-        let mut there = self.backups(here).await?;
+        let mut catalog = self.backups(here).await?;
         if ask.newer_qdrant {
-            there.take_newer();
+            catalog.take_newer();
         }
         let ask = &Ask {
-            collection: self.name_in_backups(ask, &there, existing).await?,
+            collection: self.name_in_backups(ask, &catalog, existing).await?,
             ..ask.clone()
         };
         let backup = match ask.backup {
-            Some(backup) => named_backup(there.seen(), backup, ask)?,
-            None => newest_backup(there.seen(), ask)?,
+            Some(backup) => named_backup(catalog.seen(), backup, ask)?,
+            None => newest_backup(catalog.seen(), ask)?,
         };
         self.read(backup).await
     }
 
-    /// What the wanted collection is called in the backup that is named, or in the newest one that knows its name. The
-    /// name of a restored collection is an alias, so later backups list it under another one.
+    /// Resolves the requested collection name in the requested backup, or in the newest one that has the name. After a
+    /// restore the original name is an alias, so later backups list the collection under another name.
     async fn name_in_backups(
         &self,
         ask: &Ask,
@@ -469,22 +483,22 @@ impl Restoring {
         Ok(Some(name.clone()))
     }
 
-    /// All backups, as the store has them now.
+    /// Reads the catalog of all backups from the store.
     async fn backups(&self, here: &Here) -> Result<BackupCatalog, NotTaken> {
-        let unnamed = || NotTaken::Unread(UNNAMED.to_owned());
+        let unnamed = || NotTaken::Unread(STORE_ID_UNKNOWN.to_owned());
         let ours = here.store.as_ref().ok_or_else(unnamed)?;
         let running = here.oldest_qdrant.known().map_or(UNKNOWN, String::as_str);
-        let there = BackupCatalog::read(&self.backup_store, ours, running).await;
-        there.map_err(|error| NotTaken::Unread(format!("{error:#}")))
+        let catalog = BackupCatalog::read(&self.backup_store, ours, running).await;
+        catalog.map_err(|error| NotTaken::Unread(format!("{error:#}")))
     }
 
     async fn read(&self, backup: BackupId) -> Result<BackupManifest, NotTaken> {
         match self.backup_store.manifest(backup).await {
             RecordRead::Good(manifest) => Ok(manifest),
             RecordRead::Absent => Err(NotTaken::NotFound(format!(
-                "there is no backup {backup}, or it has no manifest"
+                "backup {backup} does not exist or has no manifest"
             ))),
-            RecordRead::Refused(why) => in_the_way(why.to_string()),
+            RecordRead::Refused(why) => conflict(why.to_string()),
             RecordRead::Unread(why) => Err(NotTaken::Unread(why)),
         }
     }
@@ -492,8 +506,10 @@ impl Restoring {
 
 fn owner(name: &str) -> Result<String, NotTaken> {
     match name.trim() {
-        "" => bad("a restore by hand needs an owner"),
-        name if name.len() > LONGEST_NAME => bad("the owner of a restore has 200 letters at most"),
+        "" => bad("a manual restore needs an owner"),
+        name if name.len() > MAX_OWNER_BYTES => {
+            bad("the owner of a restore must be at most 200 bytes long")
+        }
         name => Ok(name.to_owned()),
     }
 }

@@ -1,9 +1,8 @@
-//! Serves a file of a backup on the control port, from where this task's own Qdrant fetches it for a
-//! recovery.
+//! Serves backup files on the control port, from which the local Qdrant downloads them to recover a shard.
 //!
-//! It gives shards alone, and only what the manifest of a backup that counts lists. That the bytes
-//! are the right ones Qdrant finds out itself, by the hash in the order; that they are not as many
-//! as they should be breaks the connection, for an end that looks clean is taken for one.
+//! Only shard files listed in the manifest of a valid backup are served. Qdrant verifies the content against the hash
+//! in the recovery request. A short read aborts the connection, because Qdrant would take a clean end of the stream
+//! for a complete file.
 
 use std::time::Duration;
 
@@ -27,22 +26,19 @@ use super::{BackupStore, FileError, FileReader};
 use crate::events;
 use crate::log::chain;
 
-/// What the control port hands to [`FileServer::lend`]: everything below, so that whatever is no file's
-/// name is answered here.
+/// The route of [`FileServer::lend`]. It is a wildcard so that this module also rejects invalid paths.
 pub(crate) const ROUTE: &str = "/v1/sets/{*file}";
 pub(super) const ROOT: &str = "/v1/";
 
-/// How long a file is waited for while as many as may be are being read. Qdrant waits for the
-/// beginning of an answer without bound, and does not ask again after a refusal: the shard's whole
-/// recovery would have failed.
+/// How long a request queues while the limit of concurrent reads is reached. It is long because Qdrant waits for the
+/// response indefinitely but does not retry, so a rejection fails the shard's recovery.
 const WAIT: Duration = Duration::from_secs(600);
-/// How long a reader may take nothing, as long as Qdrant lets a reader of its own streams: one that is
-/// frozen would hold the file, and a turn, for ever.
+/// How long a client may stop reading; Qdrant uses the same limit for its own streams. Without it, a frozen client
+/// would hold the file and a read slot forever.
 const IDLE: Duration = Duration::from_secs(300);
-/// What who was refused for now is told to wait, in seconds.
+/// The `Retry-After` value of a 503 response, in seconds.
 const LATER: &str = "10";
 
-/// Gives files out of the backups.
 #[derive(Clone)]
 pub(crate) struct FileServer {
     backup_store: BackupStore,
@@ -50,7 +46,7 @@ pub(crate) struct FileServer {
     idle: Duration,
 }
 
-/// The path under which the control port gives this file: for the location of a recovery.
+/// The path at which the control port serves this file, for the `location` of a recovery request.
 #[must_use]
 pub(crate) fn path(
     backup: BackupId,
@@ -62,7 +58,7 @@ pub(crate) fn path(
     format!("{ROOT}{}/{file}", layout::backup_folder(backup))
 }
 
-/// Which file this path names; `None` for all that is not exactly what [`path`] makes.
+/// Parses a path. Returns `None` unless it has exactly the form that [`path`] produces.
 pub(super) fn named(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, PeerId)> {
     let below = text.strip_prefix(ROOT)?;
     let folder = [layout::SETS, "backups"]
@@ -78,42 +74,43 @@ pub(super) fn named(text: &str) -> Option<(BackupId, CollectionIndex, ShardId, P
         .then_some((backup, index, shard, peer))
 }
 
-/// Why a file is not given.
 #[derive(Debug, thiserror::Error)]
 enum NotServed {
     #[error(
         "this is not the path of a shard's file in a backup, like /v1/sets/20260228T091500Z/c000/s0-8172635.shard"
     )]
     Name,
-    #[error("the backup {backup} is being deleted, and nothing of it counts: {why}")]
+    #[error("backup {backup} is being deleted: {why}")]
     Deleted { backup: BackupId, why: String },
-    #[error("the backup {backup} has no manifest in {place}: there is none, or it is not finished")]
+    #[error("backup {backup} has no manifest in {place}: it does not exist or is not finished")]
     NoManifest { backup: BackupId, place: String },
-    #[error("the manifest of the backup {backup} lists no {file}")]
+    #[error("the manifest of backup {backup} does not list {file}")]
     NotListed { backup: BackupId, file: String },
-    #[error("the backup is not believed")]
-    NotBelieved(#[from] RecordRefusal),
-    #[error("{path} is in the manifest and not in the store; was it deleted by hand?")]
+    #[error("the backup has an invalid manifest")]
+    InvalidManifest(#[from] RecordRefusal),
+    #[error(
+        "{path} is listed in the manifest but missing from the store; was it deleted manually?"
+    )]
     Gone { path: String },
-    #[error("{path} has {found} bytes, the manifest says {listed}; did somebody change it?")]
+    #[error("{path} has {found} bytes, but the manifest lists {listed}; was it modified?")]
     OtherSize {
         path: String,
         found: u64,
         listed: u64,
     },
-    #[error("the records of the backup could not be read: {0}")]
+    #[error("cannot read the records of the backup: {0}")]
     Unread(String),
     #[error(transparent)]
     File(#[from] FileError),
 }
 
 impl NotServed {
-    /// What the file's absence is: for ever, a damage, or for now.
+    /// Distinguishes permanent absence (404, 410) from corruption (500) and transient errors (503).
     fn code(&self) -> StatusCode {
         match self {
             Self::Name | Self::NoManifest { .. } | Self::NotListed { .. } => StatusCode::NOT_FOUND,
             Self::Deleted { .. } => StatusCode::GONE,
-            Self::NotBelieved(_) | Self::Gone { .. } | Self::OtherSize { .. } => {
+            Self::InvalidManifest(_) | Self::Gone { .. } | Self::OtherSize { .. } => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
             Self::Unread(_) | Self::File(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -132,7 +129,6 @@ impl IntoResponse for NotServed {
 }
 
 impl FileServer {
-    /// One that gives out of `backup_store`.
     #[must_use]
     pub(crate) fn new(backup_store: BackupStore) -> Self {
         Self {
@@ -142,7 +138,7 @@ impl FileServer {
         }
     }
 
-    /// For tests, which cannot wait as long.
+    /// Lets tests use shorter timeouts.
     #[cfg(test)]
     pub(super) fn with(backup_store: BackupStore, wait: Duration, idle: Duration) -> Self {
         Self {
@@ -152,12 +148,12 @@ impl FileServer {
         }
     }
 
-    /// The file at this path of the control port, or why it is not given.
+    /// Responds with the file at `path`, or with an error.
     pub(crate) async fn lend(&self, path: &str) -> Response {
         let file = match self.open(path).await {
             Ok(file) => file,
             Err(refused) => {
-                // Who asks for what was never ours need not fill the log.
+                // Do not let requests for arbitrary paths flood the log.
                 if !matches!(refused, NotServed::Name) {
                     tracing::warn!(event = events::BACKUP_NOT_LENT, path, "{}", chain(&refused));
                 }
@@ -168,8 +164,8 @@ impl FileServer {
             (CONTENT_TYPE, "application/x-tar".to_owned()),
             (CONTENT_LENGTH, file.size().to_string()),
         ];
-        let (give, mut pieces) = mpsc::channel(1);
-        tokio::spawn(pour(file, give, self.idle));
+        let (sender, mut pieces) = mpsc::channel(1);
+        tokio::spawn(stream_file(file, sender, self.idle));
         let pieces = futures::stream::poll_fn(move |context| pieces.poll_recv(context));
         let counter = self.backup_store.clone();
         let pieces = pieces.inspect_ok(move |piece| counter.count_served(piece.len()));
@@ -178,7 +174,7 @@ impl FileServer {
 
     async fn open(&self, path: &str) -> Result<FileReader, NotServed> {
         let (backup, index, shard, peer) = named(path).ok_or(NotServed::Name)?;
-        self.counts(backup).await?;
+        self.ensure_not_deleted(backup).await?;
         let manifest: BackupManifest =
             match self.backup_store.read(backup, BackupEntry::Manifest).await {
                 RecordRead::Good(manifest) => manifest,
@@ -193,14 +189,14 @@ impl FileServer {
             backup,
             file: layout::payload(index, shard, peer),
         })?;
-        // It may be large, and the wait long.
+        // The manifest may be large, and the wait for a read slot may be long.
         drop(manifest);
         let file = self
             .backup_store
             .open(backup, index, &listed, self.wait)
             .await?;
-        // Once more, because a backup may have ended while we waited, and its files with it.
-        self.counts(backup).await?;
+        // Check again, because the backup and its files may have been deleted during the wait.
+        self.ensure_not_deleted(backup).await?;
         let file = file.ok_or_else(|| NotServed::Gone {
             path: path.to_owned(),
         })?;
@@ -214,8 +210,8 @@ impl FileServer {
         }
     }
 
-    /// Whether the backup has no tombstone. One that is not believed is one all the same.
-    async fn counts(&self, backup: BackupId) -> Result<(), NotServed> {
+    /// Fails if the backup has a tombstone, even an invalid one.
+    async fn ensure_not_deleted(&self, backup: BackupId) -> Result<(), NotServed> {
         match self.backup_store.deletion(backup).await {
             Ok(None) => Ok(()),
             Ok(Some(why)) => Err(NotServed::Deleted { backup, why }),
@@ -224,29 +220,36 @@ impl FileServer {
     }
 }
 
-/// A file by the manifest, which has each of its files at the place that follows from
-/// these three, or is not believed.
+/// Finds a file in the manifest. In a valid manifest, the index, shard and peer determine the file's path.
 fn entry(
     manifest: &BackupManifest,
     index: CollectionIndex,
     shard: ShardId,
     peer: PeerId,
 ) -> Option<FileEntry> {
-    let there = manifest.collections.iter().find(|it| it.index == index)?;
-    let mut files = there.files.iter();
+    let collection = manifest.collections.iter().find(|it| it.index == index)?;
+    let mut files = collection.files.iter();
     let file = files.find(|file| (file.shard, file.peer) == (shard, peer));
     file.cloned()
 }
 
-/// Hands the file on piece by piece, as fast as they are taken. When it ends early the answer has not
-/// as many bytes as it promised, and so the connection is broken off.
-async fn pour(mut file: FileReader, give: mpsc::Sender<Result<Bytes, FileError>>, idle: Duration) {
+/// Streams the file as fast as the client reads it. If it stops early, the body is shorter than its `Content-Length`,
+/// which aborts the connection.
+async fn stream_file(
+    mut file: FileReader,
+    sender: mpsc::Sender<Result<Bytes, FileError>>,
+    idle: Duration,
+) {
     let path = file.path().to_owned();
     loop {
         let (piece, failed) = match file.piece().await {
             Ok(None) => {
                 let bytes = file.size();
-                return tracing::info!(event = events::BACKUP_LENT, bytes, "{path} was given");
+                return tracing::info!(
+                    event = events::BACKUP_LENT,
+                    bytes,
+                    "Served backup file {path}"
+                );
             }
             Ok(Some(piece)) => (Ok(piece), None),
             Err(error) => {
@@ -254,18 +257,18 @@ async fn pour(mut file: FileReader, give: mpsc::Sender<Result<Bytes, FileError>>
                 (Err(error), Some(why))
             }
         };
-        let taken = give.send_timeout(piece, idle).await;
-        let why = match (failed, taken) {
+        let sent = sender.send_timeout(piece, idle).await;
+        let why = match (failed, sent) {
             (None, Ok(())) => continue,
             (Some(why), _) => why,
-            (None, Err(SendTimeoutError::Closed(_))) => "the reader has gone away".to_owned(),
+            (None, Err(SendTimeoutError::Closed(_))) => "the client disconnected".to_owned(),
             (None, Err(SendTimeoutError::Timeout(_))) => {
-                format!("the reader has taken nothing for {idle:?}")
+                format!("the client has read nothing for {idle:?}")
             }
         };
         return tracing::warn!(
             event = events::BACKUP_NOT_LENT,
-            "{path} was not given to its end: {why}"
+            "Download of backup file {path} was aborted: {why}"
         );
     }
 }

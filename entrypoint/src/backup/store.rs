@@ -1,7 +1,6 @@
-//! The backups in the store for async code. Calls are done one at a time, each with a deadline.
+//! Async access to the backups in the store. Calls run one at a time, each with a deadline.
 //!
-//! Files of shards have a pool of their own ([`super::file`]), for a record must not wait until
-//! gigabytes are written.
+//! Shard files use separate thread pools ([`super::file`]), so that a record never waits behind gigabytes of data.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -31,35 +30,33 @@ use crate::platform::priority;
 use crate::store::blocking::{Call, Job, Pool};
 use crate::store::{Created, Key, Op, Prefix, Store, StoreError, Stuck, remove_leftovers};
 
-/// Most files in one backup that [`BackupStore::entries`] takes into memory.
+/// The maximum number of files in one backup that [`BackupStore::entries`] lists in memory.
 const MAX_INSIDE: usize = 64 * 1024;
 
-/// Most records that are read at a time where their order does not matter.
+/// The maximum number of concurrent record reads when their order does not matter.
 pub(super) const UNORDERED: usize = 16;
 
-/// Most files that are read at a time. Each has a thread and about 1 MiB of memory, and a node that
-/// recovers more shards at once than these gets none of them sooner.
+/// The maximum number of concurrent file reads. Each takes a thread and about 1 MiB of memory, and more concurrency
+/// does not speed up a node's recovery.
 const READ: usize = 4;
 
-/// How long something may take that is done to the backup repository as a whole: its index is read, and its
-/// snapshots, of which there are about a hundred.
-const AS_A_WHOLE: Duration = Duration::from_secs(120);
+/// The timeout for an operation on the whole repository, which reads its index and about a hundred restic snapshots.
+const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The same for one step of a shard on its way into the repository, or out of it: a pack of 8 MiB is written,
-/// synced and read back, or the index is read.
+/// The timeout for one step of writing or reading a shard in the repository: writing, syncing and reading back an
+/// 8 MiB pack, or reading the index.
 const PACK: Duration = Duration::from_secs(120);
 
-/// A cheap-to-clone view of the backups in which every call ends within about its patience.
+/// A cheaply cloneable handle to the backups. Every call has a timeout.
 ///
-/// Calls are done one at a time, in the order asked; while one hangs, all others are answered at
-/// once with what hangs and since when. A future that is dropped early gives up the answer, not
-/// the call: a write that had begun goes on.
+/// Calls run one at a time, in order. While one hangs, all others fail immediately with an error that names it and its
+/// duration. Dropping a future does not cancel the call: a write that has started continues.
 #[derive(Clone)]
 pub struct BackupStore {
     shared: Arc<Shared>,
-    /// Of the threads that write files.
+    /// The nice value of the threads that write files.
     niceness: i32,
-    /// Reads are done several at a time, and may overtake writes.
+    /// Whether reads run concurrently and may overtake writes.
     unordered: bool,
     served: Arc<AtomicU64>,
 }
@@ -67,7 +64,7 @@ pub struct BackupStore {
 struct Shared {
     place: String,
     patience: Duration,
-    /// The same for the files of shards.
+    /// The timeout for shard files.
     files: Duration,
     store: Arc<dyn Store>,
     records: Pool,
@@ -75,26 +72,26 @@ struct Shared {
     written: Pool,
     read: Pool,
     restic: Arc<BackupRepository>,
-    /// For what is done to the repository as a whole.
+    /// Runs operations on the whole repository.
     snapshots: Pool,
-    /// For the look at all of its packs, which goes on when it is given up and must not hold up a backup's end.
+    /// Runs the check of all packs, which continues after a timeout and must not delay the completion of a backup.
     mending: Pool,
     pruning: Pool,
 }
 
-/// What lies in the folder of a backup.
+/// The contents of a backup's folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupFiles {
-    /// What is ours, with its size in bytes, in ascending order.
+    /// The recognized entries with their sizes in bytes, sorted.
     pub ours: Vec<(BackupEntry, u64)>,
-    /// The paths in the backup of what is not. It is left alone, and keeps the folder.
+    /// The paths of unrecognized files. They are never deleted, so they keep the folder from being removed.
     pub foreign: Vec<String>,
-    /// That was all.
+    /// Whether the listing is complete rather than cut off at a limit.
     pub complete: bool,
 }
 
 impl BackupStore {
-    /// The backups of this configuration in `store`.
+    /// Opens the backups in `store` with the configured passwords and timeout.
     pub fn of(config: &Config, store: Arc<dyn Store>) -> Self {
         let password = config.backup_password.as_ref().map(Secret::expose);
         let previous = config.backup_password_previous.as_ref().map(Secret::expose);
@@ -107,8 +104,8 @@ impl BackupStore {
         )
     }
 
-    /// Every call is answered within about `patience`, and a file is given up when nothing of it has moved for so
-    /// long, or for as long as the store wants for files.
+    /// `patience` is the timeout of each call. A file transfer is aborted after making no progress for that long, or
+    /// for the store's own file timeout if that is longer.
     pub fn new(store: Arc<dyn Store>, patience: Duration, password: &str) -> Self {
         let restic = BackupRepository::new(Arc::clone(&store), password);
         Self::with_repository(store, patience, restic)
@@ -153,8 +150,7 @@ impl BackupStore {
         }
     }
 
-    /// The same, whose files yield to nobody: they are what a Qdrant that has stopped serving waits
-    /// for.
+    /// A handle that writes files at normal priority, for when Qdrant has stopped serving and waits for the backup.
     #[must_use]
     pub fn at_once(&self) -> Self {
         Self {
@@ -163,7 +159,7 @@ impl BackupStore {
         }
     }
 
-    /// The same for reading thousands of records, [`UNORDERED`] at a time.
+    /// A handle for reading thousands of records, [`UNORDERED`] at a time.
     pub(super) fn unordered(&self) -> Self {
         Self {
             unordered: true,
@@ -171,13 +167,13 @@ impl BackupStore {
         }
     }
 
-    /// Where the backups are, for messages.
+    /// The store's location, for messages.
     #[must_use]
     pub fn describe(&self) -> &str {
         &self.shared.place
     }
 
-    /// What is past its patience now: the call, and the files.
+    /// The calls and file transfers that have exceeded their timeout and are still running.
     #[must_use]
     pub fn stuck(&self) -> Vec<Stuck> {
         let Shared {
@@ -193,16 +189,15 @@ impl BackupStore {
             .collect()
     }
 
-    /// Whether a call is past its patience now.
+    /// Whether a record call has exceeded its timeout and is still running.
     pub(super) fn hangs(&self) -> bool {
         !self.shared.records.stuck().is_empty()
     }
 
-    /// The folders that are named like a backup. Whether they are backups, their records say.
+    /// Lists the folders whose name is a backup id. Only their records show whether they are valid backups.
     ///
     /// # Errors
-    /// Those of the store; [`StoreError::NoAnswer`], or [`StoreError::Busy`] when an earlier call
-    /// hangs.
+    /// A store error: [`StoreError::NoAnswer`] on timeout, or [`StoreError::Busy`] while an earlier call hangs.
     pub async fn backups(&self) -> Result<BTreeSet<BackupId>, StoreError> {
         let prefix = Prefix::new(layout::SETS)?;
         let names = self.ask(Op::List, prefix.as_str().to_owned(), move |s| {
@@ -212,8 +207,8 @@ impl BackupStore {
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
-    /// Reads one record of a backup. What is not believed, what is not there and what could not be
-    /// read are three different things: the last says nothing about the backup.
+    /// Reads one record of a backup. The result distinguishes invalid, absent and unreadable records, because an
+    /// unreadable one is no evidence about the backup.
     pub async fn read<R: Record>(&self, backup: BackupId, entry: BackupEntry) -> RecordRead<R> {
         let (folder, path) = (backup.to_string(), entry.path());
         match self.load(backup, entry).await {
@@ -231,7 +226,6 @@ impl BackupStore {
         }
     }
 
-    /// The bytes of a record.
     async fn load(
         &self,
         backup: BackupId,
@@ -244,13 +238,12 @@ impl BackupStore {
         .await
     }
 
-    /// Creates a record at its place, which it knows itself, if nothing is there. Of any number of
-    /// writers exactly one gets [`Created::Ours`]; so does whoever gives exactly the bytes that are
-    /// there, so that one whose answer was lost can ask again.
+    /// Creates a record unless its key exists. Among writers of different bytes, exactly one gets [`Created::Ours`]. A
+    /// writer of identical bytes gets it too, so a retry after a lost response is safe.
     ///
     /// # Errors
-    /// [`BackupStoreError::is_unclear`] tells whether it may have taken effect, or may still: then ask
-    /// again. Otherwise nothing was written.
+    /// If [`BackupStoreError::is_unclear`], the write may have taken effect or still may, and the caller should retry.
+    /// Otherwise nothing was written.
     pub async fn create<R: Record + Serialize>(
         &self,
         record: &R,
@@ -262,7 +255,7 @@ impl BackupStore {
             path: key.to_string(),
             source,
         })?;
-        // A record that nobody would believe costs a complete backup, and cannot be taken back.
+        // Validate first: records are immutable, and an invalid one makes a complete backup unusable.
         read::<R>(&backup.to_string(), &path, &bytes).map_err(BackupStoreError::Unbelievable)?;
         let created = self.ask(Op::Create, key.as_str().to_owned(), move |store| {
             record_blobs::create(store, &key, &bytes)
@@ -270,7 +263,7 @@ impl BackupStore {
         Ok(created.await?)
     }
 
-    /// The records of the verifications of a backup, as they are named.
+    /// Lists the verification records of a backup.
     pub(super) async fn verifications(
         &self,
         backup: BackupId,
@@ -282,19 +275,17 @@ impl BackupStore {
                 s.list(&prefix)
             })
             .await?;
-        let ours = keys.iter().filter_map(|key| in_set(&folder, key));
+        let ours = keys.iter().filter_map(|key| path_in_backup(&folder, key));
         let ours = ours.filter_map(BackupEntry::of);
         Ok(ours
             .filter(|e| matches!(e, BackupEntry::Proof(..)))
             .collect())
     }
 
-    /// What lies in the folder of a backup, at any depth. What writers left in the middle is not
-    /// shown.
+    /// Lists a backup's folder recursively, without the temporary files of interrupted writes.
     ///
     /// # Errors
-    /// [`BackupStoreError::TooMany`]; otherwise as [`BackupStore::backups`]. It is complete, or not
-    /// given.
+    /// [`BackupStoreError::TooMany`] instead of a partial listing; otherwise as [`BackupStore::backups`].
     pub async fn entries(&self, backup: BackupId) -> Result<BackupFiles, BackupStoreError> {
         let inside = self.some(backup, MAX_INSIDE).await?;
         match inside.complete {
@@ -306,8 +297,8 @@ impl BackupStore {
         }
     }
 
-    /// The same, but no more than so many things: one look at a backup of many thousand files may
-    /// take longer than a call to the store may.
+    /// Like [`BackupStore::entries`], but stops after `most` entries. Listing many thousands of files can exceed the
+    /// timeout of a store call.
     ///
     /// # Errors
     /// As [`BackupStore::backups`].
@@ -320,7 +311,7 @@ impl BackupStore {
                 ..BackupFiles::default()
             };
             store.blobs(&prefix, &mut |listed| {
-                let Some(path) = in_set(&folder, &listed.key) else {
+                let Some(path) = path_in_backup(&folder, &listed.key) else {
                     return ControlFlow::Continue(());
                 };
                 if inside.ours.len() + inside.foreign.len() >= most {
@@ -341,8 +332,8 @@ impl BackupStore {
         Ok(inside)
     }
 
-    /// Removes one thing of a backup, and folders of it that hold nothing more then. Gives `false`
-    /// when it was not there. What may be removed, and in which order, is the planner's to say.
+    /// Removes one entry of a backup, and any folders that this leaves empty. Returns `false` if the entry did not
+    /// exist. The planner decides what may be removed, and in which order.
     ///
     /// # Errors
     /// As [`BackupStore::create`].
@@ -354,9 +345,8 @@ impl BackupStore {
         .await
     }
 
-    /// Removes from the folder of a backup what writers left that ended too early, when none of it
-    /// was written to for longer than `older`. Gives how many such files are still there. Of which
-    /// backups that may be done is the planner's to say.
+    /// Removes the temporary files of interrupted writes from a backup's folder, if none was modified within `older`.
+    /// Returns how many remain. The planner decides for which backups this is safe.
     ///
     /// # Errors
     /// As [`BackupStore::create`].
@@ -368,8 +358,8 @@ impl BackupStore {
         .await
     }
 
-    /// Removes the folders of a backup in which nothing is. Who makes one just then has to make it
-    /// again, so this is for backups that are being deleted, or never were one.
+    /// Removes a backup's empty folders. A concurrent writer would have to recreate its folder, so use this only for
+    /// backups that are being deleted and for folders that never became a backup.
     ///
     /// # Errors
     /// As [`BackupStore::create`].
@@ -385,14 +375,13 @@ impl BackupStore {
         folded.await
     }
 
-    /// Begins the file of one shard of one peer, in its backup, or in the backup repository when
-    /// `repository` says where Qdrant has it. One
-    /// file at a time: another one is waited for, but no longer than the patience.
+    /// Starts writing one peer's replica of a shard: into the repository if `repository` gives the shard's directory in
+    /// Qdrant's storage, otherwise into the backup's folder. One file is written at a time; the call waits for its turn
+    /// up to the file timeout.
     ///
     /// # Errors
-    /// [`FileError::AlreadyThere`], so that nobody streams for an hour in vain;
-    /// [`FileError::Stuck`] at once while the thread of an earlier file hangs;
-    /// [`FileError::Occupied`]; [`FileError::Hangs`]; the store's.
+    /// [`FileError::AlreadyThere`] before any data is streamed; [`FileError::Stuck`] immediately while an earlier
+    /// file's thread hangs; [`FileError::Occupied`]; [`FileError::Hangs`]; or a store error.
     pub async fn file(
         &self,
         backup: BackupId,
@@ -421,13 +410,13 @@ impl BackupStore {
         FileWriter::begin(written, call, target, key, self.niceness).await
     }
 
-    /// Opens a file that the manifest of this backup lists, wherever it lies; `None` when the store
-    /// says that there is none. So many at a time: another one is waited for, but no longer than
-    /// `longest`. Whether the file counts, the backup's records say.
+    /// Opens a file from this backup's manifest, in the backup's folder or in the repository. Returns `None` if it does
+    /// not exist. Concurrent reads are limited, and the call waits up to `longest` for a slot. The caller must check
+    /// that the backup is valid.
     ///
     /// # Errors
-    /// [`FileError::Stuck`] at once while the threads of all others hang; [`FileError::Occupied`];
-    /// [`FileError::Hangs`]; the store's.
+    /// [`FileError::Stuck`] immediately while all reader threads hang; [`FileError::Occupied`]; [`FileError::Hangs`];
+    /// or a store error.
     pub async fn open(
         &self,
         backup: BackupId,
@@ -439,7 +428,7 @@ impl BackupStore {
             .await
     }
 
-    /// The same. Of a file in the repository it leaves out what this task has verified `within` so long.
+    /// Like [`BackupStore::open`], but skips repository data that this task has verified in the last `within`.
     pub(super) async fn open_unverified(
         &self,
         backup: BackupId,
@@ -463,7 +452,7 @@ impl BackupStore {
             (None, _) => store.blob(key),
             (Some(tree), None) => restic.shard(tree),
             (Some(tree), Some(within)) => {
-                restic.reader(|there| there.read_unverified(tree, size, within))
+                restic.reader(|repository| repository.read_unverified(tree, size, within))
             }
         });
         let files = tree.map_or(*files, |_| PACK.max(*files));
@@ -471,13 +460,13 @@ impl BackupStore {
         FileReader::begin(read, call, source, key).await
     }
 
-    /// Does something with the backup repository as a whole, which may take a while.
+    /// Runs an operation on the whole repository, with a longer timeout.
     pub(super) async fn repository<T: Send + 'static>(
         &self,
         op: Op,
         work: impl FnOnce(&BackupRepository) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let patience = self.shared.files.max(AS_A_WHOLE);
+        let patience = self.shared.files.max(REPOSITORY_TIMEOUT);
         let call = Call::new(op, FOLDER, patience);
         let restic = Arc::clone(&self.shared.restic);
         self.shared
@@ -486,7 +475,7 @@ impl BackupStore {
             .await
     }
 
-    /// Looks for its lost files for so long at most; gives those that there were.
+    /// Checks the repository for missing and corrupt files, with `patience` as the timeout, and returns their names.
     pub(super) async fn lost_files(&self, patience: Duration) -> Result<Vec<String>, StoreError> {
         let call = Call::new(Op::Write, FOLDER, patience);
         let restic = Arc::clone(&self.shared.restic);
@@ -499,7 +488,7 @@ impl BackupStore {
         if !restic.is_password_pending() {
             return Ok(());
         }
-        let call = Call::new(Op::Write, FOLDER, AS_A_WHOLE);
+        let call = Call::new(Op::Write, FOLDER, REPOSITORY_TIMEOUT);
         self.shared
             .mending
             .write(call, move || restic.add_password())
@@ -515,12 +504,12 @@ impl BackupStore {
         self.served.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// What backups into the repository have cost on this task.
+    /// The bytes that this task has read and added for backups into the repository.
     pub(crate) fn bytes(&self) -> crate::runtime::status::BackupBytes {
         *self.shared.restic.bytes()
     }
 
-    /// Begins to prune the repository. It may take minutes, or hang with the store, so nobody waits for it.
+    /// Starts pruning the repository in the background, because it may take minutes or hang with the store.
     pub(super) async fn begin_prune(&self) -> Result<Job<Result<Pruned, StoreError>>, StoreError> {
         let restic = Arc::clone(&self.shared.restic);
         let call = Call::new(Op::Remove, FOLDER, Duration::MAX).queued_for(Duration::ZERO);
@@ -554,7 +543,7 @@ impl BackupStore {
     }
 }
 
-/// The path of a key in the folder of a backup.
-fn in_set<'a>(folder: &str, key: &'a Key) -> Option<&'a str> {
+/// The path of `key` relative to a backup's folder.
+fn path_in_backup<'a>(folder: &str, key: &'a Key) -> Option<&'a str> {
     key.as_str().strip_prefix(folder)?.strip_prefix('/')
 }

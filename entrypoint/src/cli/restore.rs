@@ -1,5 +1,4 @@
-//! `entrypoint restore`: asks this task for a restore, shows what it will do, and waits for it on
-//! request.
+//! `entrypoint restore`: requests a restore from this task, prints what it will do, and optionally waits for it.
 
 use std::time::Duration;
 
@@ -52,12 +51,12 @@ pub(crate) async fn run(config: &Config, args: Restore, json: bool) -> Result<()
     match &taken {
         _ if json => {}
         Taken::Job(job) => job_lines(job).iter().for_each(|line| println!("{line}")),
-        Taken::Wish(wish) => println!("{}", decided(wish)),
+        Taken::Wish(decision) => println!("{}", describe_decision(decision)),
     }
     let done = match (ask.dry_run, args.wait, &taken) {
-        (true, _, _) => Some("nothing was done: this was a dry run".to_owned()),
-        (false, true, Taken::Job(job)) => Some(waited(config, Some(&job.token)).await?),
-        (false, true, Taken::Wish(_)) => Some(waited(config, None).await?),
+        (true, _, _) => Some("Dry run: nothing was changed".to_owned()),
+        (false, true, Taken::Job(job)) => Some(wait_for_restore(config, Some(&job.token)).await?),
+        (false, true, Taken::Wish(_)) => Some(wait_for_restore(config, None).await?),
         (false, false, _) => None,
     };
     if json {
@@ -76,33 +75,41 @@ async fn cancel(config: &Config, by: &CallOff, json: bool) -> Result<()> {
     )?;
     let line = match job.state {
         RestoreJobState::Undoing(why) => {
-            format!("{why}: what was made of backup {} is deleted", job.backup)
+            format!(
+                "{why}: deleting the collections restored from backup {}",
+                job.backup
+            )
         }
         RestoreJobState::Failed(why) => why,
-        other => format!("it was quicker: {other:?}"),
+        other => format!("The restore ended before it could be cancelled: {other:?}"),
     };
     print_done(&line, json);
     Ok(())
 }
 
-fn decided(wish: &RestoreDecision) -> String {
-    let lost: Vec<_> = wish.lost.iter().map(ToString::to_string).collect();
+fn describe_decision(decision: &RestoreDecision) -> String {
+    let lost: Vec<_> = decision.lost.iter().map(ToString::to_string).collect();
     let lost = match lost.is_empty() {
         true => String::new(),
-        false => format!("; this is LOST, or a part of it: {}", lost.join(", ")),
+        false => format!(
+            "; these collections are fully or partly LOST: {}",
+            lost.join(", ")
+        ),
     };
-    match wish.what {
-        DecidedRestore::Use(backup) => format!("everything is restored from backup {backup}{lost}"),
+    match decision.what {
+        DecidedRestore::Use(backup) => {
+            format!("Restoring all collections from backup {backup}{lost}")
+        }
         DecidedRestore::AcceptLoss => {
-            format!("what is missing is given up, and the cluster serves what it has{lost}")
+            format!("Loss accepted: the cluster serves the remaining collections{lost}")
         }
     }
 }
 
-/// What a job comes to, a line for each collection.
+/// Describes a job, with one line per collection.
 fn job_lines(job: &RestoreJob) -> Vec<String> {
     let mut lines = vec![format!(
-        "from backup {}{}, by {}:",
+        "Restore from backup {}{}, requested by {}:",
         job.backup,
         job.in_store(),
         job.by
@@ -111,10 +118,12 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
         let (from, present) = (&piece.from, piece.subject());
         let then = match &piece.then {
             NameChange::Nothing => String::new(),
-            NameChange::Name => format!("; then the name {present} leads to it"),
-            NameChange::Switch => format!("; then the aliases of {present} lead to it"),
+            NameChange::Name => format!("; then {present} becomes an alias of it"),
+            NameChange::Switch => format!("; then the aliases of {present} point to it"),
             NameChange::Replace { .. } => {
-                format!("; then the collection {present} is DELETED and its name leads to it")
+                format!(
+                    "; then the collection {present} is DELETED and its name becomes an alias of it"
+                )
             }
         };
         lines.push(format!("  {from} is restored as {name}{then}"));
@@ -122,10 +131,10 @@ fn job_lines(job: &RestoreJob) -> Vec<String> {
     lines
 }
 
-/// Follows the job with this token, or the restore of everything.
-async fn waited(config: &Config, job: Option<&Token>) -> Result<String> {
+/// Waits for the job with this token, or for disaster recovery, and prints its progress.
+async fn wait_for_restore(config: &Config, job: Option<&Token>) -> Result<String> {
     let port = ControlPort(config);
-    let mut said = String::new();
+    let mut last_printed = String::new();
     loop {
         let now = match port
             .request(Method::GET, ROUTE, EMPTY, COMMIT)
@@ -134,8 +143,8 @@ async fn waited(config: &Config, job: Option<&Token>) -> Result<String> {
         {
             Ok(progress) => {
                 let (line, over) = match job {
-                    Some(token) => of_job(&progress, token),
-                    None => of_everything(progress.everything.as_ref()),
+                    Some(token) => job_status(&progress, token),
+                    None => recovery_status(progress.everything.as_ref()),
                 };
                 if let Some(over) = over {
                     return over.map(|()| line);
@@ -146,23 +155,23 @@ async fn waited(config: &Config, job: Option<&Token>) -> Result<String> {
                     _ => line,
                 }
             }
-            // The task may be busy; the restore goes on without it.
+            // The task may be busy. The restore continues regardless, so keep polling.
             Err(why) => format!("{why:#}"),
         };
-        if now != said {
+        if now != last_printed {
             eprintln!("{now}");
-            said = now;
+            last_printed = now;
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-type Over = Option<Result<()>>;
+type Outcome = Option<Result<()>>;
 
-fn of_job(progress: &Progress, token: &Token) -> (String, Over) {
+fn job_status(progress: &Progress, token: &Token) -> (String, Outcome) {
     let ours = progress.job.as_ref().filter(|job| job.token == *token);
     let Some(job) = ours else {
-        let gone = anyhow!("the record of this restore is gone from Qdrant's key map");
+        let gone = anyhow!("the record of this restore is no longer in Qdrant's cluster metadata");
         return (String::new(), Some(Err(gone)));
     };
     let done = job
@@ -173,15 +182,15 @@ fn of_job(progress: &Progress, token: &Token) -> (String, Over) {
     let line = format!("{done} of {} collections are restored", job.pieces.len());
     match &job.state {
         RestoreJobState::Running | RestoreJobState::Naming => (line, None),
-        RestoreJobState::Undoing(why) => (format!("it is undone: {why}"), None),
+        RestoreJobState::Undoing(why) => (format!("Rolling back the restore: {why}"), None),
         RestoreJobState::Finished => (line, Some(Ok(()))),
         RestoreJobState::Failed(why) => (line, Some(Err(anyhow!("{why}")))),
     }
 }
 
-fn of_everything(record: Option<&RestoreProgress>) -> (String, Over) {
+fn recovery_status(record: Option<&RestoreProgress>) -> (String, Outcome) {
     let Some(record) = record else {
-        let gone = anyhow!("the record of the restore is gone from Qdrant's key map");
+        let gone = anyhow!("the record of this restore is no longer in Qdrant's cluster metadata");
         return (String::new(), Some(Err(gone)));
     };
     let all = record.collections.len();

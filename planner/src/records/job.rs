@@ -1,4 +1,4 @@
-//! A restore that a person asked for, one record in Qdrant's key map.
+//! The record of a manual restore in Qdrant's cluster metadata.
 
 use std::collections::BTreeMap;
 
@@ -9,41 +9,39 @@ use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::time::Utc;
 
-/// The key of [`RestoreJob`] in Qdrant's key map.
+/// The key of [`RestoreJob`] in Qdrant's cluster metadata.
 pub const JOB_KEY: &str = "entrypoint.restore_job";
 
-/// The field in a collection's own metadata that holds the token of the job which is making it. What
-/// carries it is the job's to throw away, and nothing else is. Qdrant keeps it from the creation on
-/// (`metadata` of `PUT /collections/{c}`), so there is no moment in which a collection of the job is
-/// without it.
+/// The field in a collection's metadata that holds the token of the job restoring it. A rollback deletes only
+/// collections with its own token. The field is set at creation (`metadata` of `PUT /collections/{c}`), so an
+/// unfinished collection is never unmarked.
 pub const MARK: &str = "entrypoint.restore_job";
 
-/// What somebody wants to have restored beside what is served, and how far it is. There is one at a
-/// time; it stays when it is over, until the next one.
+/// A manual restore and its progress. Only one runs at a time, and its record stays until the next one replaces it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreJob {
     /// Format of this record.
     pub format: u32,
-    /// Unlike that of any other job.
+    /// Identifies the job uniquely.
     pub token: Token,
-    /// Who asks.
+    /// The operator who requested the restore.
     pub by: String,
-    /// Since when, by the clock of the task that took it.
+    /// The time of the request, by the clock of the task that received it.
     pub at: Utc,
-    /// From which backup.
+    /// The backup to restore.
     #[serde(rename = "set")]
     pub backup: BackupId,
     /// The store that holds the backup, if it is another cluster's. Earlier releases refuse a record with this
     /// field, so they never restore their own backup of the same id. It is dropped when the job ends.
     #[serde(rename = "from", default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceStore>,
-    /// What is made, by the name that it gets.
+    /// The collections to restore, keyed by their new names.
     pub pieces: BTreeMap<CollectionName, JobCollection>,
-    /// How often bytes of the backup were read here and found to be wrong.
+    /// How many times the backup was found corrupt.
     #[serde(default)]
     pub tries: u32,
-    /// How far it is.
+    /// The job's current phase.
     pub state: RestoreJobState,
 }
 
@@ -57,80 +55,79 @@ pub struct SourceStore {
     pub cluster: StoreId,
 }
 
-/// One collection that is made.
+/// One collection that a job restores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JobCollection {
-    /// What it is called in the backup.
+    /// The collection's name in the backup.
     pub from: CollectionName,
-    /// How far it is.
+    /// The progress of this collection.
     pub at: JobCollectionState,
-    /// What becomes of the collection that is called so now.
+    /// What happens to the existing collection of that name.
     pub then: NameChange,
-    /// The name that `then` is about, where that is not `from`: an alias has led elsewhere since the backup. Earlier
-    /// releases refuse a record with it, so it is dropped when the job ends.
+    /// The name that `then` applies to, if it differs from `from` because an alias has moved since the backup. Earlier
+    /// releases reject a record with this field, so it is dropped when the job ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub present: Option<CollectionName>,
 }
 
 impl JobCollection {
-    /// The name that [`JobCollection::then`] is about.
+    /// The name that [`JobCollection::then`] applies to.
     pub fn subject(&self) -> &CollectionName {
         self.present.as_ref().unwrap_or(&self.from)
     }
 }
 
-/// How far one collection is.
+/// The progress of one collection in a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobCollectionState {
-    /// Nothing was made.
+    /// The collection has not been created.
     Waiting,
-    /// What there is of it carries the job's mark, is not whole, and is made again by whoever goes on.
+    /// The collection may exist, marked and incomplete. The next controller resumes or recreates it.
     Making,
-    /// Whole, on all of its holders.
+    /// All replicas are restored.
     Done {
-        /// Qdrant's own name of the collection that was compared, as in [`super::CollectionProgress::Done`].
+        /// Qdrant's uuid of the collection that was compared, as in [`super::CollectionProgress::Done`].
         uuid: String,
     },
 }
 
-/// What becomes of the collection that has the name of the restored one when the job begins.
+/// What happens to the existing collection that has the restored collection's original name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NameChange {
-    /// It stays as it is, or there is none: nobody is led to the restored one.
+    /// Any existing collection is untouched, and no alias points to the restored one.
     Nothing,
-    /// There is none: its name leads to the restored one in the end, and the aliases that it had.
+    /// No such collection exists. The original name and its former aliases become aliases of the restored one.
     Name,
-    /// It stays, and its aliases lead to the restored one.
+    /// The existing collection stays, and its aliases move to the restored one.
     Switch,
-    /// It is deleted when all is restored, and its name and aliases lead to the restored one.
+    /// The existing collection is deleted at the end, and its name and aliases point to the restored one.
     Replace {
-        /// Qdrant's own name of it: another collection of the same name is not deleted.
+        /// Qdrant's uuid of the existing collection, so that a recreated one of the same name is not deleted.
         uuid: String,
     },
 }
 
-/// How far a job is.
+/// The phase of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestoreJobState {
-    /// Collections are made. Nobody was led to them.
+    /// Collections are being restored. No alias points to them yet.
     Running,
-    /// All are made, and names are given: from here on nothing that was made is thrown away.
+    /// Aliases are being assigned. From here on, the restored collections are never deleted.
     Naming,
-    /// It is given up for this reason, and what was made of it goes.
+    /// The job is being rolled back for this reason.
     Undoing(String),
-    /// It is done.
+    /// The job succeeded.
     Finished,
-    /// It has ended for this reason. Nothing is left of it, unless it was called off while names were
-    /// given.
+    /// The job failed for this reason. Its collections are deleted, unless it was cancelled while assigning aliases.
     Failed(String),
 }
 
 impl RestoreJob {
-    /// Nothing is left to do.
+    /// Whether the job has finished or failed.
     pub fn is_over(&self) -> bool {
         matches!(
             self.state,
@@ -144,7 +141,7 @@ impl RestoreJob {
         source.map_or_else(String::new, |source| format!(" in {}", source.url))
     }
 
-    /// The collections that are begun and not whole yet: no backup holds them.
+    /// The collections that the job has started and may still delete. Backups exclude them.
     pub fn unfinished(&self) -> impl Iterator<Item = &CollectionName> {
         let half = matches!(
             self.state,

@@ -1,4 +1,4 @@
-//! How far the restore into a new cluster is, one record in Qdrant's key map.
+//! The record of disaster recovery in Qdrant's cluster metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,53 +9,53 @@ use crate::names::CollectionName;
 use crate::records::DataLabel;
 use crate::records::backup::ids::BackupId;
 
-/// The key of [`RestoreProgress`] in Qdrant's key map.
+/// The key of [`RestoreProgress`] in Qdrant's cluster metadata.
 pub const RESTORE_KEY: &str = "entrypoint.restore";
 
-/// How far the restore has come, in Qdrant's key map, where only a controller that commits can
-/// write it. Written before anything is created; every controller goes on from it.
+/// The progress of disaster recovery. It is in the cluster metadata, so only a controller that can commit to Raft can
+/// write it. It is written before any collection is created, and every new controller resumes from it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RestoreProgress {
     /// Format of this record.
     pub format: u32,
     /// The generation into which it restores.
     pub generation: GenerationId,
-    /// The backup that was chosen; `None` before that, and where none can be used.
+    /// The chosen backup, or `None` if none is chosen yet or none is usable.
     #[serde(rename = "set", default)]
     pub backup: Option<BackupId>,
-    /// The collections that are incomplete or bad in it, each with the older backup that it comes from.
+    /// The collections that are incomplete or corrupt in `backup`, each with the older backup that provides it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub older: BTreeMap<CollectionName, BackupId>,
-    /// How far each collection of it has come.
+    /// The progress of each collection.
     #[serde(default)]
     pub collections: BTreeMap<CollectionName, CollectionProgress>,
-    /// How often this backup was tried.
+    /// How many times this backup was found corrupt.
     #[serde(default)]
     pub tries: u32,
     /// The backups that failed too often, and are not chosen again.
     #[serde(default)]
     pub given_up: BTreeSet<BackupId>,
-    /// The same for single collections of a backup.
+    /// The individual collections of a backup that failed too often.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub bad: BTreeSet<(BackupId, CollectionName)>,
-    /// Nothing is left to restore: the cluster may serve. Never taken back.
+    /// Whether the cluster may serve. Once set, it is never cleared.
     #[serde(default)]
     pub finished: bool,
-    /// Who accepted that what is missing stays lost, when that is how it was finished.
+    /// The operator who accepted the loss of the unrestored collections, if any.
     #[serde(default)]
     pub accepted: Option<String>,
 }
 
-/// How far one collection has come.
+/// The progress of one collection in disaster recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CollectionProgress {
-    /// Not all there. What there is of it is deleted and begun again by whoever goes on.
+    /// Not fully restored. The next controller resumes or recreates the collection.
     Pending,
-    /// Whole, on all of its holders.
+    /// All replicas are restored.
     Done {
-        /// Qdrant's own name of the collection that was compared. One of the same name with another
-        /// uuid was made by a controller that was late or early, and is not the restored one.
+        /// Qdrant's uuid of the collection that was compared. A collection of the same name with another uuid was
+        /// created by another controller and is not the restored one.
         uuid: String,
     },
     /// It could not be restored from this backup, for this reason.
@@ -63,13 +63,12 @@ pub enum CollectionProgress {
 }
 
 impl RestoreProgress {
-    /// The restore into the generation of this data label is finished.
+    /// Whether the restore into the generation of `label` is finished.
     ///
-    /// The key map lives exactly as long as the Raft state of one cluster, and a quorum recovery
-    /// takes it along: so the record of an earlier generation counts where ours goes on from that
-    /// one, or a restore that was finished before the majority was lost would never be so for its
-    /// survivors. Where ours began empty only its own counts: a hand that was late would have
-    /// written any other.
+    /// The cluster metadata lives as long as the Raft state, and quorum recovery preserves it. A record of an earlier
+    /// generation therefore counts after quorum recovery; otherwise the survivors would never see their restore as
+    /// finished. In a generation that started empty only its own record counts, because any other comes from a stale
+    /// writer.
     pub fn is_finished_for(&self, label: &DataLabel) -> bool {
         let ours = self.generation == label.generation;
         let goes_on = !label.survivors.is_empty();
@@ -141,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_is_read_as_it_was_written() {
+    fn the_record_round_trips() {
         let record = record(id(2, "ours"), true);
         let value = serde_json::to_value(&record).unwrap();
         let complete = json!({
@@ -166,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_is_not_finished() {
+    fn a_record_without_the_finished_field_is_not_finished() {
         let short = json!({"format": 1, "generation": {"number": 2, "token": "ours"}});
         let record: RestoreProgress = serde_json::from_value(short).unwrap();
         assert!(!record.is_finished_for(&label(2, &[])));
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_finished_for_its_own_generation_and_for_those_that_go_on_from_it() {
+    fn a_finished_restore_counts_for_its_generation_and_after_quorum_recovery() {
         let (ours, before, other) = (id(2, "ours"), id(1, "one"), id(2, "theirs"));
         for (generation, finished, survivors, counts) in [
             (&ours, true, &[][..], true),
@@ -200,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_goes_where_the_generation_goes_and_is_not_written_when_there_is_none() {
+    fn the_restore_flag_follows_the_generation_and_is_omitted_when_false() {
         let founding = |restore| DataLabel::founding("store".into(), id(1, "ours"), None, restore);
         for restore in [false, true] {
             let founding = founding(restore);

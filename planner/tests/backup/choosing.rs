@@ -1,4 +1,4 @@
-//! Which backup a restore takes.
+//! Tests which backup a restore chooses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn chosen(choice: &ChosenBackup) -> Option<String> {
 }
 
 #[test]
-fn the_newest_unless_something_speaks_against_it() {
+fn the_newest_usable_backup_is_chosen() {
     let backups = three(&["a", "b"]);
     let choice = all(&backups);
     assert_eq!(choice.backup, Some(backup_id(NEW)));
@@ -54,7 +54,7 @@ fn the_newest_unless_something_speaks_against_it() {
 }
 
 #[test]
-fn what_is_passed_over_is_named() {
+fn skipped_backups_are_reported_with_their_reasons() {
     let skip = |change: &dyn Fn(&mut KnownBackup)| {
         let mut backups = three(&["a", "b"]);
         change(&mut backups[2]);
@@ -96,7 +96,7 @@ fn what_is_passed_over_is_named() {
         skip(&|backup| standing(backup, "b").complete = false),
         (SkipReason::NotWhole(names(&["b"])), false)
     );
-    // Whose verification failed takes away the trust in the next one.
+    // After a failed verification, the next backup is checked before use.
     assert_eq!(
         skip(&|backup| standing(backup, "b").failed = true),
         (SkipReason::Failed(names(&["b"])), true)
@@ -111,7 +111,7 @@ fn what_is_passed_over_is_named() {
 }
 
 #[test]
-fn a_backup_from_which_a_restore_failed_twice_yields() {
+fn a_backup_from_which_a_restore_failed_twice_is_skipped() {
     let backups = three(&["a"]);
     let choice = choose_backup_to_restore(
         &backups,
@@ -124,7 +124,7 @@ fn a_backup_from_which_a_restore_failed_twice_yields() {
 }
 
 #[test]
-fn fewer_collections_are_never_chosen_however_many_such_backups_there_are() {
+fn backups_with_unexplained_missing_collections_are_never_chosen() {
     let mut backups = vec![seen(OLD, &["a", "b"])];
     backups.extend(
         (15..45)
@@ -135,12 +135,12 @@ fn fewer_collections_are_never_chosen_however_many_such_backups_there_are() {
     assert_eq!(chosen(&choice).as_deref(), Some(OLD));
     assert_eq!(choice.skipped.len(), 2);
     assert_eq!(unexplained_losses(&backups), names(&["b"]));
-    // Its end is on record.
+    // The deletion is recorded.
     let last = backups.last_mut().unwrap();
     contents(last).deleted.insert(name("b"), backup_id(MIDDLE));
     assert_eq!(chosen(&all(&backups)).as_deref(), Some(NEW));
     assert!(unexplained_losses(&backups).is_empty());
-    // A backup of one collection by hand says nothing about the others.
+    // A manual backup of one collection is no evidence about the others.
     let mut one = seen(OLD, &["c"]);
     contents(&mut one).all = false;
     let backups = [one, seen(MIDDLE, &["a"])];
@@ -166,7 +166,7 @@ fn one_collection_is_taken_from_the_newest_backup_that_has_it_complete() {
 }
 
 #[test]
-fn a_backup_of_another_life_of_the_same_cluster_is_as_good() {
+fn a_backup_of_an_earlier_generation_is_usable() {
     let mut backups = three(&["a"]);
     contents(&mut backups[2]).generation = generation(7);
     assert_eq!(chosen(&all(&backups)).as_deref(), Some(NEW));
@@ -199,7 +199,7 @@ fn after_a_total_loss_each_collection_comes_from_its_newest_complete_backup() {
 }
 
 #[test]
-fn a_bad_collection_takes_no_other_back_in_time() {
+fn a_corrupt_collection_does_not_roll_back_the_others() {
     let mut backups = three(&["a", "b"]);
     standing(&mut backups[2], "b").failed = true;
     let mut record = empty(generation(2));
@@ -210,21 +210,21 @@ fn a_bad_collection_takes_no_other_back_in_time() {
         (Some(backup_id(NEW)), false)
     );
     assert_eq!(older, [(name("b"), backup_id(OLD))].into());
-    // It is bad wherever it is.
+    // The collection is corrupt in every backup.
     backups[0] = seen(OLD, &["a"]);
     let (choice, older) = choose_after_total_loss(&backups, &record);
     assert_eq!(
         (choice.backup, choice.skipped, older),
         (Some(backup_id(NEW)), vec![], [].into())
     );
-    // Unless it is in one that cannot be read.
+    // An unreadable backup might still have it intact.
     backups[0].state = BackupState::Unread("it hangs".to_owned());
     let (choice, _) = choose_after_total_loss(&backups, &record);
     assert!(!choice.skipped[0].1.is_settled(), "{choice:?}");
 }
 
 #[test]
-fn what_was_left_out_is_an_alarm_and_holds_up_no_later_restore() {
+fn a_left_out_collection_raises_an_alarm_and_blocks_no_later_restore() {
     let mut backups = [seen(OLD, &["a", "b"]), seen(NEW, &["a"])];
     standing(&mut backups[0], "b").failed = true;
     assert_eq!(all(&backups).backup, Some(backup_id(NEW)));

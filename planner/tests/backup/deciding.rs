@@ -1,4 +1,4 @@
-//! What a person decides while everything is being restored.
+//! Tests operator decisions during disaster recovery.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ fn wish(what: DecidedRestore) -> RestoreDecision {
 }
 
 #[test]
-fn another_backup_takes_the_place_of_the_chosen_one_once() {
+fn another_backup_replaces_the_chosen_one_once() {
     let use_older = wish(DecidedRestore::Use(backup_id(OLDER)));
     for record in [empty(generation(2)), done(&record(), &name("notes"), "n")] {
         assert_eq!(
@@ -54,7 +54,7 @@ fn another_backup_takes_the_place_of_the_chosen_one_once() {
 }
 
 #[test]
-fn a_backup_whose_bytes_are_wrong_is_not_tried_again_for_the_same_wish() {
+fn a_corrupt_backup_is_not_retried_for_the_same_decision() {
     let (once, _) = failed(&record(), backup_id(SLOT));
     let (twice, given_up) = failed(&once, backup_id(SLOT));
     assert!(given_up);
@@ -63,7 +63,7 @@ fn a_backup_whose_bytes_are_wrong_is_not_tried_again_for_the_same_wish() {
 }
 
 #[test]
-fn a_loss_is_accepted_once_and_what_is_half_there_goes() {
+fn a_loss_is_accepted_once_and_partial_collections_are_deleted() {
     let half = done(&record(), &name("articles"), "a");
     let accepts = wish(DecidedRestore::AcceptLoss);
     assert_eq!(effect_of(&half, &accepts), DecisionEffect::Accept);
@@ -86,7 +86,7 @@ fn a_loss_is_accepted_once_and_what_is_half_there_goes() {
 }
 
 #[test]
-fn a_loss_is_accepted_also_before_any_backup_was_chosen_and_after_one_was_given_up() {
+fn a_loss_can_be_accepted_before_a_backup_is_chosen_and_after_one_is_abandoned() {
     let nothing = accept(&empty(generation(2)), "ops");
     assert_eq!(next_restore_step(&nothing), RestoreStep::Finish(None));
     let (once, _) = failed(&record(), backup_id(SLOT));
@@ -101,7 +101,7 @@ fn a_loss_is_accepted_also_before_any_backup_was_chosen_and_after_one_was_given_
 }
 
 #[test]
-fn a_decision_about_another_restore_or_after_the_end_is_none() {
+fn a_decision_for_another_or_a_finished_restore_has_no_effect() {
     for what in [
         DecidedRestore::AcceptLoss,
         DecidedRestore::Use(backup_id(OLDER)),
@@ -117,7 +117,7 @@ fn a_decision_about_another_restore_or_after_the_end_is_none() {
 }
 
 #[test]
-fn a_backup_is_taken_without_its_bad_collection_only_by_who_was_told() {
+fn a_backup_is_restored_without_its_corrupt_collection_only_if_the_loss_was_reported() {
     let (backup, notes) = (backup_id(SLOT), name("notes"));
     let (once, _) = collection_failed(&record(), backup, &notes);
     let (record, given_up) = collection_failed(&once, backup, &notes);

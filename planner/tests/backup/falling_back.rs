@@ -32,7 +32,7 @@ fn with_alias_on(id: &str, target: &str) -> BackupManifest {
 }
 
 #[test]
-fn an_alias_does_not_lead_to_a_collection_from_before_it_was_switched_there() {
+fn an_alias_does_not_point_to_a_collection_restored_from_before_the_switch() {
     for (then, now, target) in [
         ("articles", "notes", "articles"),
         ("notes", "notes", "notes"),
@@ -70,7 +70,7 @@ fn every_collection_that_fell_back_or_is_left_out_is_named() {
 }
 
 #[test]
-fn a_whole_backup_that_is_passed_over_is_told_unless_a_person_has_decided_it() {
+fn a_skipped_complete_backup_is_reported_unless_an_operator_chose_the_backup() {
     let all = ["articles", "notes"];
     let record = RestoreProgress {
         older: Default::default(),

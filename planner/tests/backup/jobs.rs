@@ -1,4 +1,4 @@
-//! A restore by hand: what it does next, and everything that it leaves alone.
+//! Tests the steps of a manual restore, and which collections it must not touch.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ fn replace() -> NameChange {
     }
 }
 
-/// Restores `notes` beside the one that is there, and puts `articles-2` into the place of `articles`.
+/// A job that restores `notes` next to the existing collection, and replaces `articles` with `articles-2`.
 fn job() -> RestoreJob {
     RestoreJob {
         format: FORMAT,
@@ -116,13 +116,13 @@ fn a_job_restores_its_collections_together_and_renames_them_at_the_end() {
 }
 
 #[test]
-fn what_is_half_made_is_made_again_before_anything_new_is_begun() {
+fn partial_collections_are_finished_before_new_ones_are_started() {
     let job = moved(&job(), &name("notes-2"), JobCollectionState::Making);
     assert_eq!(next_job_step(&job), JobStep::Make(vec![name("notes-2")]));
 }
 
 #[test]
-fn only_what_carries_its_mark_and_is_not_complete_is_thrown_away() {
+fn only_marked_unfinished_collections_are_deleted() {
     let other = Some(Token("another job's".to_owned()));
     for state in states() {
         for at in all() {
@@ -137,7 +137,7 @@ fn only_what_carries_its_mark_and_is_not_complete_is_thrown_away() {
                 };
                 assert_eq!(may.is_ok(), wanted, "{state:?} {at:?} {mark:?}: {may:?}");
             }
-            // What it does not make, whatever it says of itself.
+            // Collections outside the job are kept, whatever their mark.
             for foreign in ["notes", "articles", "other"] {
                 assert!(may_delete(&now, &name(foreign), ours().as_ref()).is_err());
             }
@@ -153,11 +153,11 @@ fn only_what_carries_its_mark_and_is_not_complete_is_thrown_away() {
 }
 
 #[test]
-fn a_collection_is_replaced_only_at_the_end_and_only_the_one_that_was_meant() {
+fn only_the_requested_collection_is_replaced_and_only_at_the_end() {
     let (new, old) = (name("articles-2"), name("articles"));
     let ready = in_state(&all_made(), RestoreJobState::Naming);
     assert_eq!(may_replace(&ready, &new, &old, "old", None), Ok(()));
-    // One that another, older job has left its mark on is somebody's all the same.
+    // A leftover mark of an older job does not change the result.
     let before = Some(Token("an older job's".to_owned()));
     assert_eq!(
         may_replace(&ready, &new, &old, "old", before.as_ref()),
@@ -205,7 +205,7 @@ fn a_collection_is_replaced_only_at_the_end_and_only_the_one_that_was_meant() {
 }
 
 #[test]
-fn wrong_bytes_end_it_at_the_second_time_and_what_was_made_goes() {
+fn the_second_corruption_rolls_the_job_back() {
     let begun = moved(&job(), &name("articles-2"), JobCollectionState::Making);
     let once = failed(&begun, "a file is short");
     assert_eq!((once.tries, &once.state), (1, &RestoreJobState::Running));
@@ -217,14 +217,14 @@ fn wrong_bytes_end_it_at_the_second_time_and_what_was_made_goes() {
         (names, why.as_str()),
         (vec![name("articles-2")], "a file is short")
     );
-    // Once names are given nothing is taken back.
+    // There is no rollback once aliases are being assigned.
     let naming = in_state(&all_made(), RestoreJobState::Naming);
     let after = failed(&failed(&naming, "late"), "late");
     assert_eq!(next_job_step(&after), JobStep::Name);
 }
 
 #[test]
-fn a_person_may_call_it_off_and_what_has_its_name_stays() {
+fn cancelling_rolls_back_unless_aliases_are_being_assigned() {
     let begun = moved(&job(), &name("articles-2"), JobCollectionState::Making);
     let off = called_off(&begun, "ops").unwrap();
     assert!(matches!(next_job_step(&off), JobStep::Undo(names, why)
@@ -241,11 +241,11 @@ fn a_person_may_call_it_off_and_what_has_its_name_stays() {
 }
 
 #[test]
-fn what_died_before_names_are_given_is_seen() {
+fn collections_lost_before_aliases_are_assigned_are_detected() {
     let mut job = all_made();
     let piece = job.pieces.remove(&name("notes-2")).unwrap();
     job.pieces.clear();
-    // As if the cluster's own notes were the restored ones.
+    // Treat the sample cluster's `notes` as the restored collection.
     job.pieces.insert(name("notes"), piece.clone());
     let mut there = BTreeMap::from([(name("notes"), "new".to_owned())]);
     assert_eq!(lost(&cluster(), &there, &job), Ok(Vec::new()));
@@ -267,20 +267,20 @@ fn what_died_before_names_are_given_is_seen() {
 }
 
 #[test]
-fn what_is_not_finished_is_in_no_backup() {
-    // One that is not begun may be somebody else's.
+fn unfinished_collections_are_excluded_from_backups() {
+    // A collection that the job has not started may belong to a client.
     assert_eq!(job().unfinished().count(), 0);
     let unfinished = |state: RestoreJobState| in_state(&all_made(), state).unfinished().count();
     assert_eq!(unfinished(RestoreJobState::Running), 2);
     assert_eq!(unfinished(RestoreJobState::Undoing("why".to_owned())), 2);
     assert_eq!(unfinished(RestoreJobState::Naming), 0);
     assert_eq!(unfinished(RestoreJobState::Finished), 0);
-    // What a failed one could not delete is a collection like others.
+    // A collection that a failed job could not delete is backed up like any other.
     assert_eq!(unfinished(RestoreJobState::Failed("why".to_owned())), 0);
 }
 
 #[test]
-fn the_record_is_read_as_it_was_written_and_nothing_else_is_read() {
+fn the_record_round_trips_and_rejects_unknown_content() {
     let job = in_state(
         &moved(&job(), &name("notes-2"), JobCollectionState::Making),
         RestoreJobState::Naming,

@@ -1,4 +1,4 @@
-//! What a restore by hand will do, and what is in its way.
+//! Tests how a manual restore request is planned, and when it is rejected.
 
 use planner::backup::catalog::{BackupContents, BackupState, KnownBackup};
 use planner::backup::restore::request::{
@@ -73,7 +73,7 @@ fn beside(name: &str) -> String {
 }
 
 #[test]
-fn what_is_not_there_comes_back_under_another_name_and_gets_its_own_at_the_end() {
+fn a_missing_collection_is_restored_under_a_new_name_and_aliased_at_the_end() {
     let all = made(&of(None, None), &there(&["other"]));
     let books = triple(&beside("books"), "books", NameChange::Name);
     let films = triple(&beside("films"), "films", NameChange::Name);
@@ -82,7 +82,7 @@ fn what_is_not_there_comes_back_under_another_name_and_gets_its_own_at_the_end()
 }
 
 #[test]
-fn beside_the_one_that_is_there_it_has_another_name() {
+fn a_collection_is_restored_next_to_the_existing_one_under_another_name() {
     let there = there(&["books", "films"]);
     let beside = of(Some("books"), Some("books-2"));
     assert_eq!(
@@ -100,7 +100,7 @@ fn beside_the_one_that_is_there_it_has_another_name() {
 }
 
 #[test]
-fn what_replaces_another_one_knows_which_one() {
+fn a_replacement_records_the_uuid_of_the_old_collection() {
     let there = there(&["books"]);
     let uuid = "uuid of books".to_owned();
     let replace = |ask| RestoreRequest {
@@ -110,7 +110,7 @@ fn what_replaces_another_one_knows_which_one() {
     let name = format!("books-{}", sample::SLOT);
     let all = made(&replace(of(None, None)), &there);
     let books = NameChange::Replace { uuid: uuid.clone() };
-    // What is not there is not replaced.
+    // A missing collection needs no replacement.
     let films = triple(&beside("films"), "films", NameChange::Name);
     assert_eq!(all, [triple(&name, "books", books.clone()), films]);
     let named = made(&replace(of(Some("books"), Some("new"))), &there);
@@ -118,7 +118,7 @@ fn what_replaces_another_one_knows_which_one() {
 }
 
 #[test]
-fn what_is_in_the_way_is_said_and_nothing_comes_of_it() {
+fn conflicts_are_rejected_with_a_reason() {
     let full = there(&["books", "films"]);
     let switch = |ask| RestoreRequest {
         switch: true,
@@ -129,24 +129,24 @@ fn what_is_in_the_way_is_said_and_nothing_comes_of_it() {
         ..ask
     };
     for (ask, there, says) in [
-        (of(None, None), &full, "there is a books already"),
+        (of(None, None), &full, "collection books already exists"),
         (of(Some("books"), None), &full, "--replace"),
         (of(Some("books"), Some("films")), &full, "another name"),
         // A name that is an alias is taken as well.
         (
             of(Some("books"), Some("live")),
             &full,
-            "there is a live already",
+            "named live already exists",
         ),
         (
             switch(of(Some("books"), Some("b"))),
             &there(&["films"]),
-            "no collection books",
+            "aliases of collection books: it does not exist",
         ),
         (
             replace(of(Some("books"), Some("b"))),
             &there(&["films"]),
-            "no collection books",
+            "replace collection books: it does not exist",
         ),
     ] {
         let why = in_the_way(&ask, there);
@@ -157,7 +157,7 @@ fn what_is_in_the_way_is_said_and_nothing_comes_of_it() {
     let mut alias = there(&["other"]);
     alias.aliases.insert("books".into(), "other".into());
     let why = in_the_way(&of(Some("books"), None), &alias);
-    assert!(why.contains("there is a books already"), "{why}");
+    assert!(why.contains("collection books already exists"), "{why}");
     let mut old = there(&["books"]);
     old.uuids.insert("books".into(), None);
     let why = in_the_way(&replace(of(Some("books"), None)), &old);
@@ -165,17 +165,17 @@ fn what_is_in_the_way_is_said_and_nothing_comes_of_it() {
 }
 
 #[test]
-fn half_of_a_collection_is_not_restored() {
+fn an_incomplete_collection_is_not_restored() {
     let mut half = manifest();
     half.collections[1].complete = false;
     let empty = there(&[]);
     let why = job_collections(&of(None, None), &half, &empty).unwrap_err();
-    assert!(matches!(why, Refusal::InTheWay(why) if why.contains("films is not complete")));
+    assert!(matches!(why, Refusal::InTheWay(why) if why.contains("films is incomplete")));
     assert!(job_collections(&of(Some("books"), None), &half, &empty).is_ok());
 }
 
 #[test]
-fn words_that_contradict_each_other_are_refused() {
+fn contradictory_options_are_rejected() {
     let good = of(Some("books"), Some("b"));
     assert!(good.makes_sense().is_ok());
     for (ask, says) in [
@@ -200,7 +200,7 @@ fn words_that_contradict_each_other_are_refused() {
                 accept_loss: true,
                 ..good
             },
-            "alone",
+            "cannot be combined",
         ),
     ] {
         let why = ask.makes_sense().unwrap_err();
@@ -211,8 +211,7 @@ fn words_that_contradict_each_other_are_refused() {
     }
 }
 
-/// The backup of the sample where this Qdrant would restore it, and an older one of the same that
-/// it made itself.
+/// The sample backup as this Qdrant version sees it, and an older backup created by Qdrant 1.18.0.
 fn seen(running: &str) -> [KnownBackup; 2] {
     let there = |id: BackupId, made_by: &str| {
         let mut manifest = manifest();
@@ -233,7 +232,7 @@ fn seen(running: &str) -> [KnownBackup; 2] {
 }
 
 #[test]
-fn a_backup_of_a_newer_qdrant_needs_a_word_for_it() {
+fn a_backup_of_a_newer_qdrant_needs_the_flag() {
     let (all, one) = (of(None, None), of(Some("books"), None));
     let backup: BackupId = sample::SLOT.parse().unwrap();
     for ask in [&all, &one] {
@@ -242,7 +241,7 @@ fn a_backup_of_a_newer_qdrant_needs_a_word_for_it() {
             assert_eq!(named_backup(&seen(running), backup, ask).unwrap(), backup);
         }
         for running in ["1.18.3", UNKNOWN] {
-            // Nothing older is taken in its place either.
+            // The request does not fall back to an older backup either.
             for why in [
                 newest_backup(&seen(running), ask).unwrap_err(),
                 named_backup(&seen(running), backup, ask).unwrap_err(),
@@ -323,7 +322,7 @@ fn one_collection_is_not_replaced_twice() {
 }
 
 #[test]
-fn the_longest_name_is_restored_under_one_that_qdrant_takes() {
+fn the_longest_name_is_restored_under_a_name_that_qdrant_accepts() {
     let mut manifest = manifest();
     let long = format!("n{}", "ä".repeat(127));
     manifest.collections[0].name = long.as_str().into();

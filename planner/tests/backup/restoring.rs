@@ -1,4 +1,4 @@
-//! What a restore does next, what it may delete, and when a collection is restored.
+//! Tests the steps of disaster recovery, what it may delete, and when a collection counts as restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ fn collections(of: &RestoreProgress) -> Vec<(&str, &CollectionProgress)> {
 }
 
 #[test]
-fn a_restore_goes_from_its_choice_through_every_collection_to_its_end() {
+fn a_restore_chooses_a_backup_restores_every_collection_and_finishes() {
     let record = empty(generation(2));
     assert_eq!(next_restore_step(&record), RestoreStep::Choose);
     let record = begun(&record, &manifest());
@@ -56,7 +56,7 @@ fn a_restore_goes_from_its_choice_through_every_collection_to_its_end() {
 }
 
 #[test]
-fn a_refused_collection_is_left_out_only_beside_one_that_is_restored() {
+fn a_rejected_collection_is_left_out_only_if_another_is_restored() {
     let (articles, notes) = (name("articles"), name("notes"));
     assert_eq!(without_refused(&record()), None);
     let without = without_refused(&done(&record(), &notes, "any")).unwrap();
@@ -68,7 +68,7 @@ fn a_refused_collection_is_left_out_only_beside_one_that_is_restored() {
 }
 
 #[test]
-fn what_is_not_complete_in_the_backup_is_not_restored() {
+fn incomplete_collections_are_not_restored() {
     let mut there = manifest();
     there.collections[1].complete = false;
     let record = begun(&empty(generation(2)), &there);
@@ -79,12 +79,12 @@ fn what_is_not_complete_in_the_backup_is_not_restored() {
 }
 
 #[test]
-fn a_backup_that_fails_again_yields_and_takes_back_what_came_of_it() {
+fn a_backup_that_fails_twice_is_abandoned_with_its_restored_collections() {
     let first = done(&record(), &name("articles"), "a");
     let (again, given_up) = failed(&first, backup_id(SLOT));
     assert!(!given_up);
     assert_eq!((again.backup, again.tries), (Some(backup_id(SLOT)), 1));
-    // What was restored stands: only the failed one is made again.
+    // Restored collections are kept; only the failed one is retried.
     assert_eq!(
         next_restore_step(&again),
         RestoreStep::Collection(backup_id(SLOT), name("notes"))
@@ -93,7 +93,7 @@ fn a_backup_that_fails_again_yields_and_takes_back_what_came_of_it() {
     assert!(given_up && TRIES == 2);
     assert_eq!(over.given_up, BTreeSet::from([backup_id(SLOT)]));
     assert_eq!(next_restore_step(&over), RestoreStep::Choose);
-    // An older backup without notes: what there is of them goes before anything is made.
+    // The older backup has no `notes`, so that collection is deleted first.
     let mut older = manifest();
     older.backup = backup_id("20260228T090000Z");
     older
@@ -116,7 +116,7 @@ fn a_backup_that_fails_again_yields_and_takes_back_what_came_of_it() {
 }
 
 #[test]
-fn a_backup_that_is_wrong_before_it_is_chosen_is_not_chosen_again() {
+fn a_backup_found_corrupt_before_it_is_chosen_is_abandoned() {
     let nothing = empty(generation(2));
     let (record, given_up) = failed(&nothing, backup_id(SLOT));
     assert!(given_up);
@@ -132,7 +132,7 @@ fn of((collection, uuid): (&str, &str)) -> (CollectionName, String) {
 }
 
 #[test]
-fn what_was_restored_and_is_lost_again_before_the_end_is_made_again() {
+fn a_collection_lost_before_the_restore_finishes_is_restored_again() {
     let all = done(
         &done(&record(), &name("articles"), "a"),
         &name("notes"),
@@ -140,7 +140,7 @@ fn what_was_restored_and_is_lost_again_before_the_end_is_made_again() {
     );
     let all_there = BTreeMap::from([("articles", "a"), ("notes", "n")].map(of));
     assert_eq!(lost(&cluster(), &all_there, &all), Ok(Vec::new()));
-    // Somebody has made it anew under the same name: nobody has compared that one.
+    // The collection was recreated under the same name, so its replicas were never compared.
     let anew = BTreeMap::from([("articles", "a"), ("notes", "another")].map(of));
     assert_eq!(lost(&cluster(), &anew, &all), Ok(vec![name("notes")]));
     let mut view = cluster();
@@ -172,7 +172,7 @@ fn what_was_restored_and_is_lost_again_before_the_end_is_made_again() {
 }
 
 #[test]
-fn only_what_the_restore_made_and_has_not_finished_may_be_deleted() {
+fn only_the_restores_own_unfinished_collections_may_be_deleted() {
     let ours = generation(2);
     let record = record();
     let may = |record: &RestoreProgress, of: &str| may_delete(record, &ours, &name(of));
@@ -186,7 +186,7 @@ fn only_what_the_restore_made_and_has_not_finished_may_be_deleted() {
 }
 
 #[test]
-fn nothing_is_made_before_all_wanted_tasks_are_here_or_have_been_waited_for() {
+fn the_restore_waits_for_all_desired_tasks_until_the_timeout() {
     let mut view = cluster();
     view.wanted_tasks = Some(4);
     assert!(
@@ -195,7 +195,7 @@ fn nothing_is_made_before_all_wanted_tasks_are_here_or_have_been_waited_for() {
     );
     view.service.complete = true;
     let why = enough_peers_are_here(&view, false).unwrap_err();
-    assert_eq!(why.to_string(), "3 of 4 tasks are here");
+    assert_eq!(why.to_string(), "3 of 4 tasks have joined");
     assert_eq!(enough_peers_are_here(&view, true), Ok(()));
     view.wanted_tasks = Some(3);
     assert_eq!(enough_peers_are_here(&view, false), Ok(()));
@@ -204,37 +204,37 @@ fn nothing_is_made_before_all_wanted_tasks_are_here_or_have_been_waited_for() {
 }
 
 #[test]
-fn a_service_that_was_made_smaller_is_complete_with_the_tasks_that_are_wanted() {
+fn formation_of_a_scaled_in_service_completes_with_the_desired_tasks() {
     let mut view = cluster();
     let with = |view: &mut ClusterView, wanted| {
         view.wanted_tasks = wanted;
         is_all_there_will_be(view)
     };
-    assert!(
-        !with(&mut view, Some(3)),
-        "a configuration says so, not ECS"
-    );
+    assert!(!with(&mut view, Some(3)), "the count is not from ECS");
     view.service.told = true;
     assert!(with(&mut view, Some(3)));
-    assert!(!with(&mut view, Some(4)), "one is on its way");
-    assert!(!with(&mut view, None), "nobody says how many are wanted");
-    assert!(!with(&mut view, Some(0)), "it is being ended");
+    assert!(!with(&mut view, Some(4)), "a task is starting");
+    assert!(!with(&mut view, None), "the desired count is unknown");
+    assert!(!with(&mut view, Some(0)), "the service is stopping");
     view.service.complete = true;
-    assert!(!with(&mut view, Some(3)), "nothing is left to say");
+    assert!(!with(&mut view, Some(3)), "formation is complete");
     view.service.complete = false;
     view.peers.get_mut(&PeerId(2)).unwrap().details.ending = true;
     assert!(!with(&mut view, Some(3)), "one is being stopped");
 }
 
 #[test]
-fn a_restore_goes_on_in_the_generation_that_a_quorum_recovery_made_of_its_own() {
+fn a_restore_continues_after_quorum_recovery() {
     let of = |number| everything::ours(Some(record()), &generation(number));
     assert_eq!(of(2), Ok(record()));
     let later = of(3).unwrap();
     assert_eq!(later.generation, generation(3));
     assert_eq!(later.collections, record().collections);
     let refused = of(1).unwrap_err();
-    assert!(refused.to_string().contains("ours is"), "{refused}");
+    assert!(
+        refused.to_string().contains("this cluster is generation"),
+        "{refused}"
+    );
     assert_eq!(
         everything::ours(None, &generation(2)),
         Ok(empty(generation(2)))
@@ -242,7 +242,7 @@ fn a_restore_goes_on_in_the_generation_that_a_quorum_recovery_made_of_its_own() 
 }
 
 #[test]
-fn copies_are_placed_when_all_are_active_on_living_peers_and_nothing_moves() {
+fn replicas_are_placed_when_all_are_active_on_live_peers_without_transfers() {
     let there = manifest();
     let entry = &there.collections[0];
     let articles: CollectionName = name("articles");
@@ -270,7 +270,7 @@ fn copies_are_placed_when_all_are_active_on_living_peers_and_nothing_moves() {
             };
             all.remove(&name("articles"));
         },
-        "not there",
+        "does not exist",
     );
     refused(
         &|view| {
@@ -290,7 +290,7 @@ fn copies_are_placed_when_all_are_active_on_living_peers_and_nothing_moves() {
                 .copies
                 .remove(&PeerId(3));
         },
-        "shard 0 has 2 of 3 copies",
+        "shard 0 has 2 of 3 replicas",
     );
     refused(
         &|view| {
@@ -300,14 +300,14 @@ fn copies_are_placed_when_all_are_active_on_living_peers_and_nothing_moves() {
                 lasted: since,
             };
         },
-        "silent",
+        "unreachable",
     );
     refused(
         &|view| {
             let there = collection(view, "articles");
             there.shards.remove(&ShardId(1));
         },
-        "it has the shards 0, the backup has 0, 1",
+        "the collection has shards 0, but the backup has 0, 1",
     );
     refused(
         &|view| {
@@ -320,12 +320,12 @@ fn copies_are_placed_when_all_are_active_on_living_peers_and_nothing_moves() {
                 stalled: std::time::Duration::ZERO,
             });
         },
-        "under way",
+        "transfers are in progress",
     );
 }
 
 #[test]
-fn a_shard_is_restored_when_every_copy_counts_the_same() {
+fn a_shard_is_restored_when_all_replicas_have_the_same_count() {
     let there = manifest();
     // Counted as 10 before and 12 after.
     let file = &there.collections[0].files[0];
@@ -335,7 +335,7 @@ fn a_shard_is_restored_when_every_copy_counts_the_same() {
     }
     let more = Agreement::Differs { restored: 13 };
     assert_eq!(agree(file, &counts([13; 3])), Ok(more));
-    // One point, deleted before the cut, and another one written after it.
+    // The only point was deleted before the snapshot, and another was written after it.
     let mut one = file.clone();
     (one.before.points, one.after.points) = (1, 1);
     let none = Agreement::Differs { restored: 0 };
@@ -349,12 +349,12 @@ fn a_shard_is_restored_when_every_copy_counts_the_same() {
     assert!(differ.contains("peer 3 has 0 points"), "{differ}");
     assert_eq!(
         agree(file, &BTreeMap::new()).unwrap_err().to_string(),
-        "there is no copy"
+        "the shard has no replica"
     );
 }
 
 #[test]
-fn keys_are_made_in_the_order_of_their_shards_and_gaps_are_filled_for_a_while() {
+fn keys_are_created_in_shard_order_with_temporary_fillers_for_gaps() {
     let word = |text: &str| ShardKey::Word(text.to_owned());
     let had = |all: &[(u32, &ShardKey)]| {
         let all = all.iter().map(|(id, key)| (ShardId(*id), (*key).clone()));
@@ -397,7 +397,7 @@ fn keys_are_made_in_the_order_of_their_shards_and_gaps_are_filled_for_a_while() 
 }
 
 #[test]
-fn an_older_backup_that_fails_is_given_up_and_the_choice_is_made_again() {
+fn a_failing_older_backup_is_abandoned_and_the_choice_is_repeated() {
     let older = backup_id("20260101T000000Z");
     let mut record = everything::chosen(&record(), &manifest(), [(name("a"), older)].into());
     for _ in 0..TRIES {
@@ -436,7 +436,7 @@ fn three_years_of_daily_keys_never_need_more_than_a_few_filler_shards() {
 }
 
 #[test]
-fn a_bad_collection_does_not_undo_those_that_are_restored() {
+fn a_corrupt_collection_does_not_undo_those_that_are_restored() {
     let (newest, older) = (backup_id(SLOT), backup_id("20260101T000000Z"));
     let mut record = done(&record(), &name("articles"), "a");
     for _ in 0..TRIES {
@@ -445,7 +445,7 @@ fn a_bad_collection_does_not_undo_those_that_are_restored() {
     assert_eq!(next_restore_step(&record), RestoreStep::Choose);
     let again = everything::chosen(&record, &manifest(), [(name("notes"), older)].into());
     assert_eq!(everything::pending(&again), [(older, name("notes"))]);
-    // One that is to come from another backup now is restored again.
+    // A collection whose source backup has changed is restored again.
     let both = [(name("articles"), older), (name("notes"), older)];
     assert_eq!(
         everything::pending(&everything::chosen(&record, &manifest(), both.into())).len(),

@@ -1,9 +1,8 @@
-//! Writes one shard into a backup. The file is durable and was read back, or there is none.
+//! Writes one shard into a backup. A write succeeds only once the file is durable and has been read back.
 //!
-//! What comes is looked at on its way ([`crate::backup::archive`]), so that a stream that broke off
-//! never becomes visible. Then all of it is read back, and must be the same bytes. A file that is
-//! not is left where it is, visible: it counts for nothing without a record of the part, and goes
-//! with its backup.
+//! The stream is validated as it arrives ([`crate::backup::archive`]), so a truncated one never becomes visible. The
+//! file is then read back and compared. One that differs stays visible but is harmless: no part record refers to it,
+//! and it is deleted with its backup.
 
 mod reader;
 mod target;
@@ -23,23 +22,22 @@ use crate::platform::priority;
 use crate::store::Key;
 use crate::store::blocking::{Call, Job, Pool};
 
-/// Largest piece that is handed over at once, and how many may wait for the thread: together what a
-/// file holds in memory at most, besides what the store itself does.
+/// The maximum size of a piece sent to the writer thread, and how many pieces may be queued. Together they bound a
+/// file's memory use, apart from the store's own buffers.
 const PIECE: usize = 1024 * 1024;
 const PIECES: usize = 4;
 
-/// A file that is being written. Dropped before [`FileWriter::finish`] it is abandoned, and nothing
-/// of it is visible.
+/// A file being written. Dropping it before [`FileWriter::finish`] aborts the write, and nothing becomes visible.
 #[derive(Debug)]
 pub struct FileWriter {
     job: Job<Result<Kept, FileError>>,
-    /// Gone when the file was given up: that is how the thread learns of it.
+    /// `None` once the write is aborted. Closing the channel tells the thread to stop.
     pieces: Option<mpsc::Sender<Message>>,
     known: Option<KnownFiles>,
 }
 
 impl FileWriter {
-    /// Starts the thread and waits until the store has taken the name.
+    /// Starts the writer thread and waits until the store has accepted the key.
     pub(super) async fn begin(
         pool: &Pool,
         call: Call,
@@ -51,7 +49,7 @@ impl FileWriter {
         let (begun, has_begun) = oneshot::channel();
         let path = key.to_string();
         let job = pool.start(&call, move |progress| {
-            // Hashing and copying gigabytes is not worth a slower answer of a Qdrant beside us that serves.
+            // Hashing and copying gigabytes must not slow down the local Qdrant's responses.
             priority::lower(niceness);
             Work {
                 target: &target,
@@ -71,7 +69,7 @@ impl FileWriter {
         }
     }
 
-    /// What a partial snapshot may leave out; `None`: it has to be a full one.
+    /// The files that a partial snapshot may omit, or `None` if a full snapshot is required.
     #[must_use]
     pub fn known(&self) -> Option<&KnownFiles> {
         self.known.as_ref()
@@ -82,22 +80,21 @@ impl FileWriter {
         self.job.progress.path()
     }
 
-    /// For how long the store has not answered; zero while the thread waits for pieces.
+    /// How long the current store call has been running; zero while the thread waits for pieces.
     #[cfg(test)]
     pub(super) fn stalled(&self) -> std::time::Duration {
         self.job.progress.step().since
     }
 
-    /// Appends `bytes`; waits while the thread has enough to do.
+    /// Appends `bytes`, waiting while the queue is full.
     ///
-    /// After an error, and when this was dropped in the middle (a piece may be missing then), the
-    /// file is given up.
+    /// An error aborts the write. So does cancelling this future, because a piece may then be missing.
     ///
     /// # Errors
-    /// [`FileError::Refused`] as soon as it is certain; [`FileError::Hangs`]; the store's;
-    /// [`FileError::Over`] after any of them.
+    /// [`FileError::Refused`] as soon as the archive is known to be invalid, [`FileError::Hangs`], or a store error.
+    /// After any of them, [`FileError::Over`].
     pub async fn push(&mut self, mut bytes: Bytes) -> Result<(), FileError> {
-        // Taken out, so that the file is given up if this future is.
+        // Take the sender, so that dropping this future aborts the write.
         let pieces = self.take()?;
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(PIECE));
@@ -107,16 +104,16 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Says that there are no more bytes, and waits until the file is durable, visible and was read
-    /// back: in the repository what was new of it.
+    /// Ends the stream and waits until the file is durable, visible and read back. In the repository, only the new data
+    /// is read back.
     ///
     /// # Errors
-    /// As [`FileWriter::push`], and [`FileError::Differs`]. The file is visible after that one,
-    /// perhaps after one that is unclear, and perhaps later after [`FileError::Hangs`].
+    /// As [`FileWriter::push`], plus [`FileError::Differs`], after which the file is visible. It may also be visible
+    /// after an indeterminate error, or become visible later after [`FileError::Hangs`].
     pub async fn finish(mut self) -> Result<Kept, FileError> {
         let pieces = self.take()?;
         self.send(&pieces, Message::Finish).await?;
-        // `pieces` lives until then: its end tells the thread that the file is given up.
+        // `pieces` must outlive this call, because closing it tells the thread to abort.
         self.answer().await
     }
 
@@ -135,7 +132,7 @@ impl FileWriter {
         }
     }
 
-    /// Why the thread has ended before it was told to.
+    /// The error with which the thread ended early.
     async fn verdict(&mut self) -> FileError {
         self.answer().await.err().unwrap_or_else(|| self.over())
     }

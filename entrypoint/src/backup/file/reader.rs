@@ -1,5 +1,4 @@
-//! Reads one shard out of a backup. If the store hangs, the thread is left behind and ends by
-//! itself.
+//! Reads one shard from a backup. If the store hangs, the reader thread is detached and exits when the call returns.
 
 use std::sync::Arc;
 
@@ -10,21 +9,21 @@ use crate::backup::FileError;
 use crate::store::blocking::{Call, Pool, Progress};
 use crate::store::{BlobReader, Key, Op, StoreError};
 
-/// Largest piece that is handed over at once. One is read, one waits, and the reader has one: that
-/// is what a file holds in memory, besides what the store itself does.
+/// The maximum size of a piece. A file holds at most three in memory, apart from the store's own buffers: one being
+/// read, one queued, and one with the consumer.
 const PIECE: usize = 256 * 1024;
 
-/// Opens the file of a key, wherever it lies; it may hang.
+/// Opens the file for a key, in the backup's folder or in the repository. It may block indefinitely.
 pub(in crate::backup) type Opener =
     Box<dyn FnOnce(&Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> + Send>;
 
-/// A file that is being read, from its beginning to its end. Dropped before that, the reading ends.
+/// A file being read sequentially. Dropping it stops the read.
 #[derive(Debug)]
 pub struct FileReader {
     size: u64,
     given: u64,
     progress: Arc<Progress>,
-    /// Gone with this: that is how the thread learns of it.
+    /// Dropping this receiver tells the thread to stop.
     pieces: mpsc::Receiver<Result<Bytes, StoreError>>,
 }
 
@@ -37,13 +36,13 @@ impl FileReader {
         key: Key,
     ) -> Result<Option<Self>, FileError> {
         let path = key.to_string();
-        let (tell, opened) = oneshot::channel();
-        let (give, pieces) = mpsc::channel(1);
+        let (size_sender, opened) = oneshot::channel();
+        let (piece_sender, pieces) = mpsc::channel(1);
         let order = Order {
             source,
             key,
-            tell,
-            give,
+            size_sender,
+            piece_sender,
         };
         let job = pool.start(&call, |progress| order.run(progress)).await;
         let progress = job.map_err(|why| FileError::not_begun(path, why))?.progress;
@@ -59,25 +58,24 @@ impl FileReader {
         }))
     }
 
-    /// Where it is, in the store.
+    /// The file's path in the store.
     #[must_use]
     pub fn path(&self) -> &str {
         self.progress.path()
     }
 
-    /// Its size in bytes, as it was when opened.
+    /// The file's size in bytes when it was opened.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// The next piece; `None` when exactly the [`FileReader::size`] was given and the store says
-    /// that this is the end. The last piece is given only then, so that who counts bytes never
-    /// takes a longer file for a whole one. Nothing is lost when this is dropped in the middle.
+    /// The next piece, or `None` after exactly [`FileReader::size`] bytes. The last piece is held back until the store
+    /// confirms the end of the file, so a consumer that counts bytes never accepts a longer file. Cancel-safe.
     ///
     /// # Errors
-    /// [`FileError::Hangs`]; the store's, [`StoreError::Incomplete`] for a file that has changed.
-    /// After any of them it can only be dropped.
+    /// [`FileError::Hangs`] or a store error, such as [`StoreError::Incomplete`] if the file has changed. The reader
+    /// is unusable afterwards.
     pub async fn piece(&mut self) -> Result<Option<Bytes>, FileError> {
         let next = self.pieces.recv();
         match self.progress.watch(next).await? {
@@ -92,12 +90,12 @@ impl FileReader {
     }
 }
 
-/// What the thread is to read, and whom it tells.
+/// The input and the output channels of the reader thread.
 struct Order {
     source: Opener,
     key: Key,
-    tell: oneshot::Sender<Result<Option<u64>, StoreError>>,
-    give: mpsc::Sender<Result<Bytes, StoreError>>,
+    size_sender: oneshot::Sender<Result<Option<u64>, StoreError>>,
+    piece_sender: mpsc::Sender<Result<Bytes, StoreError>>,
 }
 
 impl Order {
@@ -105,13 +103,13 @@ impl Order {
         let reader = match (self.source)(&self.key) {
             Ok(Some(reader)) => reader,
             absent_or_error => {
-                // If nobody hears it, it was given up; so it is further below.
-                let _ = self.tell.send(absent_or_error.map(|_| None));
+                // A failed send, here and below, means that the read was cancelled.
+                let _ = self.size_sender.send(absent_or_error.map(|_| None));
                 return;
             }
         };
         progress.rest();
-        if self.tell.send(Ok(Some(reader.size()))).is_err() {
+        if self.size_sender.send(Ok(Some(reader.size()))).is_err() {
             return;
         }
         let mut source = Source {
@@ -123,7 +121,7 @@ impl Order {
         while let Some(piece) = source.piece().transpose() {
             progress.rest();
             let failed = piece.is_err();
-            if self.give.blocking_send(piece).is_err() || failed {
+            if self.piece_sender.blocking_send(piece).is_err() || failed {
                 break;
             }
         }
@@ -132,11 +130,10 @@ impl Order {
     }
 }
 
-/// The file in the store.
 struct Source<'a> {
     path: &'a str,
     reader: Box<dyn BlobReader>,
-    /// What it has not given yet, by its size.
+    /// The bytes still expected, according to the file's size.
     left: u64,
     progress: &'a Progress,
 }
@@ -157,7 +154,7 @@ impl Source<'_> {
             }
         }
         self.left -= length as u64;
-        // The store says that it goes on after its size when it is asked for more.
+        // Read once more to detect a file that is longer than its reported size.
         if self.left == 0 && self.read(&mut [0])? > 0 {
             return Err(self.incomplete(1));
         }
@@ -169,7 +166,7 @@ impl Source<'_> {
         self.reader.read(room)
     }
 
-    /// It should have said so itself.
+    /// The error for a size mismatch that the store did not report itself.
     fn incomplete(&self, more: u64) -> StoreError {
         let size = self.reader.size();
         StoreError::Incomplete {

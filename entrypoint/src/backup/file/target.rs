@@ -10,30 +10,29 @@ use crate::backup::increment::Increment;
 use crate::backup::repository::{BackupRepository, translated};
 use crate::store::{BlobWriter, Key, Store, StoreError};
 
-/// One of the two.
 pub(in crate::backup) enum Target {
-    /// The file of this key.
+    /// A plain file in the backup's folder.
     File(Arc<dyn Store>),
-    /// The repository; Qdrant has the shard in this folder.
+    /// The repository, and the shard's directory in Qdrant's storage.
     Repository(Arc<BackupRepository>, PathBuf),
 }
 
-/// What a shard came to.
+/// The result of storing a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kept {
-    /// The bytes of its full snapshot.
+    /// The size of the shard's full snapshot.
     pub size: u64,
-    /// Their hash, where it is a file.
+    /// The snapshot's hash, if it is stored as a plain file.
     pub sha256: Option<Sha256>,
-    /// The folder in the repository that holds it otherwise.
+    /// The restic tree that holds the snapshot, if it is stored in the repository.
     pub tree: Option<Sha256>,
     /// The bytes that Qdrant has sent.
     pub read: u64,
-    /// The bytes that were new in the store.
+    /// The bytes added to the store.
     pub added: u64,
 }
 
-/// A shard on its way.
+/// A shard being written.
 pub(super) enum Writing {
     File(Box<dyn BlobWriter>),
     Repository(Arc<BackupRepository>, PathBuf, Box<Increment>),

@@ -1,5 +1,5 @@
-//! The thread that writes one file and reads it back. If the store hangs, it is left behind and ends
-//! by itself.
+//! The thread that writes one file and reads it back. If the store hangs, the thread is detached and exits when the
+//! call returns.
 
 use bytes::Bytes;
 use qdrant_api::KnownFiles;
@@ -11,13 +11,10 @@ use crate::backup::archive::{Refusal, Verifier};
 use crate::store::blocking::Progress;
 use crate::store::{Key, Op, Store, StoreError, Stored, read_through};
 
-/// What the thread is told. That there will be no more without a finish, it learns from the end of
-/// the channel.
+/// Input for the writer thread. Closing the channel without `Finish` aborts the write.
 #[derive(Debug)]
 pub(super) enum Message {
-    /// The next bytes.
     Piece(Bytes),
-    /// That was all.
     Finish,
 }
 
@@ -35,7 +32,7 @@ impl Work<'_> {
     ) -> Result<Kept, FileError> {
         let mut writer = self.target.begin(self.key)?;
         self.progress.rest();
-        // If nobody waits for it any more, the inbox is closed as well.
+        // If the caller is gone, the inbox is closed too, which aborts the write below.
         let _ = begun.send(writer.known());
         let taken = self.take_in(&mut inbox, &mut writer);
         if let Err(error) = taken {
@@ -45,7 +42,7 @@ impl Work<'_> {
         }
         self.progress.enter(Op::Publish);
         let written = writer.finish()?;
-        // The repository has read what was new of it already.
+        // The repository has already read back the new data.
         let (Target::File(store), Some(sha256)) = (self.target, written.sha256) else {
             return Ok(written);
         };
@@ -64,7 +61,7 @@ impl Work<'_> {
         Ok(written)
     }
 
-    /// Writes what comes, up to its end. It must be a whole archive.
+    /// Writes the incoming pieces and checks that they form a complete archive.
     fn take_in(
         &self,
         inbox: &mut mpsc::Receiver<Message>,
@@ -88,8 +85,7 @@ impl Work<'_> {
         }
     }
 
-    /// What the store gives of the file. Its bytes need not be looked at again: if they are the same
-    /// they are the same archive.
+    /// Hashes the stored file. The archive needs no second validation, because equal hashes mean equal content.
     fn read_back(
         &self,
         store: &dyn Store,
@@ -116,7 +112,7 @@ impl Work<'_> {
         }
     }
 
-    /// Nobody hears it.
+    /// The error for an aborted write. The caller is gone and never receives it.
     fn given_up(&self) -> FileError {
         FileError::Over {
             path: self.key.to_string(),

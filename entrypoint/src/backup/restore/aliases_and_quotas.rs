@@ -1,4 +1,4 @@
-//! Brings back what a backup holds beside its collections, at the end of the restore of everything.
+//! Restores aliases and quotas at the end of disaster recovery.
 
 use planner::backup::restore::fallback;
 use planner::ids::PeerId;
@@ -9,48 +9,50 @@ use qdrant_api::{Alias, AliasChange};
 
 use super::APPLY_SECS;
 use super::context::RestoreContext;
-use super::outcome::{Done, wait};
+use super::outcome::{StepResult, transient};
 use crate::backup::cluster_settings::are_set;
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 use crate::qdrant::other_qdrant::qdrant_of;
 
-/// Last, because they could refuse what is restored. Quotas of the tasks' own configuration stay.
-pub(super) async fn restore_quotas(site: &RestoreContext, manifest: &BackupManifest) -> Done<()> {
-    let settings = site.backup_store.settings(manifest).await;
-    let Some(quotas) = settings.map_err(|error| wait(&error))?.quotas else {
+/// Runs last, because quotas could reject the restored data. Quotas from the tasks' own configuration take precedence.
+pub(super) async fn restore_quotas(
+    context: &RestoreContext,
+    manifest: &BackupManifest,
+) -> StepResult<()> {
+    let settings = context.backup_store.settings(manifest).await;
+    let Some(quotas) = settings.map_err(|error| transient(&error))?.quotas else {
         return Ok(());
     };
-    // Each is asked: a single Qdrant that does not know of quotas would stop for good.
-    let info = site.info().await?;
+    // Check every peer: a Qdrant version without quotas would stop permanently on this Raft entry.
+    let info = context.info().await?;
     for peer in info.peers.keys() {
-        let qdrant = qdrant_of(&site.client, &info, PeerId(*peer))?;
+        let qdrant = qdrant_of(&context.client, &info, PeerId(*peer))?;
         match qdrant.with_timeout(COMMIT_TIMEOUT).quotas().await {
             Ok(present) if are_set(&present) => return Ok(()),
             Ok(_) => {}
             Err(error) if error.is_not_found() => {
                 tracing::warn!(
                     event = events::RESTORE_SKIPPED,
-                    "the quotas {quotas}: the Qdrant of peer {peer} is too old"
+                    "Quotas {quotas} are not restored: the Qdrant version of peer {peer} does not support quotas"
                 );
                 return Ok(());
             }
-            Err(error) => return Err(wait(&error)),
+            Err(error) => return Err(transient(&error)),
         }
     }
-    let client = site.client.with_timeout(COMMIT_TIMEOUT);
+    let client = context.client.with_timeout(COMMIT_TIMEOUT);
     client
         .set_quotas(&quotas)
         .await
-        .map_err(|error| wait(&error))
+        .map_err(|error| transient(&error))
 }
 
-/// Gives the collections their other names again.
 pub(super) async fn restore_aliases(
-    site: &RestoreContext,
+    context: &RestoreContext,
     record: &RestoreProgress,
     manifests: &[BackupManifest],
-) -> Done<()> {
+) -> StepResult<()> {
     let create = |(alias_name, target): (String, CollectionName)| {
         AliasChange::Create(Alias {
             alias_name,
@@ -64,6 +66,6 @@ pub(super) async fn restore_aliases(
     if changes.is_empty() {
         return Ok(());
     }
-    let given = site.client.set_aliases(&changes, APPLY_SECS).await;
-    given.map_err(|error| wait(&error))
+    let result = context.client.set_aliases(&changes, APPLY_SECS).await;
+    result.map_err(|error| transient(&error))
 }

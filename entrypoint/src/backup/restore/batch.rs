@@ -14,10 +14,10 @@ use qdrant_api::CollectionIdentity;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::coalesce::Coalesced;
-use super::collection::{Making, carries_mark};
+use super::collection::{CollectionRestore, carries_mark};
 use super::context::RestoreContext;
 use super::driver::{Restore, RestoreRecord};
-use super::outcome::{Done, Failed, wait};
+use super::outcome::{StepError, StepResult, transient};
 use super::progress::Progress;
 use crate::backup::serve_file;
 use crate::events;
@@ -37,8 +37,8 @@ pub(super) struct Source<'a> {
 
 impl Source<'_> {
     /// The path under which each task's control port serves `file`.
-    pub(super) fn path(&self, site: &RestoreContext, file: &FileEntry) -> String {
-        site.served_at(serve_file::path(
+    pub(super) fn path(&self, context: &RestoreContext, file: &FileEntry) -> String {
+        context.served_at(serve_file::path(
             self.manifest.backup,
             self.entry.index,
             file.shard,
@@ -63,13 +63,16 @@ pub(super) struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    pub(super) async fn load_slot(&self, peer: PeerId) -> Done<OwnedSemaphorePermit> {
+    pub(super) async fn load_slot(&self, peer: PeerId) -> StepResult<OwnedSemaphorePermit> {
         let slots = {
             let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
             let new = || Arc::new(Semaphore::new(LOADS_PER_TASK));
             loads.entry(peer).or_insert_with(new).clone()
         };
-        slots.acquire_owned().await.map_err(|error| wait(&error))
+        slots
+            .acquire_owned()
+            .await
+            .map_err(|error| transient(&error))
     }
 }
 
@@ -86,27 +89,27 @@ pub(super) struct Existing {
 pub(super) struct Outcome<R> {
     /// The record with the restored collections, if there are any. It is not written yet.
     pub(super) record: Option<R>,
-    pub(super) failures: Vec<(CollectionName, Failed)>,
+    pub(super) failures: Vec<(CollectionName, StepError)>,
 }
 
 impl<R: RestoreRecord> Restore<'_, R> {
-    pub(super) async fn existing(&self, sources: &[Source<'_>]) -> Done<Existing> {
-        let (site, mut existing) = (self.site, Existing::default());
-        let identities = site.identities().await?;
+    pub(super) async fn existing(&self, sources: &[Source<'_>]) -> StepResult<Existing> {
+        let (context, mut existing) = (self.context, Existing::default());
+        let identities = context.identities().await?;
         if !sources
             .iter()
             .any(|source| identities.contains_key(&source.name.0))
         {
             return Ok(existing);
         }
-        let view = site.survey(&self.place).await?;
+        let view = context.survey(&self.scope).await?;
         for source in sources {
             let Some(identity) = identities.get(&source.name.0) else {
                 continue;
             };
             let uuid = identity.uuid.as_ref();
             let uuid = uuid.filter(|uuid| {
-                carries_mark(identity, self.record.mark()) && !site.is_unusable(uuid)
+                carries_mark(identity, self.record.mark()) && !context.is_unusable(uuid)
             });
             match uuid {
                 Some(uuid) if self.may_resume(&view, source, uuid).await? => {
@@ -118,23 +121,30 @@ impl<R: RestoreRecord> Restore<'_, R> {
         Ok(existing)
     }
 
-    async fn may_resume(&self, view: &ClusterView, source: &Source<'_>, uuid: &str) -> Done<bool> {
+    async fn may_resume(
+        &self,
+        view: &ClusterView,
+        source: &Source<'_>,
+        uuid: &str,
+    ) -> StepResult<bool> {
         let name = source.name;
         let collection = view.collections.known().and_then(|all| all.get(name));
         let Some(Observed::Known(collection)) = collection else {
-            return Err(Failed::Wait(format!("cannot read the replicas of {name}")));
+            return Err(StepError::Transient(format!(
+                "cannot read the replicas of {name}"
+            )));
         };
         let peers = view
             .peers
             .iter()
             .filter(|(_, peer)| !peer.liveness.is_dead());
         let reports = self
-            .site
+            .context
             .load_reports(peers.map(|(id, _)| *id).collect(), uuid)
             .await?;
         let files = source.entry.files.iter();
         let files = files
-            .map(|file| (file.shard, source.path(self.site, file)))
+            .map(|file| (file.shard, source.path(self.context, file)))
             .collect();
         let verdict = replicas::may_resume(view, collection, &files, &reports);
         if let Err(why) = &verdict {
@@ -151,25 +161,25 @@ impl<R: RestoreRecord> Restore<'_, R> {
     ) -> Outcome<R> {
         let batch = Batch {
             sources,
-            progress: Progress::new(self.site, self.bytes_after(sources)),
+            progress: Progress::new(self.context, self.bytes_after(sources)),
             creations: Semaphore::new(CREATIONS),
             identities: Coalesced::default(),
             survey: Coalesced::default(),
             loads: Mutex::default(),
         };
         let restores = sources.iter().map(|source| {
-            let making = Making {
-                site: self.site,
-                place: &self.place,
-                basis: &self.basis,
+            let restore = CollectionRestore {
+                context: self.context,
+                scope: &self.scope,
+                baseline: &self.baseline,
                 batch: &batch,
                 source: *source,
                 mark: self.record.mark(),
                 resumed: existing.resumable.get(source.name).map(String::as_str),
             };
             async move {
-                let result = making.make().await;
-                making.batch.progress.leave(source.name);
+                let result = restore.run().await;
+                restore.batch.progress.leave(source.name);
                 result
             }
         });

@@ -16,9 +16,9 @@ use tokio::sync::watch as channel;
 
 use super::APPLY_SECS;
 use super::batch::{Batch, Source};
-use super::context::{Basis, Place, RestoreContext};
-use super::lapse::{in_time, within};
-use super::outcome::{Done, Failed, named, not_made, wait};
+use super::context::{Baseline, ClusterScope, RestoreContext};
+use super::lapse::{retry_briefly, retry_for};
+use super::outcome::{StepError, StepResult, creation_error, qdrant_error, transient};
 use super::progress::Phase;
 use crate::backup::describe_collection::api_key;
 use crate::log::chain;
@@ -28,11 +28,11 @@ use crate::runtime::status::Board;
 pub(super) const SETTLE: Duration = Duration::from_secs(180);
 
 /// The restore of one collection.
-pub(super) struct Making<'a> {
-    pub(super) site: &'a RestoreContext,
-    pub(super) place: &'a Place,
+pub(super) struct CollectionRestore<'a> {
+    pub(super) context: &'a RestoreContext,
+    pub(super) scope: &'a ClusterScope,
     /// The restore stops when this record changes.
-    pub(super) basis: &'a Basis,
+    pub(super) baseline: &'a Baseline,
     pub(super) batch: &'a Batch<'a>,
     pub(super) source: Source<'a>,
     /// Distinguishes the collection from one that a client creates under the same name.
@@ -47,9 +47,9 @@ pub(super) fn carries_mark(collection: &CollectionIdentity, mark: Option<&Token>
     found == mark.map(|mark| mark.0.as_str())
 }
 
-impl Making<'_> {
+impl CollectionRestore<'_> {
     /// Returns the uuid of the restored collection.
-    pub(super) async fn make(&self) -> Done<String> {
+    pub(super) async fn run(&self) -> StepResult<String> {
         let Source {
             manifest,
             entry,
@@ -58,13 +58,14 @@ impl Making<'_> {
         let backup = manifest.backup;
         let enter = |phase| self.batch.progress.enter(name, backup, phase);
         let description = entry.description.as_ref().ok_or_else(|| {
-            Failed::Wait(format!(
+            StepError::Transient(format!(
                 "backup {backup} has no configuration for {}",
                 entry.name
             ))
         })?;
         let config = Recreation::of(&description.config);
-        let mut config = config.map_err(|why| Failed::Wait(format!("{name}: {}", chain(&why))))?;
+        let mut config =
+            config.map_err(|why| StepError::Transient(format!("{name}: {}", chain(&why))))?;
         // This also removes a mark that an earlier job left in the backup.
         config.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
         let uuid = match self.resumed {
@@ -76,7 +77,7 @@ impl Making<'_> {
                     .creations
                     .acquire()
                     .await
-                    .map_err(|error| wait(&error))?;
+                    .map_err(|error| transient(&error))?;
                 let uuid = self.create(&config).await?;
                 self.create_keys_and_indexes(description, &uuid).await?;
                 uuid
@@ -84,53 +85,55 @@ impl Making<'_> {
         };
         enter(Phase::Placing);
         let holders = self.placed().await?;
-        let _exempt = RepairExemption::new(&self.site.board, name);
+        let _exempt = RepairExemption::new(&self.context.board, name);
         enter(Phase::Loading);
         self.fill(&holders, &uuid).await?;
         enter(Phase::Comparing);
         self.compare(&holders, &uuid).await?;
         // Strict mode comes last, because it could refuse the requests above.
-        within(SETTLE, || self.apply_strict_mode(&config, &uuid)).await?;
+        retry_for(SETTLE, || self.apply_strict_mode(&config, &uuid)).await?;
         Ok(uuid)
     }
 
     /// Makes the next step delete the collection instead of resuming it.
-    pub(super) fn start_over(&self, uuid: &str, why: &str) -> Failed {
-        self.site.mark_unusable(uuid);
-        Failed::Wait(format!(
+    pub(super) fn start_over(&self, uuid: &str, why: &str) -> StepError {
+        self.context.mark_unusable(uuid);
+        StepError::Transient(format!(
             "the restore of {} starts over: {why}",
             self.source.name
         ))
     }
 
-    pub(super) async fn survey(&self) -> Done<Arc<ClusterView>> {
-        self.batch.survey.get(self.site.survey(self.place)).await
+    pub(super) async fn survey(&self) -> StepResult<Arc<ClusterView>> {
+        self.batch.survey.get(self.context.survey(self.scope)).await
     }
 
-    async fn identity(&self) -> Done<Option<CollectionIdentity>> {
-        let all = self.batch.identities.get(self.site.identities()).await?;
+    async fn identity(&self) -> StepResult<Option<CollectionIdentity>> {
+        let all = self.batch.identities.get(self.context.identities()).await?;
         Ok(all.get(&self.source.name.0).cloned())
     }
 
-    async fn apply_strict_mode(&self, config: &Recreation, uuid: &str) -> Done<()> {
+    async fn apply_strict_mode(&self, config: &Recreation, uuid: &str) -> StepResult<()> {
         self.check_ours(uuid).await?;
-        let (name, client) = (self.source.name, &self.site.client);
+        let (name, client) = (self.source.name, &self.context.client);
         let applied = client.limit_collection(&name.0, config, APPLY_SECS);
-        applied.await.map_err(|error| named(name, &error))
+        applied.await.map_err(|error| qdrant_error(name, &error))
     }
 
     /// Creates the empty collection and returns its uuid.
-    async fn create(&self, config: &Recreation) -> Done<String> {
-        let (name, client) = (self.source.name, &self.site.client);
-        in_time(|| self.site.still(self.basis)).await?;
+    async fn create(&self, config: &Recreation) -> StepResult<String> {
+        let (name, client) = (self.source.name, &self.context.client);
+        retry_briefly(|| self.context.ensure_current(self.baseline)).await?;
         let created = client.create_collection_from(&name.0, config, APPLY_SECS);
-        created.await.map_err(|error| not_made(name, &error))?;
-        let identity = in_time(|| self.identity()).await?;
+        created
+            .await
+            .map_err(|error| creation_error(name, &error))?;
+        let identity = retry_briefly(|| self.identity()).await?;
         // No other controller has led since the name was free, so this is the collection that was just created.
-        self.site.still(self.basis).await?;
+        self.context.ensure_current(self.baseline).await?;
         let ours = identity.filter(|identity| carries_mark(identity, self.mark));
         ours.and_then(|identity| identity.uuid).ok_or_else(|| {
-            Failed::Wait(format!(
+            StepError::Transient(format!(
                 "{name} was deleted or replaced right after the restore created it"
             ))
         })
@@ -138,60 +141,68 @@ impl Making<'_> {
 
     /// Checks that the record and the Raft term are unchanged and that the collection still has this uuid; a former
     /// controller or a client may have replaced it. Transient errors are retried.
-    pub(super) async fn still_ours(&self, uuid: &str) -> Done<()> {
-        in_time(|| self.check_ours(uuid)).await
+    pub(super) async fn ensure_ours(&self, uuid: &str) -> StepResult<()> {
+        retry_briefly(|| self.check_ours(uuid)).await
     }
 
-    async fn check_ours(&self, uuid: &str) -> Done<()> {
+    async fn check_ours(&self, uuid: &str) -> StepResult<()> {
         let found = self.identity().await?.and_then(|identity| identity.uuid);
         if found.as_deref() != Some(uuid) {
             let name = self.source.name;
-            return Err(Failed::Overtaken(format!(
+            return Err(StepError::Superseded(format!(
                 "{name} was deleted or replaced during its restore"
             )));
         }
-        self.site.still(self.basis).await
+        self.context.ensure_current(self.baseline).await
     }
 
     async fn create_keys_and_indexes(
         &self,
         description: &CollectionDescription,
         uuid: &str,
-    ) -> Done<()> {
-        let (name, client) = (self.source.name, &self.site.client);
+    ) -> StepResult<()> {
+        let (name, client) = (self.source.name, &self.context.client);
         if description.sharding == Sharding::Custom {
-            self.make_keys(description, uuid).await?;
+            self.create_shard_keys(description, uuid).await?;
         }
         for (field, index) in &description.indexes {
             let index: PayloadIndex = serde_json::from_value(index.clone())
-                .map_err(|why| Failed::Wait(format!("index {field} of {name}: {why}")))?;
-            self.still_ours(uuid).await?;
+                .map_err(|why| StepError::Transient(format!("index {field} of {name}: {why}")))?;
+            self.ensure_ours(uuid).await?;
             let created = client
                 .create_index(&name.0, field, &index.schema(), true, APPLY_SECS)
                 .await;
-            created.map_err(|error| not_made(name, &error))?;
+            created.map_err(|error| creation_error(name, &error))?;
         }
         Ok(())
     }
 
     /// Creates the shard keys so that their shards get their former ids.
-    async fn make_keys(&self, description: &CollectionDescription, uuid: &str) -> Done<()> {
-        let (name, client) = (self.source.name, &self.site.client);
+    async fn create_shard_keys(
+        &self,
+        description: &CollectionDescription,
+        uuid: &str,
+    ) -> StepResult<()> {
+        let (name, client) = (self.source.name, &self.context.client);
         let order = shard_keys::keys_in_order(&description.keys).map_err(|key| {
-            Failed::Refused(format!(
+            StepError::Refused(format!(
                 "the shards of {name} with the key {key:?} do not have consecutive ids, so Qdrant cannot recreate them"
             ))
         })?;
-        let settings = self.site.backup_store.settings(self.source.manifest).await;
+        let settings = self
+            .context
+            .backup_store
+            .settings(self.source.manifest)
+            .await;
         let more = settings
-            .map_err(|error| wait(&error))?
+            .map_err(|error| transient(&error))?
             .copies
             .remove(&self.source.entry.name)
             .unwrap_or_default();
         // Repair would replicate each filler shard.
-        let _exempt = RepairExemption::new(&self.site.board, name);
+        let _exempt = RepairExemption::new(&self.context.board, name);
         for step in &order {
-            self.still_ours(uuid).await?;
+            self.ensure_ours(uuid).await?;
             let (key, shards, copies) = match step {
                 KeyStep::Create(key, shards) => {
                     let own = description.keys.iter().filter(|(_, of)| *of == key);
@@ -208,29 +219,29 @@ impl Making<'_> {
                     let gone = client
                         .delete_shard_key(&name.0, &api_key(key), APPLY_SECS)
                         .await;
-                    gone.map_err(|error| named(name, &error))?;
+                    gone.map_err(|error| qdrant_error(name, &error))?;
                     continue;
                 }
             };
             let made = client
                 .create_shard_key_with_copies(&name.0, &api_key(key), shards, copies, APPLY_SECS)
                 .await;
-            made.map_err(|error| not_made(name, &error))?;
+            made.map_err(|error| creation_error(name, &error))?;
         }
         let placed = client.collection_cluster(&name.0).await;
-        let got = placed.map_err(|error| wait(&error))?.shard_keys();
+        let got = placed.map_err(|error| transient(&error))?.shard_keys();
         let wanted = description.keys.iter();
         let wanted: BTreeMap<_, _> = wanted.map(|(shard, key)| (shard.0, api_key(key))).collect();
         match got == wanted {
             true => Ok(()),
-            false => Err(Failed::Wait(format!(
+            false => Err(StepError::Transient(format!(
                 "the shards of {name} got different ids than in the backup, so its files cannot be assigned"
             ))),
         }
     }
 
     /// Waits until repair has nothing left to move, because a replica must stay where it is while it is loaded.
-    async fn placed(&self) -> Done<Holders> {
+    async fn placed(&self) -> StepResult<Holders> {
         let Source { name, entry, .. } = self.source;
         let began = Instant::now();
         let (mut placement, mut last_move) = (Vec::new(), began);
@@ -248,7 +259,7 @@ impl Making<'_> {
             let since = before.as_ref().map_or(began, |(_, at)| *at);
             let why = match holders {
                 // The plan that repair published first may predate the collection, so two are needed.
-                Ok(now) if self.site.controller_rests(since) => {
+                Ok(now) if self.context.repair_is_idle_since(since) => {
                     if before.is_some_and(|(seen, _)| seen == now) {
                         return Ok(now);
                     }
@@ -256,17 +267,17 @@ impl Making<'_> {
                     "its replicas keep moving".to_owned()
                 }
                 Ok(_) => "repair is moving replicas, or has not planned yet".to_owned(),
-                Err(failed) => failed.words(),
+                Err(failed) => failed.into_message(),
             };
             if last_move.elapsed() > SETTLE {
-                return Err(Failed::Wait(format!(
+                return Err(StepError::Transient(format!(
                     "the replicas of {name} are not placed: {why}"
                 )));
             }
-            if self.site.controller_moves() {
+            if self.context.repair_is_active() {
                 before = None;
             }
-            self.site.next_post().await?;
+            self.context.next_iteration().await?;
         }
     }
 

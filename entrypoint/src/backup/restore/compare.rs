@@ -8,22 +8,22 @@ use planner::backup::restore::everything::{self, Agreement, Holders};
 use planner::backup::restore::replicas;
 use planner::repair::cluster_view::ClusterView;
 
-use super::collection::{Making, SETTLE};
-use super::outcome::{Done, Failed, wait};
+use super::collection::{CollectionRestore, SETTLE};
+use super::outcome::{StepError, StepResult, transient};
 use crate::events;
 use crate::qdrant::other_qdrant::qdrant_of;
 
 /// An exact count collects the ids of all points.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(120);
 
-impl Making<'_> {
-    pub(super) async fn compare(&self, holders: &Holders, uuid: &str) -> Done<()> {
+impl CollectionRestore<'_> {
+    pub(super) async fn compare(&self, holders: &Holders, uuid: &str) -> StepResult<()> {
         let (name, began) = (self.source.name, Instant::now());
         loop {
             let compared = match self.survey().await {
                 // The next step resumes the collection once repair has replaced or moved the replicas.
                 Ok(view) if self.has_other_holders(&view, holders) => {
-                    return Err(Failed::Wait(format!(
+                    return Err(StepError::Transient(format!(
                         "the replicas of {name} have moved, or a holder is dead"
                     )));
                 }
@@ -31,10 +31,10 @@ impl Making<'_> {
                 Err(failed) => Err(failed),
             };
             match compared {
-                Err(Failed::Wait(why)) if began.elapsed() > SETTLE => {
+                Err(StepError::Transient(why)) if began.elapsed() > SETTLE => {
                     return Err(self.start_over(uuid, &why));
                 }
-                Err(Failed::Wait(_)) => self.site.next_post().await?,
+                Err(StepError::Transient(_)) => self.context.next_iteration().await?,
                 result => return result,
             }
         }
@@ -45,38 +45,44 @@ impl Making<'_> {
         replicas::has_lost_holder(view, holders) || now.is_ok_and(|now| now != *holders)
     }
 
-    async fn compare_once(&self, view: &ClusterView, holders: &Holders, uuid: &str) -> Done<()> {
-        let (site, name) = (self.site, self.source.name);
+    async fn compare_once(
+        &self,
+        view: &ClusterView,
+        holders: &Holders,
+        uuid: &str,
+    ) -> StepResult<()> {
+        let (context, name) = (self.context, self.source.name);
         everything::copies_are_placed(view, name, self.source.entry)?;
         if self.resumed.is_some() {
-            let reports = site
+            let reports = context
                 .load_reports(view.peers.keys().copied().collect(), uuid)
                 .await?;
             replicas::all_loads_ended(view, &reports)?;
         }
-        let info = &site.info().await?;
+        let info = &context.info().await?;
         for file in &self.source.entry.files {
             let counts = holders
                 .get(&file.shard)
                 .into_iter()
                 .flatten()
                 .map(|peer| async move {
-                    let holder = qdrant_of(&site.client, info, *peer)?.with_timeout(COUNT_TIMEOUT);
+                    let holder =
+                        qdrant_of(&context.client, info, *peer)?.with_timeout(COUNT_TIMEOUT);
                     let count = holder.count_copy(&name.0, file.shard.0, !file.is_estimated());
-                    Done::Ok((*peer, count.await.map_err(|error| wait(&error))?))
+                    StepResult::Ok((*peer, count.await.map_err(|error| transient(&error))?))
                 });
             let counts: BTreeMap<_, _> = try_join_all(counts).await?.into_iter().collect();
             let shard = file.shard;
             match everything::agree(file, &counts) {
                 Err(differ) => {
-                    return Err(Failed::Wait(format!(
+                    return Err(StepError::Transient(format!(
                         "the replicas of shard {shard} differ: {differ}"
                     )));
                 }
                 Ok(Agreement::Agrees) => {}
                 // Repair may have replaced the loaded replicas by transfers from one that was still empty.
                 Ok(Agreement::Differs { restored: 0 }) if self.resumed.is_some() => {
-                    return Err(Failed::Wait(format!("shard {shard} is empty")));
+                    return Err(StepError::Transient(format!("shard {shard} is empty")));
                 }
                 Ok(Agreement::Differs { restored }) => tracing::warn!(
                     event = events::RESTORE_COUNTS,
@@ -87,6 +93,6 @@ impl Making<'_> {
             }
         }
         // The counts are valid only if the collection was not replaced meanwhile.
-        self.still_ours(uuid).await
+        self.ensure_ours(uuid).await
     }
 }

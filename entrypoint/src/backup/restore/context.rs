@@ -1,4 +1,4 @@
-//! What every step of a restore needs: the cluster, the backups, and the restore's record.
+//! Gives each step of a restore access to the cluster, the backups and the restore record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,7 +19,7 @@ use tokio::sync::watch as channel;
 
 use super::super::check_files::check;
 use super::super::{BackupStore, RestoreSources, cluster_view};
-use super::outcome::{Done, Failed, wait};
+use super::outcome::{StepError, StepResult, transient};
 use crate::config::Secret;
 use crate::platform::discovery::Prober;
 use crate::qdrant::metadata::MetadataKey;
@@ -27,24 +27,23 @@ use crate::qdrant::probe_commit;
 use crate::runtime::leader::Leadership;
 use crate::runtime::status::Board;
 
-/// Qdrant gives one telemetry at a time, to whoever asks, and one of its metrics waits for up to a minute
-/// for a copy that is being loaded (src/actix/api/service_api.rs).
-const TELEMETRY: Duration = Duration::from_secs(90);
+/// Qdrant serves one telemetry request at a time, and its metrics endpoint can block the queue for up to a minute
+/// while a replica is being loaded (src/actix/api/service_api.rs).
+const TELEMETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Where restores are done.
 #[derive(Clone)]
 pub(super) struct RestoreContext {
-    /// Asks our own Qdrant.
+    /// The client for the local Qdrant.
     pub(super) client: Client,
     pub(super) backup_store: BackupStore,
     pub(super) sources: RestoreSources,
     /// The job for which `backup_store` is another cluster's.
     pub(super) other_store_job: Option<Token>,
     pub(super) board: channel::Sender<Board>,
-    pub(super) posts: Leadership,
-    /// The port on which every task lends files.
+    pub(super) leadership: Leadership,
+    /// The control port, on which every task serves backup files.
     pub(super) port: u16,
-    /// What a task is asked with.
+    /// The API key for the control ports.
     pub(super) key: Option<Secret>,
     /// Calls the control ports of the tasks.
     pub(super) prober: Prober,
@@ -52,41 +51,42 @@ pub(super) struct RestoreContext {
     pub(super) unusable: Arc<Mutex<BTreeSet<String>>>,
 }
 
-/// The cluster and the generation that we are in.
-pub(super) struct Place {
+/// Identifies this cluster and its current generation.
+pub(super) struct ClusterScope {
     pub(super) store: StoreId,
     pub(super) generation: GenerationId,
 }
 
-/// The record that a step goes by, as it was read from Qdrant's key map.
+/// The restore record as read from Qdrant's cluster metadata at the start of a step.
 #[derive(Clone, Debug)]
-pub(super) struct Basis {
+pub(super) struct Baseline {
     pub(super) key: &'static str,
-    /// `None`: there is none.
+    /// `None` if the key does not exist.
     pub(super) value: Option<Value>,
-    /// The Raft term in which it was read. While our Qdrant leads in the same one, nobody else has led since.
+    /// The Raft term at the time of the read. While the term is unchanged, there has been no other leader.
     pub(super) term: u64,
 }
 
-/// Whether a backup counts.
-pub(super) enum Counts {
-    /// It does.
-    Yes(Box<BackupManifest>),
-    /// It never will; for people.
-    No(String),
+/// Whether a backup can be restored.
+pub(super) enum BackupLookup {
+    Usable(Box<BackupManifest>),
+    /// The backup is permanently unusable for this reason.
+    Unusable(String),
 }
 
-async fn info(client: &Client) -> Done<ClusterInfo> {
-    match client.cluster().await.map_err(|error| wait(&error))? {
+async fn info(client: &Client) -> StepResult<ClusterInfo> {
+    match client.cluster().await.map_err(|error| transient(&error))? {
         Cluster::Enabled(info) => Ok(info),
-        _ => Err(Failed::Wait("Qdrant is not in cluster mode".to_owned())),
+        _ => Err(StepError::Transient(
+            "Qdrant is not in cluster mode".to_owned(),
+        )),
     }
 }
 
-impl Basis {
-    /// What stands under this key now, as our own Qdrant knows it.
+impl Baseline {
+    /// Reads `key` from the local Qdrant.
     pub(super) async fn read(client: &Client, key: &'static str) -> Result<Self> {
-        // First: what was written later was written in this term or in a later one.
+        // Read the term first, so that any later write belongs to this term or a newer one.
         let term = info(client).await?.raft.term;
         let value = MetadataKey::<Value>::plain(key).read(client).await?;
         Ok(Self { key, value, term })
@@ -94,9 +94,9 @@ impl Basis {
 }
 
 impl RestoreContext {
-    pub(super) fn place(&self) -> Result<Place> {
+    pub(super) fn scope(&self) -> Result<ClusterScope> {
         let (store, generation) = cluster_view::place(&self.board)?;
-        Ok(Place { store, generation })
+        Ok(ClusterScope { store, generation })
     }
 
     pub(super) fn mark_unusable(&self, uuid: &str) {
@@ -109,7 +109,7 @@ impl RestoreContext {
         unusable.contains(uuid)
     }
 
-    /// The oldest release among the tasks: every replica is filled with the same file, so all have to open it.
+    /// The oldest Qdrant version among the tasks. All replicas load the same file, so every version must support it.
     pub(super) fn oldest_qdrant(&self) -> String {
         let board = self.board.borrow();
         board
@@ -120,140 +120,149 @@ impl RestoreContext {
             .to_owned()
     }
 
-    /// We lead, nobody else has led since, and the record is still what we went by: just before
-    /// anything is changed. What a person or another controller has written meanwhile is not
-    /// written over.
-    pub(super) async fn still(&self, before: &Basis) -> Done<()> {
-        self.at_same_word(before, &before.value).await
+    /// Checks that this task has been the leader since `before` was read and that the record is unchanged. Call it
+    /// before every change, so that the step never overwrites what an operator or another controller has written.
+    pub(super) async fn ensure_current(&self, before: &Baseline) -> StepResult<()> {
+        self.ensure_record_equals(before, &before.value).await
     }
 
-    async fn at_same_word(&self, before: &Basis, value: &Option<Value>) -> Done<()> {
+    async fn ensure_record_equals(
+        &self,
+        before: &Baseline,
+        value: &Option<Value>,
+    ) -> StepResult<()> {
         let now = info(&self.client).await?;
         if now.raft.term > before.term {
-            let why = "there was another election since it was begun";
-            return Err(Failed::Overtaken(why.to_owned()));
+            let why = "a Raft election interrupted the restore step";
+            return Err(StepError::Superseded(why.to_owned()));
         }
         if !now.leads_itself() {
-            return Err(Failed::Wait("another task's Qdrant leads".to_owned()));
+            return Err(StepError::Transient(
+                "another task is the Raft leader".to_owned(),
+            ));
         }
-        match Basis::read(&self.client, before.key).await?.value == *value {
+        match Baseline::read(&self.client, before.key).await?.value == *value {
             true => Ok(()),
-            false => Err(Failed::Overtaken(
-                "the record has changed meanwhile".to_owned(),
+            false => Err(StepError::Superseded(
+                "the restore record changed during the step".to_owned(),
             )),
         }
     }
 
-    /// Puts the record into Qdrant's key map: a controller that cannot commit cannot restore.
-    pub(super) async fn write(&self, before: &Basis, after: &impl Serialize) -> Done<()> {
-        let value = serde_json::to_value(after).map_err(|error| wait(&error))?;
-        match self.still(before).await {
-            // It was written, and the answer was lost.
-            Err(Failed::Overtaken(_))
+    /// Writes the record to the cluster metadata, so a controller that cannot commit to Raft cannot restore.
+    pub(super) async fn write(&self, before: &Baseline, after: &impl Serialize) -> StepResult<()> {
+        let value = serde_json::to_value(after).map_err(|error| transient(&error))?;
+        match self.ensure_current(before).await {
+            // An earlier attempt succeeded, but its response was lost.
+            Err(StepError::Superseded(_))
                 if self
-                    .at_same_word(before, &Some(value.clone()))
+                    .ensure_record_equals(before, &Some(value.clone()))
                     .await
                     .is_ok() =>
             {
                 return Ok(());
             }
-            still => still?,
+            checked => checked?,
         }
         let written = MetadataKey::plain(before.key)
             .write(&self.client, &value)
             .await;
-        written.map_err(|error| wait(&error))
+        written.map_err(|error| transient(&error))
     }
 
-    /// What tells each collection from others of its name. What was committed before is applied here, and a
-    /// Qdrant that only believes that it leads does not get so far.
-    pub(super) async fn identities(&self) -> Done<BTreeMap<String, CollectionIdentity>> {
+    /// Returns the uuid and metadata of each collection. A probe commit first ensures that the local Qdrant has applied
+    /// all committed entries; it fails on a stale leader.
+    pub(super) async fn identities(&self) -> StepResult<BTreeMap<String, CollectionIdentity>> {
         probe_commit(&self.client)
             .await
-            .map_err(|error| wait(&error))?;
-        let patient = self.client.with_timeout(TELEMETRY);
-        let all = patient.collection_identities().await;
-        all.map_err(|error| wait(&error))
+            .map_err(|error| transient(&error))?;
+        let client = self.client.with_timeout(TELEMETRY_TIMEOUT);
+        let all = client.collection_identities().await;
+        all.map_err(|error| transient(&error))
     }
 
-    /// Their uuids alone.
-    pub(super) async fn uuids(&self) -> Done<Uuids> {
+    pub(super) async fn uuids(&self) -> StepResult<Uuids> {
         let all = self.identities().await?.into_iter();
-        let known = all.filter_map(|(name, there)| Some((CollectionName(name), there.uuid?)));
+        let known = all.filter_map(|(name, identity)| Some((CollectionName(name), identity.uuid?)));
         Ok(known.collect())
     }
 
-    pub(super) async fn info(&self) -> Done<ClusterInfo> {
+    pub(super) async fn info(&self) -> StepResult<ClusterInfo> {
         info(&self.client).await
     }
 
-    /// What the cluster is now, in the generation that `place` names.
-    pub(super) async fn survey(&self, place: &Place) -> Done<ClusterView> {
-        let generation = &place.generation;
-        Ok(cluster_view::survey(&self.client, &self.board, &self.posts, generation).await?)
+    /// Observes the current state of the cluster.
+    pub(super) async fn survey(&self, scope: &ClusterScope) -> StepResult<ClusterView> {
+        let generation = &scope.generation;
+        Ok(cluster_view::survey(&self.client, &self.board, &self.leadership, generation).await?)
     }
 
-    /// Waits for the next post: what was seen before it says nothing new.
-    pub(super) async fn next_post(&self) -> Done<()> {
-        let mut posts = self.posts.clone();
-        posts.borrow_and_update();
-        match posts.changed().await {
+    /// Waits for the next iteration of the reconcile loop, which brings new observations.
+    pub(super) async fn next_iteration(&self) -> StepResult<()> {
+        let mut leadership = self.leadership.clone();
+        leadership.borrow_and_update();
+        match leadership.changed().await {
             Ok(()) => Ok(()),
-            Err(_) => Err(Failed::Wait("the rounds have ended".to_owned())),
+            Err(_) => Err(StepError::Transient(
+                "the reconcile loop has stopped".to_owned(),
+            )),
         }
     }
 
-    /// The controller has looked since then, and has nothing to do.
-    pub(super) fn controller_rests(&self, since: Instant) -> bool {
-        let looked = self.board.borrow().status.controller.planned;
-        looked.is_some_and(|looked| looked > since) && !self.controller_moves()
+    /// Whether the controller has computed a repair plan after `since`, and its latest plan is empty.
+    pub(super) fn repair_is_idle_since(&self, since: Instant) -> bool {
+        let planned = self.board.borrow().status.controller.planned;
+        planned.is_some_and(|planned| planned > since) && !self.repair_is_active()
     }
 
-    /// The controller's last page has something to do, or there is none.
-    pub(super) fn controller_moves(&self) -> bool {
+    /// Whether the latest repair plan has actions, or no plan exists yet.
+    pub(super) fn repair_is_active(&self) -> bool {
         !self.board.borrow().status.controller.idle
     }
 
-    pub(super) async fn manifest(&self, backup: BackupId) -> Done<BackupManifest> {
+    pub(super) async fn manifest(&self, backup: BackupId) -> StepResult<BackupManifest> {
         Ok(self.backup_store.expected_manifest(backup).await?)
     }
 
-    /// The manifest of a backup of ours that is not being deleted.
-    pub(super) async fn counts(&self, backup: BackupId, ours: &StoreId) -> Done<Counts> {
+    /// Returns the manifest if the backup belongs to this cluster and is not being deleted.
+    pub(super) async fn look_up_backup(
+        &self,
+        backup: BackupId,
+        ours: &StoreId,
+    ) -> StepResult<BackupLookup> {
         if let Some(why) = self.backup_store.deletion(backup).await? {
-            return Ok(Counts::No(format!(
+            return Ok(BackupLookup::Unusable(format!(
                 "backup {backup} is being deleted: {why}"
             )));
         }
         let manifest = self.manifest(backup).await?;
         Ok(match manifest.source.cluster == *ours {
-            true => Counts::Yes(Box::new(manifest)),
-            false => Counts::No(format!("backup {backup} is of another cluster")),
+            true => BackupLookup::Usable(Box::new(manifest)),
+            false => BackupLookup::Unusable(format!("backup {backup} belongs to another cluster")),
         })
     }
 
-    /// Reads all files of a backup.
-    pub(super) async fn verify(&self, manifest: &BackupManifest) -> Done<()> {
+    /// Reads and checks all files of a backup.
+    pub(super) async fn verify(&self, manifest: &BackupManifest) -> StepResult<()> {
         let checked = check(&self.backup_store, manifest).await;
         if let Some(why) = checked.wrong.into_iter().next() {
-            // A file that is not there speaks against a backup only where the backup itself is
-            // there.
+            // A missing file means corruption only if the manifest is still readable; the whole store may be gone.
             let _ = self.manifest(manifest.backup).await?;
-            return Err(Failed::Set(manifest.backup, why));
+            return Err(StepError::Corrupt(manifest.backup, why));
         }
         match checked.unread.into_iter().next() {
-            Some(why) => Err(Failed::Wait(why)),
+            Some(why) => Err(StepError::Transient(why)),
             None => Ok(()),
         }
     }
 
-    /// Reads one file of a backup.
+    /// Reads and checks one file of a backup.
     pub(super) async fn verify_file(
         &self,
         manifest: &BackupManifest,
         entry: &CollectionEntry,
         file: &FileEntry,
-    ) -> Done<()> {
+    ) -> StepResult<()> {
         let entry = CollectionEntry {
             files: vec![file.clone()],
             ..entry.clone()
@@ -265,7 +274,7 @@ impl RestoreContext {
         self.verify(&manifest).await
     }
 
-    /// Of each collection, whether it is restored.
+    /// Publishes the progress. `restored` has one flag per collection.
     pub(super) fn show_progress(&self, restored: &[bool]) {
         let all = restored.len();
         let done = restored.iter().filter(|done| **done).count();
@@ -273,7 +282,7 @@ impl RestoreContext {
             .send_modify(|board| board.status.restore.progress = Some((done, all)));
     }
 
-    /// What is being done, for people.
+    /// Publishes the current activity in the task's status.
     pub(super) fn show(&self, what: &str) {
         self.board.send_if_modified(|board| {
             let changed = board.status.restore.activity != what;

@@ -1,6 +1,6 @@
-//! Takes one step of a restore, of either kind: after a total loss, or on request. They differ in their stored record
-//! and in the planner that reads it. Writing the record, deleting and restoring a collection, and counting a bad
-//! backup are the same.
+//! Runs one step of disaster recovery or of a manual restore. The two differ in their stored record and in the planner
+//! that reads it. They share the code that writes the record, deletes and restores collections, and counts failures
+//! of a corrupt backup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,105 +11,105 @@ use planner::names::CollectionName;
 use planner::records::backup::ids::BackupId;
 use serde::Serialize;
 
-use super::context::{Basis, Place, RestoreContext};
-use super::lapse::in_time;
-use super::outcome::{Done, Failed, named};
+use super::context::{Baseline, ClusterScope, RestoreContext};
+use super::lapse::retry_briefly;
+use super::outcome::{StepError, StepResult, qdrant_error};
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 
-/// The progress of a restore in Qdrant's cluster metadata: the next leader goes on from it.
+/// The progress of a restore in Qdrant's cluster metadata, from which the next leader resumes.
 pub(super) trait RestoreRecord: Serialize + Sized + Send + Sync {
-    /// Does what the planner says comes next.
-    fn next(restore: &Restore<'_, Self>) -> impl Future<Output = Done<()>> + Send;
+    /// Runs the step that the planner chooses.
+    fn next(restore: &Restore<'_, Self>) -> impl Future<Output = StepResult<()>> + Send;
 
     /// Each collection by its name in the backup, and whether it is restored.
     fn restored(&self) -> BTreeMap<&CollectionName, bool>;
 
-    /// The token that its collections carry until it ends.
+    /// The token that marks the restore's collections until the restore ends.
     fn mark(&self) -> Option<&Token>;
 
     /// The record after `name` was restored as the collection with this uuid.
     fn after_restoring(&self, name: &CollectionName, uuid: String) -> Self;
 
-    /// The record after `backup` was found corrupt, and whether that backup is given up.
+    /// The record after `backup` was found corrupt, and whether that backup is now abandoned.
     fn after_bad_backup(&self, backup: BackupId, why: &str) -> (Self, bool);
 
-    /// Tells people which restore waits for this reason.
+    /// Adds the identity of the restore to the reason why it is waiting.
     fn explain(&self, why: String) -> String;
 }
 
-/// A restore as its record was just read.
+/// A restore, with the record that was read for the current step.
 pub(super) struct Restore<'a, R> {
-    pub(super) site: &'a RestoreContext,
-    pub(super) place: Place,
-    pub(super) basis: Basis,
+    pub(super) context: &'a RestoreContext,
+    pub(super) scope: ClusterScope,
+    pub(super) baseline: Baseline,
     pub(super) record: R,
-    /// For so long no step has succeeded.
+    /// The time since the last successful step.
     pub(super) stalled: Duration,
 }
 
 impl<'a, R: RestoreRecord> Restore<'a, R> {
     /// An error explains to the operator why the restore waits.
     pub(super) async fn step(
-        site: &'a RestoreContext,
-        place: Place,
-        basis: Basis,
+        context: &'a RestoreContext,
+        scope: ClusterScope,
+        baseline: Baseline,
         record: R,
         stalled: Duration,
     ) -> Result<()> {
-        site.show_progress(&record.restored().into_values().collect::<Vec<_>>());
+        context.show_progress(&record.restored().into_values().collect::<Vec<_>>());
         let restore = Self {
-            site,
-            place,
-            basis,
+            context,
+            scope,
+            baseline,
             record,
             stalled,
         };
         match R::next(&restore).await {
             Ok(()) => Ok(()),
-            Err(Failed::Set(backup, why)) => {
+            Err(StepError::Corrupt(backup, why)) => {
                 let after = restore.record.after_bad_backup(backup, &why);
                 Ok(restore.count_failure(after, backup, why).await?)
             }
-            Err(failed) => bail!(restore.record.explain(failed.words())),
+            Err(failed) => bail!(restore.record.explain(failed.into_message())),
         }
     }
 
-    pub(super) async fn write(&self, after: &R) -> Done<()> {
-        self.site.write(&self.basis, after).await
+    pub(super) async fn write(&self, after: &R) -> StepResult<()> {
+        self.context.write(&self.baseline, after).await
     }
 
-    /// We still lead, and the record has not changed.
-    pub(super) async fn still(&self) -> Done<()> {
-        self.site.still(&self.basis).await
+    /// Checks that this task is still the leader and that the record is unchanged.
+    pub(super) async fn ensure_current(&self) -> StepResult<()> {
+        self.context.ensure_current(&self.baseline).await
     }
 
-    /// Has on record that bytes of a backup are wrong; the step has failed all the same.
+    /// Records that a backup is corrupt. Always returns an error, because the step has failed.
     pub(super) async fn count_failure(
         &self,
         (after, given_up): (R, bool),
         backup: BackupId,
         why: String,
-    ) -> Done<()> {
+    ) -> StepResult<()> {
         self.write(&after).await?;
         tracing::warn!(
             event = events::RESTORE_FAILED,
             given_up,
-            "backup {backup}: {why}"
+            "Restore from backup {backup} failed: {why}"
         );
-        Err(Failed::Wait(why))
+        Err(StepError::Transient(why))
     }
 
-    /// Deletes a collection that the planner has just allowed to be deleted. Gives whether it was there.
-    pub(super) async fn drop_collection(&self, name: &CollectionName) -> Done<bool> {
-        self.still().await?;
-        let client = self.site.client.with_timeout(COMMIT_TIMEOUT);
+    /// Deletes a collection and returns whether it existed. The caller must have the planner's permission.
+    pub(super) async fn drop_collection(&self, name: &CollectionName) -> StepResult<bool> {
+        self.ensure_current().await?;
+        let client = self.context.client.with_timeout(COMMIT_TIMEOUT);
         let deleted = client.delete_collection(&name.0).await;
-        deleted.map_err(|error| named(name, &error))
+        deleted.map_err(|error| qdrant_error(name, &error))
     }
 
     /// Writes the record after a batch. Losing this write would repeat the batch's comparisons.
-    pub(super) async fn write_with_retries(&self, after: &R) -> Done<()> {
-        in_time(|| self.write(after)).await
+    pub(super) async fn write_with_retries(&self, after: &R) -> StepResult<()> {
+        retry_briefly(|| self.write(after)).await
     }
 }

@@ -1,8 +1,7 @@
-//! Restores all collections into a new cluster, before it serves anybody.
+//! Disaster recovery: restores all collections into a new cluster before it serves clients.
 //!
-//! What comes next, and what may be thrown away, is `planner::backup::restore::everything`'s to say; all that is
-//! remembered is one record in Qdrant's key map, so the restorer of the next leader goes on where this
-//! one ends.
+//! `planner::backup::restore::everything` decides the next step and what may be deleted. All state is in one record in
+//! Qdrant's cluster metadata, so the next leader resumes where this one stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -26,49 +25,49 @@ use super::super::catalog::BackupCatalog;
 use super::PAUSE;
 use super::aliases_and_quotas::{restore_aliases, restore_quotas};
 use super::batch::{Outcome, Source};
-use super::context::{Basis, Counts, Place, RestoreContext};
+use super::context::{BackupLookup, Baseline, ClusterScope, RestoreContext};
 use super::driver::{Restore, RestoreRecord};
-use super::outcome::{Done, Failed, wait};
+use super::outcome::{StepError, StepResult, transient};
 use crate::events;
 use crate::qdrant::metadata;
 use crate::qdrant::probe_commit;
 
-/// How long all wanted tasks are waited for before anything is created.
-const GATHER: Duration = Duration::from_secs(60);
-/// So long Qdrant must refuse a collection at every try before the others are served without it.
-const INSIST: Duration = Duration::from_secs(30);
+/// How long to wait for the desired number of tasks before creating collections.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long Qdrant must keep rejecting a collection before the cluster serves the others without it.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The record of this generation's restore. `None`: it has just been written for the first time.
-pub(super) async fn on_record(
-    site: &RestoreContext,
-    place: &Place,
-) -> Result<Option<(Basis, RestoreProgress)>> {
-    let basis = Basis::read(&site.client, RESTORE_KEY).await?;
-    let there = metadata::RESTORE.parse(basis.value.clone())?;
-    let record = everything::ours(there.clone(), &place.generation)?;
-    if there.as_ref() != Some(&record) {
-        site.write(&basis, &record).await?;
+/// Reads this generation's restore record. Returns `None` if it first had to write the record.
+pub(super) async fn read_or_create_record(
+    context: &RestoreContext,
+    scope: &ClusterScope,
+) -> Result<Option<(Baseline, RestoreProgress)>> {
+    let baseline = Baseline::read(&context.client, RESTORE_KEY).await?;
+    let stored = metadata::RESTORE.parse(baseline.value.clone())?;
+    let record = everything::ours(stored.clone(), &scope.generation)?;
+    if stored.as_ref() != Some(&record) {
+        context.write(&baseline, &record).await?;
         return Ok(None);
     }
-    Ok(Some((basis, record)))
+    Ok(Some((baseline, record)))
 }
 
-/// In a cluster that serves the restore is finished. A controller that slept through its end can still write an older
-/// record, by which our Qdrant refuses all writes (`patches/0012-closed-for-restore`).
-pub(super) async fn keep_finished(site: &RestoreContext) -> Result<()> {
-    let basis = Basis::read(&site.client, RESTORE_KEY).await?;
-    match metadata::RESTORE.parse(basis.value.clone()) {
-        Ok(Some(late)) if !late.finished => {
-            Ok(site.write(&basis, &everything::finished(&late)).await?)
-        }
-        // What cannot be read is not ours to change.
+/// Marks the restore as finished again in a serving cluster. A controller that was frozen while the restore finished
+/// can still write a stale record, which makes Qdrant reject all writes (`patches/0012-closed-for-restore`).
+pub(super) async fn keep_finished(context: &RestoreContext) -> Result<()> {
+    let baseline = Baseline::read(&context.client, RESTORE_KEY).await?;
+    match metadata::RESTORE.parse(baseline.value.clone()) {
+        Ok(Some(late)) if !late.finished => Ok(context
+            .write(&baseline, &everything::finished(&late))
+            .await?),
+        // Leave an unparsable record unchanged.
         _ => Ok(()),
     }
 }
 
 impl RestoreRecord for RestoreProgress {
-    async fn next(restore: &Restore<'_, Self>) -> Done<()> {
-        if restore.wished().await? {
+    async fn next(restore: &Restore<'_, Self>) -> StepResult<()> {
+        if restore.apply_decision().await? {
             return Ok(());
         }
         match everything::next_restore_step(&restore.record) {
@@ -87,7 +86,7 @@ impl RestoreRecord for RestoreProgress {
             .collect()
     }
 
-    /// No client is served meanwhile.
+    /// No mark is needed, because clients cannot create collections during disaster recovery.
     fn mark(&self) -> Option<&Token> {
         None
     }
@@ -106,90 +105,108 @@ impl RestoreRecord for RestoreProgress {
 }
 
 impl Restore<'_, RestoreProgress> {
-    /// Does what a person has decided meanwhile, once; says whether there was anything to do.
-    async fn wished(&self) -> Done<bool> {
-        let wish = metadata::RESTORE_DECISION.read(&self.site.client).await;
-        let Some(wish) = wish.map_err(|error| wait(&error))? else {
+    /// Applies a pending operator decision, and returns whether there was one.
+    async fn apply_decision(&self) -> StepResult<bool> {
+        let decision = metadata::RESTORE_DECISION.read(&self.context.client).await;
+        let Some(decision) = decision.map_err(|error| transient(&error))? else {
             return Ok(false);
         };
-        match decision::effect_of(&self.record, &wish) {
+        match decision::effect_of(&self.record, &decision) {
             DecisionEffect::Nothing => Ok(false),
             DecisionEffect::Refused(why) => {
-                let by = &wish.by;
-                Err(Failed::Wait(format!("what {by} asked for: {why}")))
+                let by = &decision.by;
+                Err(StepError::Transient(format!(
+                    "cannot apply the restore request by {by}: {why}"
+                )))
             }
             DecisionEffect::Accept => {
-                let accepted = decision::accept(&self.record, &wish.by);
+                let accepted = decision::accept(&self.record, &decision.by);
                 self.write(&accepted).await?;
-                tracing::warn!(event = events::RESTORE_ACCEPTED, "by {}", wish.by);
+                tracing::warn!(
+                    event = events::RESTORE_ACCEPTED,
+                    "Loss of the unrestored collections accepted by {}",
+                    decision.by
+                );
                 Ok(true)
             }
-            DecisionEffect::Use(backup) => self.use_backup(&wish, backup).await.map(|()| true),
+            DecisionEffect::Use(backup) => self.use_backup(&decision, backup).await.map(|()| true),
         }
     }
 
-    /// A person wants this backup, whatever speaks for another one.
-    async fn use_backup(&self, wish: &RestoreDecision, backup: BackupId) -> Done<()> {
-        let manifest = match self.site.counts(backup, &self.place.store).await? {
-            Counts::Yes(manifest) => manifest,
-            Counts::No(why) => return Err(Failed::Wait(why)),
+    /// Switches to the backup that an operator chose, overriding the automatic choice.
+    async fn use_backup(&self, decision: &RestoreDecision, backup: BackupId) -> StepResult<()> {
+        let manifest = match self
+            .context
+            .look_up_backup(backup, &self.scope.store)
+            .await?
+        {
+            BackupLookup::Usable(manifest) => manifest,
+            BackupLookup::Unusable(why) => return Err(StepError::Transient(why)),
         };
-        self.nothing_of_others().await?;
+        self.ensure_no_foreign_data().await?;
         let begun = everything::begun(&decision::instead(&self.record), &manifest);
-        self.begin(&begun, &manifest, Some(&wish.by)).await
+        self.begin(&begun, &manifest, Some(&decision.by)).await
     }
 
-    /// Chooses a backup, and has on record what will be made of it before anything is.
-    async fn choose(&self) -> Done<()> {
-        let (site, record) = (self.site, &self.record);
-        let view = site.survey(&self.place).await?;
-        self.complete(&view).await?;
-        // Whoever comes later gets its copies by transfers, which is slower.
-        everything::enough_peers_are_here(&view, self.stalled > GATHER)?;
-        let oldest = site.board.borrow().status.oldest_qdrant.clone();
-        let there =
-            BackupCatalog::read(&site.backup_store, &self.place.store, &site.oldest_qdrant())
-                .await?;
-        let (chosen, older) = choose_after_total_loss(there.seen(), record);
+    /// Chooses a backup and records its collections before any is created.
+    async fn choose(&self) -> StepResult<()> {
+        let (context, record) = (self.context, &self.record);
+        let view = context.survey(&self.scope).await?;
+        self.complete_formation(&view).await?;
+        // A task that joins later gets its replicas by shard transfer, which is slower.
+        everything::enough_peers_are_here(&view, self.stalled > JOIN_TIMEOUT)?;
+        let oldest = context.board.borrow().status.oldest_qdrant.clone();
+        let catalog = BackupCatalog::read(
+            &context.backup_store,
+            &self.scope.store,
+            &context.oldest_qdrant(),
+        )
+        .await?;
+        let (chosen, older) = choose_after_total_loss(catalog.seen(), record);
         let ChosenBackup {
             backup,
             verify_first,
             skipped,
         } = chosen;
-        // One that cannot be read may be the newest of all, or say what the others lack.
-        if let Some(why) = there.unread() {
-            return Err(Failed::Wait(why));
+        // An unreadable backup may be the newest one, or may list collections that the others do not have.
+        if let Some(why) = catalog.unread() {
+            return Err(StepError::Transient(why));
         }
         if let Some((backup, why)) = skipped.iter().find(|(_, why)| !why.is_settled()) {
-            let mut what = format!("backup {backup} is newer than what could be restored: {why}");
+            let mut what = format!("backup {backup} is newer than any restorable backup: {why}");
             if let (SkipReason::Newer(..), Observed::Unknown(why)) = (why, &oldest) {
                 what = format!("{what} ({why})");
             }
-            return Err(Failed::Wait(what));
+            return Err(StepError::Transient(what));
         }
         let Some(backup) = backup else {
             let why = match skipped.first() {
                 Some((backup, why)) => format!("the newest is {backup}: {why}"),
-                None => "there is none".to_owned(),
+                None => "the store has no backups".to_owned(),
             };
-            return Err(Failed::Wait(format!("no backup can be restored: {why}")));
+            return Err(StepError::Transient(format!(
+                "no backup can be restored: {why}"
+            )));
         };
-        let manifest = site.manifest(backup).await?;
-        self.nothing_of_others().await?;
+        let manifest = context.manifest(backup).await?;
+        self.ensure_no_foreign_data().await?;
         for (backup, why) in &skipped {
-            tracing::warn!(event = events::RESTORE_SKIPPED, "backup {backup}: {why}");
+            tracing::warn!(
+                event = events::RESTORE_SKIPPED,
+                "Skipping backup {backup}: {why}"
+            );
         }
         if verify_first {
-            site.verify(&manifest).await?;
+            context.verify(&manifest).await?;
         }
         for (name, from) in &older {
             tracing::warn!(
                 event = events::RESTORE_SKIPPED,
-                "backup {backup}: {name} is incomplete or bad in it, and comes from {from}"
+                "Collection {name} is incomplete or corrupt in backup {backup}; restoring it from backup {from}"
             );
         }
         let mut record = record.clone();
-        let chosen = there
+        let chosen = catalog
             .seen()
             .iter()
             .find(|seen| seen.id == backup)
@@ -197,17 +214,17 @@ impl Restore<'_, RestoreProgress> {
         let bad = chosen
             .iter()
             .flat_map(|it| &it.collections)
-            .filter(|(_, there)| there.failed);
+            .filter(|(_, collection)| collection.failed);
         record
             .bad
             .extend(bad.map(|(name, _)| (backup, name.clone())));
         let begun = everything::chosen(&record, &manifest, older);
-        self.ensure_data_is_there(&begun).await?;
+        self.ensure_data_exists(&begun).await?;
         self.begin(&begun, &manifest, None).await
     }
 
-    /// Restores the first batch of which Qdrant accepts a collection. Refused collections do not block the others.
-    async fn next_batch(&self) -> Done<()> {
+    /// Restores the first batch in which Qdrant accepts a collection. Rejected collections do not block the others.
+    async fn next_batch(&self) -> StepResult<()> {
         let mut first_refusals = None;
         loop {
             let mut refused: BTreeMap<BackupId, (Vec<String>, String)> = BTreeMap::new();
@@ -216,11 +233,11 @@ impl Restore<'_, RestoreProgress> {
                 let mut first_failure = None;
                 for (name, failed) in failures {
                     match (failed, everything::source(&self.record, &name)) {
-                        (Failed::Refused(why), Some(backup)) => {
+                        (StepError::Refused(why), Some(backup)) => {
                             let (names, _) = refused.entry(backup).or_insert((Vec::new(), why));
                             names.push(name.0);
                         }
-                        (Failed::Set(backup, why), _) => {
+                        (StepError::Corrupt(backup, why), _) => {
                             let before = record.as_ref().unwrap_or(&self.record);
                             let after = everything::collection_failed(before, backup, &name);
                             return self.count_failure(after, backup, why).await;
@@ -238,65 +255,68 @@ impl Restore<'_, RestoreProgress> {
             let whys: Vec<_> = refused.values().map(|(_, why)| why.as_str()).collect();
             let why = whys.join("; ");
             let Some(without) = everything::without_refused(&self.record) else {
-                return Err(Failed::Refused(why));
+                return Err(StepError::Refused(why));
             };
-            if first_refusals.get_or_insert_with(Instant::now).elapsed() >= INSIST {
+            if first_refusals.get_or_insert_with(Instant::now).elapsed() >= REJECTION_TIMEOUT {
                 for (backup, (names, why)) in refused {
                     tracing::error!(
                         event = events::RESTORE_SKIPPED,
-                        "backup {backup}: Qdrant refuses {} ({why}): the others are served without it",
+                        "Qdrant rejects {} from backup {backup} ({why}); serving only the other collections",
                         names.join(", ")
                     );
                 }
                 return self.write(&without).await;
             }
-            self.site.show(&why);
+            self.context.show(&why);
             tokio::time::sleep(PAUSE).await;
-            self.still().await?;
+            self.ensure_current().await?;
         }
     }
 
-    /// Calls the formation complete when ECS wants no more tasks than are here: a service that was made
-    /// smaller before it was lost would wait for the others for ever.
-    async fn complete(&self, view: &ClusterView) -> Done<()> {
+    /// Marks cluster formation as complete once all tasks that ECS wants have joined. Otherwise a service that was
+    /// scaled in before the total loss would wait forever for its former size.
+    async fn complete_formation(&self, view: &ClusterView) -> StepResult<()> {
         if !everything::is_all_there_will_be(view) {
             return Ok(());
         }
-        let client = &self.site.client;
-        let basis = Basis::read(client, CLUSTER_IDENTITY_KEY).await?;
+        let client = &self.context.client;
+        let baseline = Baseline::read(client, CLUSTER_IDENTITY_KEY).await?;
         let formed = metadata::CLUSTER_IDENTITY
             .read(client)
             .await
-            .map_err(|error| wait(&error))?;
-        // The round publishes it in a moment, as the first record of this generation.
-        let ours = formed.filter(|formed| formed.generation == self.place.generation);
-        let formed = ours.ok_or_else(|| Failed::Wait("it is not formed yet".to_owned()))?;
+            .map_err(|error| transient(&error))?;
+        // The reconcile loop publishes the identity shortly, as the first record of this generation.
+        let ours = formed.filter(|formed| formed.generation == self.scope.generation);
+        let formed =
+            ours.ok_or_else(|| StepError::Transient("the cluster has not formed yet".to_owned()))?;
         let complete = ClusterIdentity {
             complete: true,
             ..formed
         };
-        self.site.write(&basis, &complete).await?;
+        self.context.write(&baseline, &complete).await?;
         tracing::info!(
             event = events::PUBLISHED,
             generation = complete.generation.number,
             complete = true
         );
-        // Not a step on: the next one would come before the round has read this, and write it again.
-        Err(Failed::Wait("the formation was called complete".to_owned()))
+        // Force a delay: an immediate next step would run before the reconcile loop sees this write, and repeat it.
+        Err(StepError::Transient(
+            "cluster formation is complete; the restore continues shortly".to_owned(),
+        ))
     }
 
-    /// Before anything was restored there is no collection: points that are here are nobody's that we know. An
-    /// empty one is what an application makes when it finds none.
-    async fn nothing_of_others(&self) -> Done<()> {
+    /// Refuses to start over data of unknown origin. Empty collections are allowed, because applications create them
+    /// when they find none.
+    async fn ensure_no_foreign_data(&self) -> StepResult<()> {
         if !self.record.collections.is_empty() || !self.record.given_up.is_empty() {
             return Ok(());
         }
-        let names = self.site.client.collections().await;
-        for name in names.map_err(|error| wait(&error))? {
-            let points = self.site.client.count(&name, true, None).await;
+        let names = self.context.client.collections().await;
+        for name in names.map_err(|error| transient(&error))? {
+            let points = self.context.client.count(&name, true, None).await;
             if !matches!(points, Ok(0)) {
-                return Err(Failed::Wait(format!(
-                    "the collection {name} is here and the restore did not make it: delete it, or accept what is here"
+                return Err(StepError::Transient(format!(
+                    "collection {name} has data that the restore did not create: delete it, or keep the current data with `entrypoint restore --accept-loss`"
                 )));
             }
         }
@@ -308,40 +328,48 @@ impl Restore<'_, RestoreProgress> {
         begun: &RestoreProgress,
         manifest: &BackupManifest,
         by: Option<&str>,
-    ) -> Done<()> {
+    ) -> StepResult<()> {
         self.write(begun).await?;
         let collections = begun.collections.len();
         tracing::info!(
             event = events::RESTORE_BEGUN,
             by,
-            "backup {} of {}: {collections} collections",
+            "Restoring backup {} from {}: {collections} collections",
             manifest.backup,
             manifest.started
         );
         Ok(())
     }
 
-    /// Deletes what an earlier backup had and this one lacks, and what a person has given up.
-    async fn clear(&self, names: &[CollectionName]) -> Done<()> {
+    /// Deletes collections left over from a previously chosen backup, and those whose loss an operator accepted.
+    async fn clear(&self, names: &[CollectionName]) -> StepResult<()> {
         for name in names {
             self.delete(name).await?;
         }
         self.write(&everything::cleared(&self.record, names)).await
     }
 
-    /// Deletes what there is of a collection that the restore made, after a look at the record as it is
-    /// now.
-    async fn delete(&self, name: &CollectionName) -> Done<()> {
-        let client = &self.site.client;
-        let there = client.collections().await;
-        if !there.map_err(|error| wait(&error))?.contains(&name.0) {
+    /// Deletes a collection that the restore created, after checking that the record is unchanged.
+    async fn delete(&self, name: &CollectionName) -> StepResult<()> {
+        let client = &self.context.client;
+        let existing = client.collections().await;
+        if !existing
+            .map_err(|error| transient(&error))?
+            .contains(&name.0)
+        {
             return Ok(());
         }
-        everything::may_delete(&self.record, &self.place.generation, name)
-            .map_err(|why| Failed::Wait(format!("{name} is not deleted: {why}")))?;
-        probe_commit(client).await.map_err(|error| wait(&error))?;
+        everything::may_delete(&self.record, &self.scope.generation, name).map_err(|why| {
+            StepError::Transient(format!("refusing to delete collection {name}: {why}"))
+        })?;
+        probe_commit(client)
+            .await
+            .map_err(|error| transient(&error))?;
         if self.drop_collection(name).await? {
-            tracing::info!(event = events::RESTORE_CLEARED, "{name}");
+            tracing::info!(
+                event = events::RESTORE_CLEARED,
+                "Deleted partially restored collection {name}"
+            );
         }
         Ok(())
     }
@@ -349,14 +377,14 @@ impl Restore<'_, RestoreProgress> {
     async fn restore_pending(
         &self,
         pending: &[(BackupId, CollectionName)],
-    ) -> Done<Outcome<RestoreProgress>> {
+    ) -> StepResult<Outcome<RestoreProgress>> {
         let mut manifests = BTreeMap::new();
         for backup in pending
             .iter()
             .map(|(backup, _)| *backup)
             .collect::<BTreeSet<_>>()
         {
-            manifests.insert(backup, self.site.manifest(backup).await?);
+            manifests.insert(backup, self.context.manifest(backup).await?);
         }
         let mut sources = Vec::new();
         for (backup, name) in pending {
@@ -367,8 +395,9 @@ impl Restore<'_, RestoreProgress> {
                     .find(|entry| entry.name == *name);
                 Some((manifest, entry?))
             });
-            let (manifest, entry) = found
-                .ok_or_else(|| Failed::Wait(format!("backup {backup} does not contain {name}")))?;
+            let (manifest, entry) = found.ok_or_else(|| {
+                StepError::Transient(format!("backup {backup} does not contain {name}"))
+            })?;
             if !entry.complete {
                 // A controller of the first release wrote the record and dropped the collection's older source.
                 let record = Some(decision::instead(&self.record));
@@ -390,59 +419,66 @@ impl Restore<'_, RestoreProgress> {
         Ok(self.restore_batch(&sources, &existing).await)
     }
 
-    /// A last look, the aliases, and with them the end.
-    async fn finish(&self, backup: Option<BackupId>) -> Done<()> {
-        let (site, record) = (self.site, &self.record);
-        let view = site.survey(&self.place).await?;
-        // Nobody serves before it is, and nobody else would call it so afterwards.
-        self.complete(&view).await?;
+    /// Checks the restored collections once more, restores aliases and quotas, and marks the restore as finished.
+    async fn finish(&self, backup: Option<BackupId>) -> StepResult<()> {
+        let (context, record) = (self.context, &self.record);
+        let view = context.survey(&self.scope).await?;
+        // No task serves until formation is complete, and only the restore marks it complete for a smaller service.
+        self.complete_formation(&view).await?;
         if !view.service.complete {
-            return Err(Failed::Wait(
-                "the first formation is not complete".to_owned(),
+            return Err(StepError::Transient(
+                "initial cluster formation is not complete".to_owned(),
             ));
         }
-        let there = site.uuids().await?;
-        let lost = everything::lost(&view, &there, record)?;
+        let uuids = context.uuids().await?;
+        let lost = everything::lost(&view, &uuids, record)?;
         if !lost.is_empty() {
-            // Who held it died meanwhile, or a controller that was late made it anew. The backup
-            // has it still, and nobody was served.
+            // Their holders died, or a stale controller recreated them. No client has been served yet, so restoring
+            // them again loses nothing.
             return self.write(&everything::undone(record, &lost)).await;
         }
         let sources: BTreeSet<_> = record.older.values().copied().chain(backup).collect();
         let mut manifests = Vec::new();
         for source in sources {
-            match site.manifest(source).await {
+            match context.manifest(source).await {
                 Ok(manifest) => manifests.push(manifest),
                 Err(why) if record.accepted.is_none() => return Err(why),
-                // The store may be what was lost; who accepts that wants to be served.
+                // The store itself may be lost. An operator who accepted the loss wants the cluster to serve anyway.
                 Err(why) => {
-                    let why = why.words();
-                    tracing::warn!(event = events::RESTORE_WAITS, "aliases are lost: {why}");
+                    let why = why.into_message();
+                    tracing::warn!(
+                        event = events::RESTORE_WAITS,
+                        "Cannot restore the aliases, continuing without them: {why}"
+                    );
                 }
             }
         }
-        restore_aliases(site, record, &manifests).await?;
+        restore_aliases(context, record, &manifests).await?;
         let chosen = manifests
             .iter()
             .find(|manifest| Some(manifest.backup) == backup);
         if let Some(manifest) = chosen.filter(|_| record.accepted.is_none()) {
-            restore_quotas(site, manifest).await?;
+            restore_quotas(context, manifest).await?;
         }
         self.report_shortfalls().await?;
-        // That took its time, and what a late controller deletes is not made again once it is
-        // finished.
-        let there = site.uuids().await?;
-        if !everything::lost(&view, &there, record)?.is_empty() {
-            return Err(Failed::Overtaken(
-                "what was restored has changed".to_owned(),
+        // Check again, because the steps above take time. A collection that a stale controller has deleted would not
+        // be restored once the record is finished.
+        let uuids = context.uuids().await?;
+        if !everything::lost(&view, &uuids, record)?.is_empty() {
+            return Err(StepError::Superseded(
+                "a restored collection was deleted or replaced before the restore finished"
+                    .to_owned(),
             ));
         }
         self.write(&everything::finished(record)).await?;
-        let from = backup.map_or_else(|| "nothing".to_owned(), |backup| format!("backup {backup}"));
+        let from = backup.map_or_else(
+            || "no backup".to_owned(),
+            |backup| format!("backup {backup}"),
+        );
         tracing::warn!(
             event = events::RESTORE_FINISHED,
             accepted = record.accepted.as_deref(),
-            "{from}: {} collections; what was written after it is lost",
+            "Disaster recovery finished: restored {} collections from {from}; later writes are lost",
             record.collections.len()
         );
         Ok(())

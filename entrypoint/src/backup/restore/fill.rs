@@ -13,9 +13,9 @@ use qdrant_api::ClusterInfo;
 
 use super::collection::Making;
 use super::context::RestoreContext;
-use super::lapse::{LAPSE, in_time};
+use super::lapse::{GRACE_PERIOD, retry_briefly};
 use super::loader::{self, LoadOrder, LoadRequest};
-use super::outcome::{Done, Failed};
+use super::outcome::{StepError, StepResult};
 use crate::qdrant::other_qdrant::{host_of_peer, qdrant_of};
 
 /// How often Qdrant may fail to load one replica before the backup's file is checked.
@@ -39,9 +39,9 @@ impl RestoreContext {
     ) -> Result<Option<Loads>> {
         let peer = request.peer;
         let (host, body) = (host_of_peer(info, peer)?, serde_json::to_vec(request)?);
-        let response = self
-            .prober
-            .post(host, loader::ROUTE, body, loader::LONG_POLL + LAPSE);
+        let response =
+            self.prober
+                .post(host, loader::ROUTE, body, loader::LONG_POLL + GRACE_PERIOD);
         let response = response
             .await
             .with_context(|| format!("peer {peer} is unreachable"))?;
@@ -80,7 +80,7 @@ impl RestoreContext {
         &self,
         peers: Vec<PeerId>,
         uuid: &str,
-    ) -> Done<BTreeMap<PeerId, Loads>> {
+    ) -> StepResult<BTreeMap<PeerId, Loads>> {
         let info = self.info().await?;
         let responses = join_all(peers.iter().map(|peer| self.loads_on(&info, *peer, uuid))).await;
         let mut reports = BTreeMap::new();
@@ -96,14 +96,15 @@ impl RestoreContext {
     }
 }
 
-impl Making<'_> {
+impl CollectionRestore<'_> {
     /// Loads the replicas that are not loaded yet. All replicas of a shard get the same file.
-    pub(super) async fn fill(&self, holders: &Holders, uuid: &str) -> Done<()> {
-        let (site, info) = (self.site, self.site.info().await?);
+    pub(super) async fn fill(&self, holders: &Holders, uuid: &str) -> StepResult<()> {
+        let (context, info) = (self.context, self.context.info().await?);
         let mut reports = BTreeMap::new();
         for peer in holders.values().flatten() {
             if !reports.contains_key(peer) {
-                let loads = in_time(|| async { Ok(site.loads_on(&info, *peer, uuid).await?) });
+                let loads =
+                    retry_briefly(|| async { Ok(context.loads_on(&info, *peer, uuid).await?) });
                 reports.insert(*peer, loads.await?);
             }
         }
@@ -135,16 +136,17 @@ impl Making<'_> {
                 Ok(LoadState::Loaded) => continue,
                 Ok(LoadState::Failed(why)) => {
                     // Qdrant returns the same error for a corrupt file and for a failed download.
-                    site.verify_file(self.source.manifest, self.source.entry, file)
+                    context
+                        .verify_file(self.source.manifest, self.source.entry, file)
                         .await?;
                     why
                 }
                 Ok(LoadState::Unknown(why)) => why,
                 Ok(LoadState::Running) => "the load is still running".to_owned(),
-                Err(failed) => failed.words(),
+                Err(failed) => failed.into_message(),
             };
             let (shard, name) = (file.shard, self.source.name);
-            return Err(Failed::Wait(format!(
+            return Err(StepError::Transient(format!(
                 "cannot load shard {shard} of {name} on peer {peer}: {why}"
             )));
         }
@@ -158,27 +160,27 @@ impl Making<'_> {
         peer: PeerId,
         uuid: &str,
         caller: Caller,
-    ) -> Done<LoadState> {
-        let site = self.site;
+    ) -> StepResult<LoadState> {
+        let context = self.context;
         let _slot = self.batch.load_slot(peer).await?;
         let order = LoadOrder {
-            term: self.basis.term,
+            term: self.baseline.term,
             collection: self.source.name.clone(),
             shard: file.shard,
-            file: self.source.path(site, file),
+            file: self.source.path(context, file),
             sha256: file.sha256.map(|hash| hash.to_string()),
             bytes: file.bytes,
         };
         let mut tries = 0;
         loop {
             // A controller that was frozen must not overwrite what its successor has finished.
-            self.still_ours(uuid).await?;
+            self.ensure_ours(uuid).await?;
             let state = match caller {
                 Caller::Holder => self.load_through_holder(info, peer, uuid, &order).await?,
                 Caller::Controller => {
-                    let control_port = SocketAddr::new(host_of_peer(info, peer)?, site.port);
-                    let qdrant = qdrant_of(&site.client, info, peer)?;
-                    order.run(&qdrant, control_port, site.key.as_ref()).await
+                    let control_port = SocketAddr::new(host_of_peer(info, peer)?, context.port);
+                    let qdrant = qdrant_of(&context.client, info, peer)?;
+                    order.run(&qdrant, control_port, context.key.as_ref()).await
                 }
             };
             tries += 1;
@@ -210,7 +212,7 @@ impl Making<'_> {
             wait_for: Some(order.shard),
         };
         loop {
-            let loads = self.site.request_loads(info, &request).await?;
+            let loads = self.context.request_loads(info, &request).await?;
             let load = loads.and_then(|mut loads| loads.remove(&order.shard));
             match load.filter(|load| load.file == order.file) {
                 Some(load) if load.state == LoadState::Running => request.start = None,

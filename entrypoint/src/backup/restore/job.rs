@@ -1,4 +1,4 @@
-//! Carries out a restore that a person asked for, beside the collections that are served.
+//! Runs a manual restore while the cluster serves its other collections.
 //! `planner::backup::restore::job` decides each step.
 
 use std::collections::BTreeMap;
@@ -14,19 +14,19 @@ use qdrant_api::{Alias, AliasChange, CollectionIdentity};
 
 use super::APPLY_SECS;
 use super::batch::{Outcome, Source};
-use super::context::Counts;
+use super::context::BackupLookup;
 use super::driver::{Restore, RestoreRecord};
-use super::outcome::{Done, Failed, named, wait};
+use super::outcome::{StepError, StepResult, qdrant_error, transient};
 use crate::events;
 
 impl RestoreRecord for RestoreJob {
-    async fn next(restore: &Restore<'_, Self>) -> Done<()> {
+    async fn next(restore: &Restore<'_, Self>) -> StepResult<()> {
         match job::next_job_step(&restore.record) {
             JobStep::Over => Ok(()),
             JobStep::Begin(names) => restore.claim(&names).await,
-            JobStep::Make(names) => restore.make(&names).await,
+            JobStep::Make(names) => restore.restore_collections(&names).await,
             JobStep::Check => restore.check().await,
-            JobStep::Name => restore.name().await,
+            JobStep::Name => restore.assign_aliases().await,
             JobStep::Undo(names, why) => restore.undo(&names, &why).await,
         }
     }
@@ -63,33 +63,38 @@ impl RestoreRecord for RestoreJob {
 }
 
 impl Restore<'_, RestoreJob> {
-    async fn give_up(&self, why: String) -> Done<()> {
+    async fn abort(&self, why: String) -> StepResult<()> {
         let undoing = job::in_state(&self.record, RestoreJobState::Undoing(why));
         self.write(&undoing).await
     }
 
     /// Records that the job creates these collections, if their names are free.
-    async fn claim(&self, names: &[CollectionName]) -> Done<()> {
-        let client = &self.site.client;
-        let aliases = client.aliases().await.map_err(|error| wait(&error))?;
-        let collections = client.collections().await.map_err(|error| wait(&error))?;
+    async fn claim(&self, names: &[CollectionName]) -> StepResult<()> {
+        let client = &self.context.client;
+        let aliases = client.aliases().await.map_err(|error| transient(&error))?;
+        let collections = client
+            .collections()
+            .await
+            .map_err(|error| transient(&error))?;
         let mut after = self.record.clone();
         for name in names {
             if aliases.iter().any(|alias| alias.alias_name == name.0)
                 || collections.contains(&name.0)
             {
-                return self.give_up(format!("there is a {name} by now")).await;
+                return self
+                    .abort(format!("a collection or alias named {name} now exists"))
+                    .await;
             }
             after = job::moved(&after, name, JobCollectionState::Making);
         }
         self.write(&after).await
     }
 
-    async fn make(&self, names: &[CollectionName]) -> Done<()> {
+    async fn restore_collections(&self, names: &[CollectionName]) -> StepResult<()> {
         let backup = self.record.backup;
         let manifest = match self.source_manifest().await? {
-            Counts::Yes(manifest) => manifest,
-            Counts::No(why) => return self.give_up(why).await,
+            BackupLookup::Usable(manifest) => manifest,
+            BackupLookup::Unusable(why) => return self.abort(why).await,
         };
         let mut sources = Vec::new();
         for (name, piece) in self
@@ -102,7 +107,9 @@ impl Restore<'_, RestoreJob> {
             let mut entries = manifest.collections.iter();
             let Some(entry) = entries.find(|entry| entry.name == *from && entry.complete) else {
                 return self
-                    .give_up(format!("backup {backup} has no complete {from}"))
+                    .abort(format!(
+                        "collection {from} is missing or incomplete in backup {backup}"
+                    ))
                     .await;
             };
             sources.push(Source {
@@ -114,13 +121,13 @@ impl Restore<'_, RestoreJob> {
         let existing = self.existing(&sources).await?;
         for name in &existing.leftovers {
             if let Deletion::Foreign(why) = self.delete_own(name).await? {
-                return self.give_up(why).await;
+                return self.abort(why).await;
             }
         }
         let Outcome { record, failures } = self.restore_batch(&sources, &existing).await;
         let mut first_failure = None;
         for (_, failed) in failures {
-            if let Failed::Set(backup, why) = failed {
+            if let StepError::Corrupt(backup, why) = failed {
                 let after = record
                     .as_ref()
                     .unwrap_or(&self.record)
@@ -135,40 +142,44 @@ impl Restore<'_, RestoreJob> {
         first_failure.map_or(Ok(()), Err)
     }
 
-    /// Deletes what there is of a collection that the job makes.
-    async fn delete_own(&self, name: &CollectionName) -> Done<Deletion> {
-        let Some(there) = self.identity(name).await? else {
-            return Ok(Deletion::Yes);
+    /// Deletes the collection if it exists and this job created it.
+    async fn delete_own(&self, name: &CollectionName) -> StepResult<Deletion> {
+        let Some(identity) = self.identity(name).await? else {
+            return Ok(Deletion::Gone);
         };
-        if let Err(why) = job::may_delete(&self.record, name, mark(&there).as_ref()) {
-            return Ok(Deletion::Foreign(format!("{name} is not deleted: {why}")));
+        if let Err(why) = job::may_delete(&self.record, name, mark(&identity).as_ref()) {
+            return Ok(Deletion::Foreign(format!(
+                "refusing to delete collection {name}: {why}"
+            )));
         }
         self.drop_collection(name).await?;
-        tracing::info!(event = events::RESTORE_CLEARED, "{name}");
-        Ok(Deletion::Yes)
+        tracing::info!(
+            event = events::RESTORE_CLEARED,
+            "Deleted partially restored collection {name}"
+        );
+        Ok(Deletion::Gone)
     }
 
-    async fn identity(&self, name: &CollectionName) -> Done<Option<CollectionIdentity>> {
-        Ok(self.site.identities().await?.remove(&name.0))
+    async fn identity(&self, name: &CollectionName) -> StepResult<Option<CollectionIdentity>> {
+        Ok(self.context.identities().await?.remove(&name.0))
     }
 
-    /// A last look before anybody is led to what was made.
-    async fn check(&self) -> Done<()> {
-        let there = self.site.identities().await?;
+    /// Checks the restored collections once more before aliases point clients to them.
+    async fn check(&self) -> StepResult<()> {
+        let identities = self.context.identities().await?;
         let foreign = self.record.pieces.keys().find(|name| {
-            let there = there.get(&name.0);
-            there.is_some_and(|there| mark(there).as_ref() != Some(&self.record.token))
+            let identity = identities.get(&name.0);
+            identity.is_some_and(|identity| mark(identity).as_ref() != Some(&self.record.token))
         });
         if let Some(name) = foreign {
             return self
-                .give_up(format!("{name} is somebody else's by now"))
+                .abort(format!("a client has replaced collection {name}"))
                 .await;
         }
         let lost = self.lost().await?;
         let after = match lost.is_empty() {
             true => job::in_state(&self.record, RestoreJobState::Naming),
-            // Who held it died meanwhile, or a controller that was late made it anew. The backup
-            // has it still.
+            // Their holders died, or a stale controller recreated them. Restore them again.
             false => lost.iter().fold(self.record.clone(), |job, name| {
                 job::moved(&job, name, JobCollectionState::Making)
             }),
@@ -176,27 +187,29 @@ impl Restore<'_, RestoreJob> {
         self.write(&after).await
     }
 
-    async fn lost(&self) -> Done<Vec<CollectionName>> {
-        let view = self.site.survey(&self.place).await?;
-        let there = self.site.uuids().await?;
-        Ok(job::lost(&view, &there, &self.record)?)
+    async fn lost(&self) -> StepResult<Vec<CollectionName>> {
+        let view = self.context.survey(&self.scope).await?;
+        let uuids = self.context.uuids().await?;
+        Ok(job::lost(&view, &uuids, &self.record)?)
     }
 
-    /// Takes the marks off and gives names. Each part may be done twice. The marks go first: from then on
-    /// nobody can throw away what was made, whatever a late hand writes into the record.
-    async fn name(&self) -> Done<()> {
+    /// Removes the marks and assigns the aliases; each part is idempotent. The marks are removed first, so that no
+    /// controller can delete the restored collections afterwards, even if a stale one overwrites the record.
+    async fn assign_aliases(&self) -> StepResult<()> {
         if let Some(name) = self.lost().await?.first() {
-            let why = format!("{name} is not complete any more, so nobody is led to it");
-            return Err(Failed::Wait(why));
+            let why = format!(
+                "restored collection {name} is no longer complete, so no alias is pointed to it"
+            );
+            return Err(StepError::Transient(why));
         }
         for name in self.record.pieces.keys() {
-            self.still().await?;
-            let client = &self.site.client;
+            self.ensure_current().await?;
+            let client = &self.context.client;
             let unmarked = client.unmark_collection(&name.0, MARK, APPLY_SECS).await;
             match unmarked {
-                // Somebody has deleted it already.
+                // A client has already deleted the collection.
                 Err(error) if error.is_not_found() => {}
-                other => other.map_err(|error| named(name, &error))?,
+                other => other.map_err(|error| qdrant_error(name, &error))?,
             }
         }
         for (name, piece) in &self.record.pieces {
@@ -210,7 +223,7 @@ impl Restore<'_, RestoreJob> {
         tracing::warn!(
             event = events::RESTORE_DONE,
             by = self.record.by,
-            "{} collections of backup {}{} are restored",
+            "Restored {} collections from backup {}{}",
             self.record.pieces.len(),
             self.record.backup,
             self.record.in_store()
@@ -218,88 +231,94 @@ impl Restore<'_, RestoreJob> {
         Ok(())
     }
 
-    /// Takes away the collection whose place this one takes. That it is gone is how it looks when
-    /// another controller was here before.
-    async fn replace(&self, name: &CollectionName, old: &CollectionName) -> Done<()> {
+    /// Deletes `old`, which the restored collection replaces. A previous controller may already have deleted it.
+    async fn replace(&self, name: &CollectionName, old: &CollectionName) -> StepResult<()> {
         if !self.may_replace(name, old).await? {
             return Ok(());
         }
         if self.lost().await?.contains(name) {
-            let why = format!("{old} stays: {name} is not complete any more");
-            return Err(Failed::Wait(why));
+            let why =
+                format!("keeping collection {old}: its replacement {name} is no longer complete");
+            return Err(StepError::Transient(why));
         }
-        // Its other names go with it, and are what the restored one gets.
-        self.hand_over(old, name).await?;
-        // That took its time, and somebody may have made it anew.
+        // Move the aliases first, because Qdrant deletes them with the collection.
+        self.move_aliases(old, name).await?;
+        // Check again, because a client may have recreated the collection meanwhile.
         if self.may_replace(name, old).await? {
             self.drop_collection(old).await?;
-            tracing::warn!(event = events::RESTORE_REPLACED, "{old} by {name}");
+            tracing::warn!(
+                event = events::RESTORE_REPLACED,
+                "Replaced collection {old} with {name}"
+            );
         }
         Ok(())
     }
 
-    /// Whether the collection that is to be replaced is still there.
-    async fn may_replace(&self, name: &CollectionName, old: &CollectionName) -> Done<bool> {
-        let Some(there) = self.identity(old).await? else {
+    /// Whether `old` still exists. Fails if it exists and must not be replaced.
+    async fn may_replace(&self, name: &CollectionName, old: &CollectionName) -> StepResult<bool> {
+        let Some(identity) = self.identity(old).await? else {
             return Ok(false);
         };
-        let uuid = there.uuid.clone().unwrap_or_default();
-        let may = job::may_replace(&self.record, name, old, &uuid, mark(&there).as_ref());
+        let uuid = identity.uuid.clone().unwrap_or_default();
+        let may = job::may_replace(&self.record, name, old, &uuid, mark(&identity).as_ref());
         may.map(|()| true).map_err(|why| {
-            Failed::Wait(format!(
-                "{old} is not replaced by {name}: {why}; delete it, or call the job off and give {name} its names by hand"
+            StepError::Transient(format!(
+                "cannot replace collection {old} with {name}: {why}; delete {old}, or cancel the restore and create the aliases of {name} manually"
             ))
         })
     }
 
-    /// The aliases of one collection lead to another one, at one moment.
-    async fn hand_over(&self, from: &CollectionName, to: &CollectionName) -> Done<()> {
-        let there = self.site.client.aliases().await;
-        let there = there.map_err(|error| wait(&error))?;
-        let moved = there.into_iter().filter(|a| a.collection_name == from.0);
+    /// Atomically moves all aliases of one collection to another.
+    async fn move_aliases(&self, from: &CollectionName, to: &CollectionName) -> StepResult<()> {
+        let aliases = self.context.client.aliases().await;
+        let aliases = aliases.map_err(|error| transient(&error))?;
+        let moved = aliases.into_iter().filter(|a| a.collection_name == from.0);
         let moved: Vec<_> = moved.map(|alias| alias.alias_name).collect();
-        self.give(&moved, to).await
+        self.create_aliases(&moved, to).await
     }
 
-    /// What the collection is called beside its name.
-    async fn alias(&self, name: &CollectionName, piece: &JobCollection) -> Done<()> {
+    /// Creates the aliases of a restored collection.
+    async fn alias(&self, name: &CollectionName, piece: &JobCollection) -> StepResult<()> {
         let wanted = match piece.then {
             NameChange::Nothing => return Ok(()),
-            NameChange::Switch => return self.hand_over(piece.subject(), name).await,
+            NameChange::Switch => return self.move_aliases(piece.subject(), name).await,
             NameChange::Replace { .. } => vec![piece.subject().0.clone()],
             // Another cluster's aliases are not restored, so its backup may be pruned by now.
             NameChange::Name if self.record.source.is_some() => vec![piece.subject().0.clone()],
             NameChange::Name => {
-                // First, so that who looks for it by its name finds it without the store.
-                self.give(std::slice::from_ref(&piece.subject().0), name)
+                // Create this alias first, so that the original name works even if the store is unreachable.
+                self.create_aliases(std::slice::from_ref(&piece.subject().0), name)
                     .await?;
                 self.former_aliases(&piece.from).await?
             }
         };
-        self.give(&wanted, name).await
+        self.create_aliases(&wanted, name).await
     }
 
-    /// The aliases that it had in the backup. One that leads elsewhere by now is somebody else's.
-    async fn former_aliases(&self, from: &CollectionName) -> Done<Vec<String>> {
-        let client = &self.site.client;
-        let aliases = client.aliases().await.map_err(|error| wait(&error))?;
-        let there = client.collections().await.map_err(|error| wait(&error))?;
+    /// The collection's aliases in the backup, except for names that are now in use.
+    async fn former_aliases(&self, from: &CollectionName) -> StepResult<Vec<String>> {
+        let client = &self.context.client;
+        let aliases = client.aliases().await.map_err(|error| transient(&error))?;
+        let collections = client
+            .collections()
+            .await
+            .map_err(|error| transient(&error))?;
         let free = |alias: &String| {
-            !there.contains(alias) && !aliases.iter().any(|other| other.alias_name == *alias)
+            !collections.contains(alias) && !aliases.iter().any(|other| other.alias_name == *alias)
         };
-        let manifest = self.site.manifest(self.record.backup).await?;
+        let manifest = self.context.manifest(self.record.backup).await?;
         let all = manifest.collections.iter();
-        let entry = all.filter(|there| there.name == *from);
-        let described = entry.filter_map(|there| there.description.as_ref());
-        let had = described.flat_map(|what| what.aliases.iter().cloned());
+        let entry = all.filter(|entry| entry.name == *from);
+        let described = entry.filter_map(|entry| entry.description.as_ref());
+        let had = described.flat_map(|description| description.aliases.iter().cloned());
         Ok(had.filter(free).collect())
     }
 
-    async fn give(&self, aliases: &[String], to: &CollectionName) -> Done<()> {
+    async fn create_aliases(&self, aliases: &[String], to: &CollectionName) -> StepResult<()> {
         if aliases.is_empty() {
             return Ok(());
         }
-        self.still().await?;
+        self.ensure_current().await?;
         let change = |alias: &String| {
             AliasChange::Create(Alias {
                 alias_name: alias.clone(),
@@ -307,12 +326,12 @@ impl Restore<'_, RestoreJob> {
             })
         };
         let changes: Vec<_> = aliases.iter().map(change).collect();
-        let given = self.site.client.set_aliases(&changes, APPLY_SECS).await;
-        given.map_err(|error| named(to, &error))
+        let result = self.context.client.set_aliases(&changes, APPLY_SECS).await;
+        result.map_err(|error| qdrant_error(to, &error))
     }
 
-    /// Deletes what was made, and says that nothing came of the job.
-    async fn undo(&self, names: &[CollectionName], why: &str) -> Done<()> {
+    /// Deletes the job's collections and marks the job as failed.
+    async fn undo(&self, names: &[CollectionName], why: &str) -> StepResult<()> {
         for name in names {
             if let Deletion::Foreign(kept) = self.delete_own(name).await? {
                 tracing::warn!(event = events::RESTORE_WAITS, "{kept}");
@@ -320,19 +339,23 @@ impl Restore<'_, RestoreJob> {
         }
         let failed = job::in_state(&self.record, RestoreJobState::Failed(why.to_owned()));
         self.write(&failed).await?;
-        tracing::warn!(event = events::RESTORE_UNDONE, by = self.record.by, "{why}");
+        tracing::warn!(
+            event = events::RESTORE_UNDONE,
+            by = self.record.by,
+            "Rolled back the manual restore: {why}"
+        );
         Ok(())
     }
 }
 
-/// Whether nothing of a collection is there any more.
 enum Deletion {
-    Yes,
-    /// What is there is somebody else's; for people.
+    /// The collection was deleted or did not exist.
+    Gone,
+    /// The collection is kept for this reason: the job does not own it.
     Foreign(String),
 }
 
-fn mark(there: &CollectionIdentity) -> Option<Token> {
-    let mark = there.metadata.get(MARK)?.as_str()?;
+fn mark(collection: &CollectionIdentity) -> Option<Token> {
+    let mark = collection.metadata.get(MARK)?.as_str()?;
     Some(Token(mark.to_owned()))
 }

@@ -1,35 +1,37 @@
-//! For how long our Qdrant may not answer, or not lead, before what is half made is given up. To
-//! make a collection can take hours, so one missed answer must not begin it again. That another
-//! controller has been at it meanwhile is seen by the Raft term, and what a late one does by the
-//! uuid: before each change, after the counts, and in the record.
+//! Retries transient errors, such as an unresponsive Qdrant or a brief loss of leadership. Restoring a collection can
+//! take hours, so one failed request must not restart it. Retrying is safe: the Raft term reveals that another
+//! controller has led meanwhile, and the collection's uuid reveals changes by a stale one. The uuid is checked before
+//! each change and after the counts, and is stored in the record.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::PAUSE;
-use super::outcome::{Done, Failed};
+use super::outcome::{StepError, StepResult};
 
-/// The longest moment.
-pub(super) const LAPSE: Duration = Duration::from_secs(15);
+/// The grace period for transient errors.
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
-/// Does it again while it has to wait for a moment only.
-pub(super) async fn in_time<T, F>(what: impl Fn() -> F) -> Done<T>
+/// Retries transient errors for up to [`GRACE_PERIOD`].
+pub(super) async fn retry_briefly<T, F>(what: impl Fn() -> F) -> StepResult<T>
 where
-    F: Future<Output = Done<T>>,
+    F: Future<Output = StepResult<T>>,
 {
-    within(LAPSE, what).await
+    retry_for(GRACE_PERIOD, what).await
 }
 
-/// Does it again while it has to wait, for so long.
-pub(super) async fn within<T, F>(time: Duration, what: impl Fn() -> F) -> Done<T>
+/// Retries transient errors for up to `time`.
+pub(super) async fn retry_for<T, F>(time: Duration, what: impl Fn() -> F) -> StepResult<T>
 where
-    F: Future<Output = Done<T>>,
+    F: Future<Output = StepResult<T>>,
 {
     let began = Instant::now();
     loop {
         match what().await {
-            Err(Failed::Wait(_)) if began.elapsed() < time => tokio::time::sleep(PAUSE).await,
+            Err(StepError::Transient(_)) if began.elapsed() < time => {
+                tokio::time::sleep(PAUSE).await
+            }
             done => return done,
         }
     }
@@ -40,22 +42,24 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_what_may_pass_is_waited_for() {
+    async fn only_transient_errors_are_retried() {
         let began = Instant::now();
-        let late = LAPSE - Duration::from_secs(1);
-        let done = in_time(|| async {
+        let late = GRACE_PERIOD - Duration::from_secs(1);
+        let done = retry_briefly(|| async {
             match began.elapsed() < late {
-                true => Err(Failed::Wait("not yet".to_owned())),
+                true => Err(StepError::Transient("not yet".to_owned())),
                 false => Ok(()),
             }
         });
         assert!(done.await.is_ok());
-        let never = in_time::<(), _>(|| async { Err(Failed::Wait("never".to_owned())) });
+        let never =
+            retry_briefly::<(), _>(|| async { Err(StepError::Transient("never".to_owned())) });
         assert!(never.await.is_err());
-        assert!(began.elapsed() < 3 * LAPSE);
+        assert!(began.elapsed() < 3 * GRACE_PERIOD);
         let again = Instant::now();
-        let over = in_time::<(), _>(|| async { Err(Failed::Overtaken("over".to_owned())) });
-        assert!(matches!(over.await, Err(Failed::Overtaken(_))));
+        let over =
+            retry_briefly::<(), _>(|| async { Err(StepError::Superseded("over".to_owned())) });
+        assert!(matches!(over.await, Err(StepError::Superseded(_))));
         assert_eq!(again.elapsed(), Duration::ZERO);
     }
 }

@@ -1,5 +1,5 @@
-//! Finds the collections whose data is missing from the store before any is created, and pins and reports what a
-//! restore after a total loss could not bring back. A replica of the store can have a manifest before its data.
+//! Detects missing backup data before any collection is created: a replicated store can receive a manifest before its
+//! data. Also reports the collections that disaster recovery could not restore, and pins their backups.
 
 use std::collections::BTreeSet;
 
@@ -12,31 +12,31 @@ use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry, FORMAT, Pin};
 
 use super::driver::Restore;
-use super::lapse::LAPSE;
-use super::outcome::{Done, Failed, wait};
+use super::lapse::GRACE_PERIOD;
+use super::outcome::{StepError, StepResult, transient};
 use crate::backup::catalog::{BackupCatalog, Reader};
 use crate::backup::{FileError, left_out};
 use crate::events;
 use crate::qdrant::metadata;
 
-/// A pin is a small record, and its reason is the text of an alarm. The log has all.
-const NAMED: usize = 20;
+/// The most collections that a pin lists. A pin is a small record whose reason appears in an alarm; the log lists all.
+const MAX_LISTED: usize = 20;
 
 impl Restore<'_, RestoreProgress> {
-    /// Fails, and counts that on record, if a collection that `next` is to restore has a file that cannot be opened.
-    pub(super) async fn ensure_data_is_there(&self, next: &RestoreProgress) -> Done<()> {
+    /// Records a failure and returns an error if a file of a collection that `next` restores cannot be opened.
+    pub(super) async fn ensure_data_exists(&self, next: &RestoreProgress) -> StepResult<()> {
         let pending: BTreeSet<_> = everything::pending(next).into_iter().collect();
         let sources: BTreeSet<BackupId> = pending.iter().map(|(backup, _)| *backup).collect();
         let (mut bad, mut first) = (BTreeSet::<(BackupId, CollectionName)>::new(), None);
         for backup in sources {
-            let manifest = self.site.manifest(backup).await?;
+            let manifest = self.context.manifest(backup).await?;
             for entry in &manifest.collections {
                 let of = (backup, entry.name.clone());
                 if !pending.contains(&of) {
                     continue;
                 }
-                match self.opens(&manifest, entry).await {
-                    Err(Failed::Set(_, why)) => {
+                match self.check_openable(&manifest, entry).await {
+                    Err(StepError::Corrupt(_, why)) => {
                         first.get_or_insert((backup, why));
                         bad.insert(of);
                     }
@@ -56,87 +56,91 @@ impl Restore<'_, RestoreProgress> {
     }
 
     /// Opening a shard of the repository reads its list of chunks and looks each one up in the index.
-    async fn opens(&self, manifest: &BackupManifest, entry: &CollectionEntry) -> Done<()> {
+    async fn check_openable(
+        &self,
+        manifest: &BackupManifest,
+        entry: &CollectionEntry,
+    ) -> StepResult<()> {
         for file in &entry.files {
             match self
-                .site
+                .context
                 .backup_store
-                .open(manifest.backup, entry.index, file, LAPSE)
+                .open(manifest.backup, entry.index, file, GRACE_PERIOD)
                 .await
             {
                 Ok(Some(reader)) if reader.size() == file.bytes => continue,
                 Ok(_) => {}
                 Err(FileError::Store(error)) if error.is_damage() => {}
-                Err(error) => return Err(wait(&error)),
+                Err(error) => return Err(transient(&error)),
             }
-            // Only the file check calls a file bad.
-            self.site.verify_file(manifest, entry, file).await?;
+            // Only a full check of the file may declare it corrupt.
+            self.context.verify_file(manifest, entry, file).await?;
         }
         Ok(())
     }
 
-    /// Pins the backups that hold what is not restored. The scheduler raises an alarm for as long as such a pin stands.
-    pub(super) async fn report_shortfalls(&self) -> Done<()> {
-        let (site, record) = (self.site, &self.record);
+    /// Pins the backups that hold unrestored data. The scheduler raises an alarm for as long as such a pin exists.
+    pub(super) async fn report_shortfalls(&self) -> StepResult<()> {
+        let (context, record) = (self.context, &self.record);
         let (Some(chosen), None) = (record.backup, &record.accepted) else {
             return Ok(());
         };
         let decision = metadata::RESTORE_DECISION
-            .read(&site.client)
+            .read(&context.client)
             .await
-            .map_err(|error| wait(&error))?;
+            .map_err(|error| transient(&error))?;
         let decided = decision.is_some_and(|it| {
             it.generation == record.generation && it.what == DecidedRestore::Use(chosen)
         });
-        let running = site.oldest_qdrant();
+        let running = context.oldest_qdrant();
         let reader = Reader {
-            backup_store: &site.backup_store,
-            ours: &self.place.store,
+            backup_store: &context.backup_store,
+            ours: &self.scope.store,
             running: &running,
         };
-        let all = site
+        let all = context
             .backup_store
             .backups()
             .await
-            .map_err(|error| wait(&error))?;
+            .map_err(|error| transient(&error))?;
         let mut catalog = BackupCatalog::default();
         let newer = all
             .range(chosen..)
             .copied()
             .filter(|id| !decided || *id == chosen);
         catalog.read_new(reader, newer.collect()).await;
-        // It may be the newest. A person who names a backup has decided to do without what cannot be read.
+        // An unreadable backup may be the newest one. That does not matter if an operator chose the backup.
         if let Some(why) = catalog.unread().filter(|_| !decided) {
-            return Err(Failed::Wait(why));
+            return Err(StepError::Transient(why));
         }
         if fallback::shortfalls(catalog.seen(), record, decided).is_empty() {
             return Ok(());
         }
-        // An older one may hold what is left out.
+        // An older backup may hold the collections that were left out.
         catalog.read_new(reader, all).await;
         for (backup, mut all) in fallback::shortfalls(catalog.seen(), record, decided) {
             tracing::error!(
                 event = events::RESTORE_SKIPPED,
-                "backup {backup}: {}",
+                "Backup {backup} was not fully restored: {}",
                 all.join("; ")
             );
-            if all.len() > NAMED {
-                let more = all.split_off(NAMED).len();
+            if all.len() > MAX_LISTED {
+                let more = all.split_off(MAX_LISTED).len();
                 all.push(format!(
-                    "and {more} more, which the event {} names",
+                    "and {more} more, listed in the log event {}",
                     events::RESTORE_SKIPPED
                 ));
             }
             let pin = Pin {
                 format: FORMAT,
                 backup,
-                at: crate::backup::now().context("the wall clock is wrong")?,
+                at: crate::backup::now().context("system time is out of range")?,
                 by: left_out::PINNED_BY.to_owned(),
                 why: all.join("; "),
             };
-            // One that is there already keeps the backup as well.
-            let pinned = site.backup_store.create(&pin).await;
-            pinned.map(drop).map_err(|error| wait(&error))?;
+            // An existing pin protects the backup equally well.
+            let pinned = context.backup_store.create(&pin).await;
+            pinned.map(drop).map_err(|error| transient(&error))?;
         }
         Ok(())
     }

@@ -1,21 +1,21 @@
-//! Restores collections, in the task whose Qdrant leads: all of them into a new cluster
-//! ([`everything`]), or those that a person asked for ([`job`]).
+//! Restores collections on the leader: all of them into a new cluster (disaster recovery, [`everything`]), or those
+//! that an operator requested (manual restore, [`job`]).
 //!
-//! | module | owns |
+//! | module | responsibility |
 //! |---|---|
-//! | [`driver`] | one step of either, and what they share |
-//! | [`everything`] | the steps of the restore of everything |
-//! | [`job`] | the steps of one by hand |
-//! | [`batch`], [`coalesce`] | several collections at a time, new or resumed |
-//! | [`collection`], [`fill`], [`compare`] | one collection: create it, load its replicas, compare them |
-//! | [`loader`] | on every task: loads its own replicas and remembers the results |
-//! | [`aliases_and_quotas`] | what comes back beside the collections |
-//! | [`missing_data`] | what is not in the store, and what could not be brought back |
+//! | [`driver`] | runs one step of either kind of restore |
+//! | [`everything`] | the steps of disaster recovery |
+//! | [`job`] | the steps of a manual restore |
+//! | [`batch`], [`coalesce`] | restores or resumes several collections at a time |
+//! | [`collection`], [`fill`], [`compare`] | creates one collection, loads its replicas and compares them |
+//! | [`loader`] | on every task: loads the local replicas and remembers the results |
+//! | [`aliases_and_quotas`] | restores aliases and quotas |
+//! | [`missing_data`] | detects missing backup data and reports collections that were not restored |
 //! | [`other_store`] | a manual restore from another cluster's store |
-//! | [`context`] | the cluster, the backups, and the record that a step goes by |
+//! | [`context`] | access to the cluster, the backups and the restore record |
 //! | [`progress`] | bytes, rate and time left |
-//! | [`lapse`] | how long a lead may be unseen before what is half made is given up |
-//! | [`outcome`] | how a step came to nothing |
+//! | [`lapse`] | retries transient errors for a grace period |
+//! | [`outcome`] | the errors of a step |
 
 mod aliases_and_quotas;
 mod batch;
@@ -41,9 +41,9 @@ use planner::records::JOB_KEY;
 use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
-use self::context::{Basis, RestoreContext};
+use self::context::{Baseline, RestoreContext};
 use self::driver::Restore;
-use self::lapse::LAPSE;
+use self::lapse::GRACE_PERIOD;
 use super::RestoreSources;
 use super::announced_wait::AnnouncedWait;
 use super::idle::Idle;
@@ -55,32 +55,31 @@ use crate::runtime::leader::{LeaderJob, Leadership, Next};
 use crate::runtime::pause;
 use crate::runtime::status::Board;
 
-/// Between two looks, and while there is nothing to do.
+/// The delay before a retry, and the polling interval while no restore is running.
 const PAUSE: Duration = Duration::from_secs(1);
-const IDLE: Duration = Duration::from_secs(2);
-/// How long Qdrant waits until a change is applied here.
+const IDLE_POLL: Duration = Duration::from_secs(2);
+/// How long Qdrant waits for a change to be applied on this peer.
 const APPLY_SECS: u64 = 30;
-/// When nothing has come on for so long, a person must know.
-const STALLED: Duration = Duration::from_secs(120);
+/// A restore that makes no progress for this long raises an alarm.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The restorer of one term.
+/// Runs restores for as long as this task is the leader.
 pub(crate) struct Restorer {
-    site: RestoreContext,
+    context: RestoreContext,
     mode: RepairMode,
-    said: AnnouncedWait,
-    /// Since when nothing has come on.
+    wait_log: AnnouncedWait,
+    /// When the restore last made progress.
     stalled: Instant,
-    /// A restore by hand was under way when its record was last read.
-    at_hand: bool,
+    /// Whether a manual restore was running when its record was last read.
+    job_running: bool,
     idle: Idle,
 }
 
-/// How one step ended.
 enum Step {
-    /// The next one can be taken at once.
-    On,
+    /// The next step can start immediately.
+    Progressed,
     /// There is nothing to restore.
-    Over,
+    Idle,
 }
 
 impl Restorer {
@@ -91,127 +90,136 @@ impl Restorer {
         prober: Prober,
         sources: RestoreSources,
         board: channel::Sender<Board>,
-        posts: Leadership,
+        leadership: Leadership,
     ) -> Self {
         Self {
-            site: RestoreContext {
+            context: RestoreContext {
                 client,
                 backup_store: sources.own().clone(),
                 sources,
                 other_store_job: None,
                 board,
-                posts,
+                leadership,
                 port: config.control_port,
                 key: config.qdrant.api_key.clone(),
                 prober,
                 unusable: Default::default(),
             },
             mode: config.heal,
-            said: AnnouncedWait::default(),
+            wait_log: AnnouncedWait::default(),
             stalled: Instant::now(),
-            at_hand: false,
+            job_running: false,
             idle: Idle::default(),
         }
     }
 
-    /// One step by the record; `Err`: nothing could be done, for people.
+    /// Runs the next step of the current restore. An error tells the operator why the restore is waiting.
     async fn advance(&mut self) -> Result<Step> {
-        let restoring = self.site.posts.borrow().as_ref().map(|post| post.restoring);
+        let restoring = self
+            .context
+            .leadership
+            .borrow()
+            .as_ref()
+            .map(|leader| leader.restoring);
         let job = match restoring {
-            None => return Ok(Step::Over),
+            None => return Ok(Step::Idle),
             Some(true) => None,
-            Some(false) if self.idle.lasts(&self.site.board) => return Ok(Step::Over),
+            Some(false) if self.idle.lasts(&self.context.board) => return Ok(Step::Idle),
             Some(false) => {
-                let finished = everything::keep_finished(&self.site).await;
-                let basis = match finished.and(Basis::read(&self.site.client, JOB_KEY).await) {
-                    Ok(basis) => basis,
-                    // Nobody is known to wait for anything.
-                    Err(why) if !self.at_hand => {
-                        tracing::debug!("whether a restore is asked for is not known: {why:#}");
-                        return Ok(Step::Over);
-                    }
-                    Err(why) => return Err(why),
-                };
-                let job = metadata::RESTORE_JOB.parse(basis.value.clone())?;
-                let job = job.filter(|job| !job.is_over()).map(|job| (basis, job));
-                self.at_hand = job.is_some();
+                let finished = everything::keep_finished(&self.context).await;
+                let baseline =
+                    match finished.and(Baseline::read(&self.context.client, JOB_KEY).await) {
+                        Ok(baseline) => baseline,
+                        // No restore is known to be running, so this is not worth a warning.
+                        Err(why) if !self.job_running => {
+                            tracing::debug!("Cannot check for a restore request: {why:#}");
+                            return Ok(Step::Idle);
+                        }
+                        Err(why) => return Err(why),
+                    };
+                let job = metadata::RESTORE_JOB.parse(baseline.value.clone())?;
+                let job = job.filter(|job| !job.is_over()).map(|job| (baseline, job));
+                self.job_running = job.is_some();
                 if job.is_none() {
                     self.idle.found_nothing();
-                    return Ok(Step::Over);
+                    return Ok(Step::Idle);
                 }
                 job
             }
         };
         if self.mode == RepairMode::DryRun {
-            bail!("nothing is changed with dry-run: the restore waits");
+            bail!("the restore is on hold because ENTRYPOINT_REPAIR is dry-run");
         }
-        pause::ensure_none(&self.site.client).await?;
-        let (site, place, stalled) = (&self.site, self.site.place()?, self.stalled.elapsed());
+        pause::ensure_none(&self.context.client).await?;
+        let (context, scope, stalled) =
+            (&self.context, self.context.scope()?, self.stalled.elapsed());
         match job {
-            Some((basis, record)) => {
-                Restore::step(&site.for_job(&record)?, place, basis, record, stalled).await?
+            Some((baseline, record)) => {
+                Restore::step(&context.for_job(&record)?, scope, baseline, record, stalled).await?
             }
-            None => match everything::on_record(site, &place).await? {
-                Some((_, record)) if record.finished => return Ok(Step::Over),
-                Some((basis, record)) => Restore::step(site, place, basis, record, stalled).await?,
+            None => match everything::read_or_create_record(context, &scope).await? {
+                Some((_, record)) if record.finished => return Ok(Step::Idle),
+                Some((baseline, record)) => {
+                    Restore::step(context, scope, baseline, record, stalled).await?
+                }
                 None => {}
             },
         }
-        Ok(Step::On)
+        Ok(Step::Progressed)
     }
 
-    /// Nothing is restored now.
-    fn calm(&mut self) {
-        self.said.clear();
-        self.site.show("");
+    /// Clears the activity and the alarm.
+    fn clear_status(&mut self) {
+        self.wait_log.clear();
+        self.context.show("");
         self.alarm(None);
     }
 
-    /// Said when it is new, and no more than once in a while; after a longer while a person must know.
-    fn say(&mut self, what: String) {
-        self.site.show(&what);
+    /// Reports why the restore is waiting. Repeats are rate-limited in the log, and a long stall raises an alarm.
+    fn report_wait(&mut self, what: String) {
+        self.context.show(&what);
         let stalled = self.stalled.elapsed();
-        self.alarm((stalled > STALLED).then(|| format!("the restore is stuck: {what}")));
-        if self.said.is_news(what.clone()) {
+        self.alarm((stalled > STALL_TIMEOUT).then(|| format!("the restore is stuck: {what}")));
+        if self.wait_log.is_news(what.clone()) {
             tracing::warn!(event = events::RESTORE_WAITS, "{what}");
         }
     }
 
-    fn alarm(&self, wrong: Option<String>) {
-        self.site.board.send_if_modified(|board| {
-            let changed = board.status.restore.alarm != wrong;
-            board.status.restore.alarm = wrong;
+    fn alarm(&self, alarm: Option<String>) {
+        self.context.board.send_if_modified(|board| {
+            let changed = board.status.restore.alarm != alarm;
+            board.status.restore.alarm = alarm;
             changed
         });
     }
 }
 
 impl LeaderJob for Restorer {
-    const GRACE: Duration = LAPSE;
-    /// The record says what is half done, and the next leader repeats it.
+    const GRACE: Duration = GRACE_PERIOD;
+    /// A step is safe to cancel: the record lists the unfinished work, and the next leader resumes it.
     const CANCELS: bool = true;
 
     async fn step(&mut self) -> Next {
         match self.advance().await {
-            Ok(Step::On) => {
-                self.said.clear();
+            Ok(Step::Progressed) => {
+                self.wait_log.clear();
                 self.stalled = Instant::now();
                 self.alarm(None);
                 Next::Now
             }
-            Ok(Step::Over) => {
+            Ok(Step::Idle) => {
                 self.stalled = Instant::now();
-                self.calm();
-                Next::After(IDLE)
+                self.clear_status();
+                Next::After(IDLE_POLL)
             }
             Err(why) => {
-                self.say(format!("{why:#}"));
+                self.report_wait(format!("{why:#}"));
                 Next::After(PAUSE)
             }
         }
     }
 
     fn end(&mut self) {
-        self.calm();
+        self.clear_status();
     }
 }

@@ -1,13 +1,13 @@
-//! Hands the driver another cluster's store.
+//! Points a manual restore at another cluster's store.
 
 use anyhow::{Result, anyhow};
 use planner::backup::restore::other_store::{located, store_to_read};
 use planner::backup::restore::request::Refusal;
 use planner::records::RestoreJob;
 
-use super::context::{Counts, RestoreContext};
+use super::context::{BackupLookup, RestoreContext};
 use super::driver::Restore;
-use super::outcome::{Done, Failed};
+use super::outcome::{StepError, StepResult};
 use crate::backup::serve_other_store;
 
 impl RestoreContext {
@@ -36,19 +36,19 @@ impl RestoreContext {
 
 impl Restore<'_, RestoreJob> {
     /// The manifest of the job's backup, in whichever store it is.
-    pub(super) async fn source_manifest(&self) -> Done<Counts> {
+    pub(super) async fn source_manifest(&self) -> StepResult<BackupLookup> {
         let backup = self.record.backup;
         let Some(source) = &self.record.source else {
-            return self.site.counts(backup, &self.place.store).await;
+            return self.context.look_up_backup(backup, &self.scope.store).await;
         };
-        let manifest = match self.site.sources.open(&source.url) {
+        let manifest = match self.context.sources.open(&source.url) {
             Ok(store) => store.manifest(source, backup).await,
             Err(refusal) => Err(refusal),
         };
         match manifest {
-            Ok(manifest) => Ok(Counts::Yes(Box::new(manifest))),
-            Err(Refusal::Unread(why)) => Err(Failed::Wait(why)),
-            Err(refusal) => Ok(Counts::No(located(&source.url, refusal.why()))),
+            Ok(manifest) => Ok(BackupLookup::Usable(Box::new(manifest))),
+            Err(Refusal::Unread(why)) => Err(StepError::Transient(why)),
+            Err(refusal) => Ok(BackupLookup::Unusable(located(&source.url, refusal.why()))),
         }
     }
 }

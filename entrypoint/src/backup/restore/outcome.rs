@@ -1,4 +1,4 @@
-//! How a step of a restore ended.
+//! The errors of a restore step.
 
 use planner::names::CollectionName;
 use planner::obstacle::Obstacle;
@@ -6,61 +6,64 @@ use planner::records::backup::ids::BackupId;
 
 use crate::log::chain;
 
-/// Why a step came to nothing.
+/// Why a step failed. Each variant carries a message for the operator.
 #[derive(Debug)]
-pub(super) enum Failed {
-    /// Nothing can be said against the backup: again, after a while. For people.
-    Wait(String),
-    /// Somebody else has been at it since it was begun: what we know of it holds no longer. For people.
-    Overtaken(String),
-    /// Qdrant does not make this collection as the backup describes it. For people.
+pub(super) enum StepError {
+    /// A transient error that does not count against the backup. The step is retried.
+    Transient(String),
+    /// Another controller or a client changed the state during the step, so the step's observations are stale.
+    Superseded(String),
+    /// Qdrant rejects the collection's configuration from the backup.
     Refused(String),
-    /// Its bytes were read here and are wrong: it has a number of tries. For people.
-    Set(BackupId, String),
+    /// This task read the backup's data and found it corrupt. This counts towards the backup's retry limit.
+    Corrupt(BackupId, String),
 }
 
-pub(super) type Done<T> = Result<T, Failed>;
+pub(super) type StepResult<T> = Result<T, StepError>;
 
-impl Failed {
-    pub(super) fn words(self) -> String {
+impl StepError {
+    pub(super) fn into_message(self) -> String {
         match self {
-            Self::Wait(why) | Self::Overtaken(why) | Self::Refused(why) | Self::Set(_, why) => why,
+            Self::Transient(why)
+            | Self::Superseded(why)
+            | Self::Refused(why)
+            | Self::Corrupt(_, why) => why,
         }
     }
 }
 
-/// An error of unknown kind says nothing against the backup.
-impl From<anyhow::Error> for Failed {
+/// An unclassified error does not count against the backup.
+impl From<anyhow::Error> for StepError {
     fn from(error: anyhow::Error) -> Self {
-        Self::Wait(format!("{error:#}"))
+        Self::Transient(format!("{error:#}"))
     }
 }
 
-impl From<Obstacle> for Failed {
+impl From<Obstacle> for StepError {
     fn from(obstacle: Obstacle) -> Self {
-        Self::Wait(obstacle.into())
+        Self::Transient(obstacle.into())
     }
 }
 
-impl From<Failed> for anyhow::Error {
-    fn from(failed: Failed) -> Self {
-        Self::msg(failed.words())
+impl From<StepError> for anyhow::Error {
+    fn from(failed: StepError) -> Self {
+        Self::msg(failed.into_message())
     }
 }
 
-pub(super) fn wait(error: &(dyn std::error::Error + 'static)) -> Failed {
-    Failed::Wait(chain(error))
+pub(super) fn transient(error: &(dyn std::error::Error + 'static)) -> StepError {
+    StepError::Transient(chain(error))
 }
 
-/// What Qdrant refuses says nothing of the bytes: an older backup would be refused the same.
-pub(super) fn named(name: &CollectionName, error: &qdrant_api::Error) -> Failed {
-    Failed::Wait(format!("{name}: {}", chain(error)))
+/// An error from Qdrant does not mean that the backup is corrupt: an older backup would fail in the same way.
+pub(super) fn qdrant_error(name: &CollectionName, error: &qdrant_api::Error) -> StepError {
+    StepError::Transient(format!("{name}: {}", chain(error)))
 }
 
-/// The same while the empty collection is made: there a bad request is about what the backup describes.
-pub(super) fn not_made(name: &CollectionName, error: &qdrant_api::Error) -> Failed {
+/// Like [`qdrant_error`], for creating the empty collection, where a bad request means an unacceptable configuration.
+pub(super) fn creation_error(name: &CollectionName, error: &qdrant_api::Error) -> StepError {
     match error.code() {
-        Some(400 | 422) => Failed::Refused(named(name, error).words()),
-        _ => named(name, error),
+        Some(400 | 422) => StepError::Refused(qdrant_error(name, error).into_message()),
+        _ => qdrant_error(name, error),
     }
 }

@@ -21,7 +21,7 @@ pub(super) enum Phase {
 }
 
 pub(super) struct Progress<'a> {
-    site: &'a RestoreContext,
+    context: &'a RestoreContext,
     /// The size of one replica of each collection that follows this batch.
     later: u64,
     state: Mutex<State>,
@@ -38,9 +38,9 @@ struct State {
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn new(site: &'a RestoreContext, later: u64) -> Self {
+    pub(super) fn new(context: &'a RestoreContext, later: u64) -> Self {
         Self {
-            site,
+            context,
             later,
             state: Mutex::default(),
         }
@@ -71,7 +71,7 @@ impl<'a> Progress<'a> {
     fn show(&self) {
         let text = self.state().describe(self.later, Instant::now());
         if let Some(text) = text {
-            self.site.show(&text);
+            self.context.show(&text);
         }
     }
 
@@ -92,13 +92,13 @@ impl<'a> Progress<'a> {
     }
 
     fn served(&self) -> BTreeMap<PeerId, u64> {
-        let posts = self.site.posts.borrow();
-        let others = posts.iter().flat_map(|post| &post.peers);
+        let leadership = self.context.leadership.borrow();
+        let others = leadership.iter().flat_map(|leader| &leader.peers);
         let mut served: BTreeMap<_, _> = others
             .map(|(id, peer)| (*id, peer.details.served.unwrap_or(0)))
             .collect();
-        let us = self.site.board.borrow().status.peer_id;
-        served.extend(us.map(|us| (us, self.site.backup_store.served())));
+        let us = self.context.board.borrow().status.peer_id;
+        served.extend(us.map(|us| (us, self.context.backup_store.served())));
         served
     }
 }

@@ -1,4 +1,4 @@
-//! Reads requests for restores out of Qdrant's key map.
+//! Reads restore requests from Qdrant's cluster metadata.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use qdrant_api::Client;
 
 use crate::qdrant::metadata::{self, MetadataError};
 
-/// The collections that a restore by hand is making: they are half there, or carry its mark where its
-/// record cannot be read.
+/// The collections that a manual restore has only partially restored. If its record is unreadable, these are the
+/// collections that carry a restore mark.
 pub(in crate::backup) async fn unfinished(
     client: &Client,
     described: &CollectionDescriptions,
@@ -37,7 +37,7 @@ pub(in crate::backup) async fn unfinished(
     }
 }
 
-/// The backup that a restore by hand reads.
+/// The backup of this cluster that a manual restore is reading.
 pub(in crate::backup) async fn reading(client: &Client) -> Result<Option<BackupId>, MetadataError> {
     let job = metadata::RESTORE_JOB.read(client).await?;
     Ok(job.as_ref().and_then(other_store::own_backup_in_use))
@@ -49,9 +49,9 @@ pub(in crate::backup) async fn is_running(client: &Client) -> Result<bool, Metad
     Ok(job.is_some_and(|job| !job.is_over()))
 }
 
-/// The collections that ended in this generation though no backup of it says so
-/// ([`planner::backup::restore::deleted_collections::accepted`]). None where the key map cannot be
-/// read: a later backup says it as well.
+/// The collections that count as deleted in this generation although none of its backups lists them; see
+/// [`planner::backup::restore::deleted_collections::accepted`]. Empty if the cluster metadata is unreadable, which is
+/// safe because a later backup records them.
 pub(in crate::backup) async fn accepted(
     client: &Client,
     generation: &GenerationId,
@@ -63,12 +63,12 @@ pub(in crate::backup) async fn accepted(
         ))
     };
     match read.await {
-        Ok((restore, wish)) => {
-            deleted_collections::accepted(generation, restore.as_ref(), wish.as_ref())
+        Ok((restore, decision)) => {
+            deleted_collections::accepted(generation, restore.as_ref(), decision.as_ref())
         }
         Err::<_, MetadataError>(error) => {
             let why = crate::log::chain(&error);
-            tracing::debug!("whether a restore says more of what has ended is not known: {why}");
+            tracing::debug!("Cannot read the restore records to find deleted collections: {why}");
             BTreeSet::new()
         }
     }

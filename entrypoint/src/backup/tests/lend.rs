@@ -1,5 +1,5 @@
-//! Files of backups through the control port: whole or not at all, only what counts, and nothing is
-//! left of who goes away.
+//! Tests serving backup files through the control port: a file arrives complete or the connection aborts, only valid
+//! backups are served, and a disconnected client leaks no resources.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -34,10 +34,9 @@ use crate::store::testing::{Fault, Gate};
 use crate::store::{DirectoryStore, Op};
 
 const FILE: &str = "c000/s0-1.shard";
-/// More than the buffers of a connection take.
+/// Larger than a connection's buffers.
 const LARGE: usize = 32 << 20;
 
-/// A control port.
 struct Port {
     at: SocketAddr,
     _board: watch::Sender<Board>,
@@ -51,13 +50,13 @@ impl Port {
             .unwrap();
         let at = listener.local_addr().unwrap();
         let keys = keys.iter().map(|key| Secret::new(*key)).collect();
-        // Nobody listens there.
+        // Nothing listens at this address.
         let nowhere = "127.0.0.1:1".parse::<SocketAddr>().unwrap();
         let nowhere = qdrant_api::BaseUrl::try_from(nowhere).unwrap();
         let qdrant = qdrant_api::Client::new(nowhere, None, SHORT).unwrap();
         let waiting_tasks = WaitingTasks::default();
         let asking = BackupRequests::new(&config(&[]), qdrant.clone());
-        // Nobody asks for a restore.
+        // These tests request no restore.
         let nothing = Arc::new(DirectoryStore::new("/nonexistent"));
         let backup_store = BackupStore::new(nothing, SHORT, crate::backup::OPEN);
         let sources = RestoreSources::new(&config(&[]), backup_store);
@@ -86,7 +85,7 @@ impl Port {
         Self::open(FileServer::new(backup_store.clone()), &[]).await
     }
 
-    /// Asks for exactly this, which a client that tidies up addresses would not.
+    /// Sends the target verbatim, which a client that normalizes URLs would not.
     async fn ask(&self, target: &str) -> TcpStream {
         let mut stream = TcpStream::connect(self.at).await.unwrap();
         let ask = format!("GET {target} HTTP/1.1\r\nhost: it\r\nconnection: close\r\n\r\n");
@@ -94,7 +93,7 @@ impl Port {
         stream
     }
 
-    /// The code, the head and the text of an answer that is no file.
+    /// The status, headers and body of an error response.
     async fn answer(&self, target: &str) -> (u16, String, String) {
         let complete = rest(self.ask(target).await).await;
         let head = complete
@@ -108,7 +107,7 @@ impl Port {
         (code, head, String::from_utf8(text[4..].to_vec()).unwrap())
     }
 
-    /// Asks as Qdrant does.
+    /// Requests a file as Qdrant does.
     async fn get(&self, path: &str, key: Option<&str>) -> Answer {
         let mut request = Request::get(format!("http://{}{path}", self.at));
         if let Some(key) = key {
@@ -120,7 +119,7 @@ impl Port {
     }
 }
 
-/// All that still comes, until the connection ends one way or the other.
+/// Reads until the connection is closed or reset.
 async fn rest(mut stream: TcpStream) -> Vec<u8> {
     let mut bytes = Vec::new();
     let end = stream.read_to_end(&mut bytes);
@@ -128,7 +127,7 @@ async fn rest(mut stream: TcpStream) -> Vec<u8> {
     bytes
 }
 
-/// How many bytes were promised, and what came; whether the end was a clean one.
+/// The announced length, the received bytes, and whether the body ended cleanly.
 async fn taken(mut answer: Answer) -> (u64, Vec<u8>, bool) {
     assert_eq!(answer.code(), 200);
     let promised = answer.header("content-length").unwrap();
@@ -147,13 +146,13 @@ fn target() -> String {
     format!("/v1/sets/{SET}/{FILE}")
 }
 
-/// Bytes that are not the same in two pieces.
+/// Test data in which no two pieces are equal.
 fn bytes(length: usize) -> Vec<u8> {
     let mixed = |n: usize| (n as u32).wrapping_mul(2_654_435_761) >> 24;
     (0..length).map(|n| mixed(n) as u8).collect()
 }
 
-/// A backup of one file, without asking the store.
+/// Writes a backup of one file directly to disk, bypassing the store.
 fn lay(bench: &Bench, bytes: &[u8]) {
     bench.lay(FILE, bytes);
     let mut manifest = sample::manifest();
@@ -180,7 +179,7 @@ async fn until_open(bench: &Bench, wanted: usize) {
 }
 
 #[tokio::test]
-async fn a_file_comes_whole_and_nothing_is_left_open() {
+async fn a_file_is_served_completely_and_then_closed() {
     let path = serve_file::path(backup(SET), CollectionIndex(0), ShardId(0), PEER);
     assert_eq!(path, target());
     for length in [1, 256 * 1024, (5 << 20) + 77] {
@@ -197,7 +196,7 @@ async fn a_file_comes_whole_and_nothing_is_left_open() {
 }
 
 #[tokio::test]
-async fn only_the_exact_path_of_a_shard_is_one() {
+async fn only_the_exact_path_of_a_shard_is_accepted() {
     let bench = bench(LONG);
     lay(&bench, &bytes(1000));
     bench.lay("plan.json", b"{}");
@@ -224,7 +223,7 @@ async fn only_the_exact_path_of_a_shard_is_one() {
         format!("{SET}%2F{FILE}"),
         format!("{SET}/c000%2Fs0-1.shard"),
         format!("{SET}/c000/..%2Fc000%2Fs0-1.shard"),
-        // Even where nothing would come of it, nothing is decoded.
+        // Paths are not percent-decoded, even where that would be harmless.
         format!("{SET}/%63000/s0-1.shard"),
         format!("{SET}/{FILE}%00"),
         format!("{SET}/c000/%ff.shard"),
@@ -256,13 +255,13 @@ async fn only_the_exact_path_of_a_shard_is_one() {
         );
         assert_eq!(text.lines().count(), 1, "{path}: {text}");
     }
-    // The store was never asked.
+    // The store was never accessed.
     assert_eq!(bench.store.most_inside(), 0);
     assert_eq!(port.get(&target(), None).await.code(), 200);
     assert!(bench.store.most_inside() > 0);
 }
 
-/// What is said of the file, and that nothing of it is given.
+/// Requests a file, expects an error, and returns its status and message.
 async fn refused(bench: &Bench, target: &str) -> (u16, String) {
     let port = Port::of(&bench.backup_store).await;
     let (code, _, text) = port.answer(target).await;
@@ -271,7 +270,7 @@ async fn refused(bench: &Bench, target: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn only_backups_that_count_are_lent_from() {
+async fn only_valid_backups_are_served() {
     type Change = fn(&Bench);
     let cases: [(Change, u16, &str); 6] = [
         (
@@ -304,12 +303,12 @@ async fn only_backups_that_count_are_lent_from() {
         (
             |it| it.lay("manifest.json", b"{\"format\":9}"),
             500,
-            "its format is 9",
+            "the record has format 9",
         ),
         (
             |it| fs::remove_file(it.path(FILE)).unwrap(),
             500,
-            "not in the store",
+            "missing from the store",
         ),
     ];
     for (change, wanted, says) in cases {
@@ -324,33 +323,36 @@ async fn only_backups_that_count_are_lent_from() {
 }
 
 #[tokio::test]
-async fn only_what_the_manifest_lists_is_lent() {
+async fn only_files_in_the_manifest_are_served() {
     let bench = bench(LONG);
     lay(&bench, &bytes(1000));
     for file in ["c000/s1-1.shard", "c000/s0-2.shard", "c001/s0-1.shard"] {
         bench.lay(file, &bytes(1000));
         let (code, text) = refused(&bench, &format!("/v1/sets/{SET}/{file}")).await;
         assert_eq!(code, 404, "{text}");
-        assert!(text.contains("lists no") && text.contains(file), "{text}");
+        assert!(
+            text.contains("does not list") && text.contains(file),
+            "{text}"
+        );
     }
 }
 
 #[tokio::test]
-async fn another_size_than_the_manifests_is_refused_before_a_byte_is_given() {
+async fn a_size_mismatch_is_rejected_before_any_byte_is_sent() {
     for length in [999, 1001] {
         let bench = bench(LONG);
         lay(&bench, &bytes(1000));
         bench.lay(FILE, &bytes(length));
         let (code, text) = refused(&bench, &target()).await;
         assert_eq!(code, 500, "{text}");
-        let says = format!("has {length} bytes, the manifest says 1000");
+        let says = format!("has {length} bytes, but the manifest lists 1000");
         assert!(text.contains(&says), "{text}");
         until_open(&bench, 0).await;
     }
 }
 
 #[tokio::test]
-async fn a_tombstone_that_comes_meanwhile_counts() {
+async fn a_tombstone_written_during_the_request_is_honored() {
     let bench = bench(LONG);
     lay(&bench, &bytes(1000));
     let gate = Gate::default();
@@ -369,7 +371,7 @@ async fn a_tombstone_that_comes_meanwhile_counts() {
     until_open(&bench, 0).await;
 }
 
-/// The file when something happens to it after its first pieces.
+/// Downloads the file while it is modified after the first pieces.
 async fn taken_while(bench: &Bench, change: impl FnOnce()) -> (u64, Vec<u8>, bool) {
     let gate = Gate::default();
     bench.store.inject_piece(Fault::Pass);
@@ -409,7 +411,7 @@ async fn a_file_that_changes_while_it_is_read_breaks_the_connection() {
         );
         until_open(&bench, 0).await;
     }
-    // The same delay alone does nothing.
+    // Control: the same delay without a modification does no harm.
     let bench = bench(LONG);
     lay(&bench, &bytes);
     let (_, came, clean) = taken_while(&bench, || ()).await;
@@ -434,7 +436,7 @@ async fn an_error_or_a_panic_of_the_store_breaks_the_connection() {
 }
 
 #[tokio::test]
-async fn a_store_that_hangs_breaks_the_connection_and_holds_up_nobody_else() {
+async fn a_hanging_read_breaks_the_connection_and_blocks_no_other_request() {
     let bench = bench(SHORT);
     let bytes = bytes(3 << 20);
     lay(&bench, &bytes);
@@ -454,7 +456,7 @@ async fn a_store_that_hangs_breaks_the_connection_and_holds_up_nobody_else() {
     let ((_, came, clean), ()) = tokio::join!(hung, others);
     assert!(!clean && came.len() < bytes.len());
     assert!(began.elapsed() >= SHORT);
-    // It hangs on, and that is said, until the store lets it go.
+    // The read is reported as stuck until the store returns.
     let stuck = bench.backup_store.stuck();
     assert_eq!(stuck.len(), 1, "{stuck:?}");
     assert!(stuck[0].path.ends_with(FILE) && stuck[0].op == Op::Read);
@@ -465,9 +467,12 @@ async fn a_store_that_hangs_breaks_the_connection_and_holds_up_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_store_that_hangs_from_the_beginning_is_waited_for_within_the_patience() {
+async fn a_store_that_hangs_from_the_start_times_out() {
     // The records, and the file.
-    for passes in [0, 2] {
+    for (passes, advice) in [
+        (0, "is the volume reachable?"),
+        (2, "check that the store is reachable"),
+    ] {
         let bench = bench(SHORT);
         lay(&bench, &bytes(1000));
         let gate = Gate::default();
@@ -477,7 +482,7 @@ async fn a_store_that_hangs_from_the_beginning_is_waited_for_within_the_patience
         let (code, head, text) = port.answer(&target()).await;
         assert_eq!(code, 503, "{text}");
         assert!(head.contains("retry-after: 10"), "{head}");
-        assert!(text.contains("is the volume reachable?"), "{text}");
+        assert!(text.contains(advice), "{text}");
         gate.open();
         until_open(&bench, 0).await;
         bench.until_free().await;
@@ -486,7 +491,7 @@ async fn a_store_that_hangs_from_the_beginning_is_waited_for_within_the_patience
 }
 
 #[tokio::test]
-async fn nothing_is_left_of_a_reader_that_goes_away() {
+async fn a_disconnected_client_leaks_nothing() {
     let bench = bench(LONG);
     lay(&bench, &bytes(LARGE));
     let port = Port::of(&bench.backup_store).await;
@@ -499,7 +504,7 @@ async fn nothing_is_left_of_a_reader_that_goes_away() {
 }
 
 #[tokio::test]
-async fn a_reader_that_takes_nothing_is_given_up() {
+async fn an_idle_client_times_out() {
     let bench = bench(LONG);
     lay(&bench, &bytes(LARGE));
     let file_server = FileServer::with(bench.backup_store.clone(), LONG, SHORT);
@@ -512,7 +517,7 @@ async fn a_reader_that_takes_nothing_is_given_up() {
 }
 
 #[tokio::test]
-async fn four_are_lent_at_a_time_and_the_next_waits() {
+async fn four_files_are_served_at_a_time_and_the_next_waits() {
     let bench = bench(LONG);
     lay(&bench, &bytes(LARGE));
     let patient = Port::of(&bench.backup_store).await;
@@ -526,7 +531,7 @@ async fn four_are_lent_at_a_time_and_the_next_waits() {
     let (code, head, text) = hasty.answer(&target()).await;
     assert_eq!(code, 503, "{text}");
     assert!(head.contains("retry-after: 10"), "{head}");
-    assert!(text.contains("no more are done at a time"), "{text}");
+    assert!(text.contains("concurrency limit reached"), "{text}");
     // Records do not wait for files.
     assert_eq!(bench.backup_store.backups().await.unwrap().len(), 1);
     let fifth = async { taken(patient.get(&target(), None).await).await };

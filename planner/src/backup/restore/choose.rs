@@ -1,9 +1,8 @@
 //! Chooses the backup that a restore uses.
 //!
-//! The newest, unless something speaks against it; everything that was passed over is named. A
-//! backup with fewer collections than any earlier one had, whose end is on no record, may be what a
-//! disaster left. Comparing with its predecessor only would not do: the second backup after a
-//! disaster lacks nothing that the first had.
+//! It picks the newest usable backup and reports every newer one that it skips. A backup that is missing a collection
+//! of any earlier backup, with no recorded deletion, may have been taken after a disaster. Comparing only with the
+//! previous backup would not detect that: the second backup after a disaster has everything that the first had.
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,58 +12,57 @@ use crate::names::CollectionName;
 use crate::records::RestoreProgress;
 use crate::records::backup::ids::BackupId;
 
-/// What is to be restored.
+/// The collections to restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WantedCollections {
-    /// All that a backup has.
+    /// All collections in the backup.
     All,
-    /// These.
+    /// Only the named collections.
     These(BTreeSet<CollectionName>),
 }
 
-/// What was chosen.
+/// The result of choosing a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChosenBackup {
-    /// The backup.
+    /// `None` if no backup is usable.
     pub backup: Option<BackupId>,
-    /// A newer one has failed: this one is read and hashed before anything of it is used.
+    /// A newer backup is corrupt, so this one is read and hashed before it is used.
     pub verify_first: bool,
-    /// The newer ones, the newest first, each with what speaks against it.
+    /// The newer backups that were skipped, newest first.
     pub skipped: Vec<(BackupId, SkipReason)>,
 }
 
-/// What speaks against a backup.
+/// Why a backup is not chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SkipReason {
-    /// It is being deleted.
+    /// The backup is being deleted.
     Tombstoned,
-    /// It is not ours; for people.
+    /// The backup is invalid or belongs to another cluster.
     Foreign(String),
-    /// It cannot be read; for people.
+    /// The backup's records are unreadable.
     Unread(String),
-    /// It has no manifest.
+    /// The backup has no manifest.
     Unfinished,
-    /// It is of one collection, and all are wanted.
+    /// The backup covers a single collection, but all are wanted.
     OfOne,
-    /// It does not have these.
+    /// These collections are missing from the backup.
     Lacks(BTreeSet<CollectionName>),
-    /// These are not complete in it.
+    /// These collections are incomplete in the backup.
     NotWhole(BTreeSet<CollectionName>),
-    /// These were found to be bad.
+    /// These collections are corrupt in the backup.
     Failed(BTreeSet<CollectionName>),
-    /// A restore from it has failed twice.
+    /// A restore from the backup has failed twice.
     GivenUp,
-    /// Earlier backups have these, and nobody saw them end.
+    /// Earlier backups have these collections, and no deletion was recorded.
     Fewer(BTreeSet<CollectionName>),
-    /// A newer Qdrant made it, and the one that is here has not restored these for a test.
+    /// A newer Qdrant version created the backup, and the running version has not test-restored these collections.
     Newer(String, BTreeSet<CollectionName>),
 }
 
 impl SkipReason {
-    /// An older backup may be restored instead without asking anybody: this one is no backup of
-    /// everything, or was found to be bad. Of all else a person has to say that it is to be lost:
-    /// what cannot be read or believed now, and what would take every other collection back in time
-    /// for the sake of one.
+    /// Whether an older backup may be restored automatically, because this one is not a full backup or is corrupt.
+    /// Otherwise an operator must accept the loss: the backup may be only temporarily unreadable, or falling back would
+    /// roll back every collection for the sake of one.
     pub fn is_settled(&self) -> bool {
         match self {
             Self::Tombstoned | Self::Unfinished | Self::OfOne | Self::Failed(_) | Self::GivenUp => {
@@ -80,7 +78,7 @@ impl SkipReason {
     }
 }
 
-/// The newest backup from which all that is wanted can be restored.
+/// Chooses the newest backup from which all wanted collections can be restored.
 pub fn choose_backup_to_restore(
     backups: &[KnownBackup],
     wanted: &WantedCollections,
@@ -104,9 +102,9 @@ pub fn choose_backup_to_restore(
     choice
 }
 
-/// What comes back after a total loss: the newest backup, and each collection that is incomplete or bad in it from
-/// the newest one in which it is good. One that is good in none holds up no other.
-/// Where that leaves a doubt, the newest is skipped for a person to decide.
+/// Chooses the backups for disaster recovery: the newest one, and for each collection that is incomplete or corrupt in
+/// it, the newest backup in which that collection is intact. A collection that is intact in no backup does not block
+/// the others. If the choice is uncertain, the newest backup is skipped and an operator must decide.
 pub fn choose_after_total_loss(
     backups: &[KnownBackup],
     record: &RestoreProgress,
@@ -114,20 +112,21 @@ pub fn choose_after_total_loss(
     let mut backups = backups.to_vec();
     for backup in &mut backups {
         if let BackupState::Made(contents) = &mut backup.state {
-            for (name, there) in &mut contents.collections {
-                there.failed |= record.bad.contains(&(backup.id, name.clone()));
+            for (name, listed) in &mut contents.collections {
+                listed.failed |= record.bad.contains(&(backup.id, name.clone()));
             }
         }
     }
     let contents = |id| backups.iter().find(|it| it.id == id)?.contents();
     let mut choice = choose_backup_to_restore(&backups, &WantedCollections::All, &record.given_up);
-    // Reading it first would give all of it up for one collection, and each chunk is compared when it is read.
+    // Verifying first would abandon the whole backup for one corrupt collection. The repository checks each chunk when
+    // it is read anyway.
     choice.verify_first &= !choice
         .backup
         .and_then(contents)
         .is_some_and(|it| it.repository);
     for (id, why) in &mut choice.skipped {
-        // Its other collections are not taken back in time for these.
+        // Do not roll back the other collections because of the corrupt ones.
         if let SkipReason::Failed(bad) = why
             && contents(*id).is_some_and(|it| it.collections.len() > bad.len())
         {
@@ -145,7 +144,7 @@ pub fn choose_after_total_loss(
     (choice, BTreeMap::new())
 }
 
-/// Where the collections come from that `newest` cannot give; `None`: that is not certain of all.
+/// The source backup of each collection that `newest` cannot provide, or `None` if any source is uncertain.
 fn older_sources(
     backups: &[KnownBackup],
     newest: BackupId,
@@ -156,7 +155,7 @@ fn older_sources(
         return None;
     }
     let mut candidates = backups.to_vec();
-    candidates.retain(|it| it.id <= newest && it.contents().is_none_or(|there| there.all));
+    candidates.retain(|it| it.id <= newest && it.contents().is_none_or(|listed| listed.all));
     let mut older = BTreeMap::new();
     let restorable: Vec<_> = contents
         .collections
@@ -167,7 +166,7 @@ fn older_sources(
     for name in restorable {
         let wanted = WantedCollections::These([name.clone()].into());
         let own = choose_backup_to_restore(&candidates, &wanted, given_up);
-        // Before a backup that lacks it the name was another collection's.
+        // Do not go back past a backup without the collection: before it, the name belonged to another collection.
         let passed = |why: &SkipReason| why.is_settled() || matches!(why, SkipReason::NotWhole(_));
         let from = own
             .backup
@@ -184,7 +183,7 @@ fn may_be_good_somewhere(backups: &[KnownBackup], name: &CollectionName) -> bool
         BackupState::Made(contents) => contents
             .collections
             .get(name)
-            .is_some_and(|there| there.is_good()),
+            .is_some_and(|listed| listed.is_good()),
         BackupState::Unread(_) | BackupState::Foreign(_) => true,
         BackupState::Unfinished { .. } | BackupState::Bare => false,
     })
@@ -213,18 +212,18 @@ fn usable(
         WantedCollections::All if !contents.all => return Err(SkipReason::OfOne),
         WantedCollections::All => contents.collections.keys().cloned().collect(),
     };
-    let which = |wrong: &dyn Fn(&CollectionName) -> bool| {
-        let found: BTreeSet<_> = names.iter().filter(|name| wrong(name)).cloned().collect();
+    let which = |matches: &dyn Fn(&CollectionName) -> bool| {
+        let found: BTreeSet<_> = names.iter().filter(|name| matches(name)).cloned().collect();
         (!found.is_empty()).then_some(found)
     };
-    let there = |name: &CollectionName| contents.collections.get(name);
-    if let Some(names) = which(&|name| there(name).is_none()) {
+    let entry = |name: &CollectionName| contents.collections.get(name);
+    if let Some(names) = which(&|name| entry(name).is_none()) {
         return Err(SkipReason::Lacks(names));
     }
-    if let Some(names) = which(&|name| there(name).is_some_and(|there| !there.complete)) {
+    if let Some(names) = which(&|name| entry(name).is_some_and(|entry| !entry.complete)) {
         return Err(SkipReason::NotWhole(names));
     }
-    if let Some(names) = which(&|name| there(name).is_some_and(|there| there.failed)) {
+    if let Some(names) = which(&|name| entry(name).is_some_and(|entry| entry.failed)) {
         return Err(SkipReason::Failed(names));
     }
     if *wanted == WantedCollections::All {
@@ -236,8 +235,8 @@ fn usable(
     may_open(contents, &names)
 }
 
-/// May the Qdrant that is here restore these collections of a backup? One that a newer Qdrant made
-/// only when it has done so for a test.
+/// Checks that the running Qdrant may restore these collections. A backup from a newer Qdrant version needs a
+/// successful test restore first.
 ///
 /// # Errors
 /// [`SkipReason::Newer`].
@@ -249,8 +248,8 @@ pub fn may_open(
         return Ok(());
     };
     let untested = |name: &&CollectionName| {
-        let there = contents.collections.get(*name);
-        !there.is_some_and(|there| there.restored)
+        let listed = contents.collections.get(*name);
+        !listed.is_some_and(|listed| listed.restored)
     };
     let untested: BTreeSet<_> = names.iter().filter(untested).cloned().collect();
     match untested.is_empty() {
@@ -259,8 +258,8 @@ pub fn may_open(
     }
 }
 
-/// What earlier backups have, the newest of all collections lacks, and nobody saw end: a person
-/// must restore it or accept its loss, for until then no newer backup is chosen by itself.
+/// The collections that earlier backups have, that the newest full backup is missing, and whose deletion was not
+/// recorded. No newer backup is chosen automatically until an operator restores them or accepts their loss.
 pub fn unexplained_losses(backups: &[KnownBackup]) -> BTreeSet<CollectionName> {
     let newest = newest_of_all(backups);
     newest.map_or_else(BTreeSet::new, |(id, contents)| {
@@ -268,7 +267,7 @@ pub fn unexplained_losses(backups: &[KnownBackup]) -> BTreeSet<CollectionName> {
     })
 }
 
-/// Those of [`unexplained_missing`] that are worth waiting for a person.
+/// The subset of [`unexplained_missing`] that may still be restorable, and so justifies waiting for an operator.
 fn restorable_missing(
     backups: &[KnownBackup],
     id: BackupId,
@@ -279,7 +278,7 @@ fn restorable_missing(
     missing
 }
 
-/// What earlier backups have, this one lacks, and nobody saw end.
+/// The collections that earlier backups have, that this one is missing, and whose deletion was not recorded.
 fn unexplained_missing(
     backups: &[KnownBackup],
     id: BackupId,
@@ -288,8 +287,8 @@ fn unexplained_missing(
     let earlier = backups.iter().filter(|backup| backup.id < id);
     let earlier = earlier
         .filter_map(KnownBackup::contents)
-        .filter(|there| there.all);
-    let had = earlier.flat_map(|there| there.collections.keys());
+        .filter(|listed| listed.all);
+    let had = earlier.flat_map(|listed| listed.collections.keys());
     had.filter(|name| !contents.collections.contains_key(*name))
         .filter(|name| !contents.deleted.contains_key(*name))
         .cloned()
@@ -304,24 +303,24 @@ impl fmt::Display for SkipReason {
         };
         match self {
             Self::Tombstoned => f.write_str("it is being deleted"),
-            Self::Foreign(why) => write!(f, "it is not ours: {why}"),
+            Self::Foreign(why) => write!(f, "it is not a valid backup of this cluster: {why}"),
             Self::Unread(why) => write!(f, "it cannot be read: {why}"),
             Self::Unfinished => f.write_str("it is not finished"),
-            Self::OfOne => f.write_str("it is of one collection"),
-            Self::Lacks(names) => write!(f, "it does not have {}", list(names)),
-            Self::NotWhole(names) => write!(f, "not complete in it: {}", list(names)),
-            Self::Failed(names) => write!(f, "found to be bad in it: {}", list(names)),
+            Self::OfOne => f.write_str("it covers only one collection"),
+            Self::Lacks(names) => write!(f, "it does not contain {}", list(names)),
+            Self::NotWhole(names) => write!(f, "it has incomplete collections: {}", list(names)),
+            Self::Failed(names) => write!(f, "it has corrupt collections: {}", list(names)),
             Self::GivenUp => f.write_str("a restore from it failed twice"),
             Self::Fewer(names) => write!(
                 f,
-                "earlier backups have {}, and nobody saw them end: restore it by name, or accept the loss",
+                "earlier backups have {}, and no deletion was recorded: restore a specific backup with --backup, or use --accept-loss",
                 list(names)
             ),
             Self::Newer(made_by, names) => write!(
                 f,
-                "Qdrant {made_by} made it, which is newer than the one here or cannot be compared with it, and \
-                 this one has not restored {} for a test yet: `entrypoint restore --backup` with --newer-qdrant takes \
-                 it all the same",
+                "it was created by Qdrant {made_by}, which is newer than or not comparable with the running version, \
+                 and {} has not passed a test restore on this version: run `entrypoint restore --backup` with \
+                 --newer-qdrant to restore it anyway",
                 list(names)
             ),
         }

@@ -1,8 +1,7 @@
-//! What a person may decide while a new cluster waits for its restore: use another backup, or accept
-//! the loss.
+//! An operator's decision during disaster recovery: use another backup, or accept the loss.
 //!
-//! It has a key of its own in Qdrant's key map, so that nobody who asks writes over the record of
-//! the restore, which is the controller's.
+//! The decision has its own key in Qdrant's cluster metadata, so a request never overwrites the restore record, which
+//! only the controller writes.
 
 use std::collections::BTreeSet;
 
@@ -14,80 +13,80 @@ use crate::records::backup::ids::BackupId;
 use crate::records::{CollectionProgress, RestoreProgress};
 use crate::time::Utc;
 
-/// The key of [`RestoreDecision`] in Qdrant's key map.
+/// The key of [`RestoreDecision`] in Qdrant's cluster metadata.
 pub const DECISION_KEY: &str = "entrypoint.restore_wish";
 
-/// What somebody has decided.
+/// An operator's decision, as stored in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreDecision {
     /// Format of this record.
     pub format: u32,
-    /// For the restore into this generation, and no other.
+    /// The decision applies only to the restore into this generation.
     pub generation: GenerationId,
-    /// Who.
+    /// The operator who decided.
     pub by: String,
-    /// When, by the clock of the task that took it.
+    /// The time of the request, by the clock of the task that received it.
     pub at: Utc,
-    /// What.
+    /// The operator's choice.
     pub what: DecidedRestore,
-    /// The collections that stay lost by it, as who decided was told.
+    /// The collections that the decision gives up, as reported to the operator.
     #[serde(default)]
     pub lost: BTreeSet<CollectionName>,
 }
 
-/// A decision.
+/// The choices that an operator has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DecidedRestore {
-    /// This backup is restored, whatever speaks for another one.
+    /// Restore this backup, overriding the automatic choice.
     Use(BackupId),
-    /// What is not restored stays lost, and the cluster serves what it has.
+    /// Accept the loss of the unrestored collections and serve the rest.
     AcceptLoss,
 }
 
-/// What is done about it.
+/// How a decision changes the running restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecisionEffect {
-    /// Nothing: it is done, or meant another restore.
+    /// The decision is already applied, or is for another restore.
     Nothing,
-    /// This backup takes the place of the one that is being restored.
+    /// Switch to this backup.
     Use(BackupId),
-    /// What is not restored goes, and then the restore is finished.
+    /// Delete the unrestored collections and finish the restore.
     Accept,
-    /// It cannot be done; for people.
+    /// The decision cannot be applied for this reason.
     Refused(&'static str),
 }
 
-/// What is done about a wish.
-pub fn effect_of(record: &RestoreProgress, wish: &RestoreDecision) -> DecisionEffect {
-    if wish.generation != record.generation || record.finished {
+/// Determines how a decision changes the restore in `record`.
+pub fn effect_of(record: &RestoreProgress, decision: &RestoreDecision) -> DecisionEffect {
+    if decision.generation != record.generation || record.finished {
         return DecisionEffect::Nothing;
     }
-    match wish.what {
+    match decision.what {
         DecidedRestore::AcceptLoss if record.accepted.is_some() => DecisionEffect::Nothing,
         DecidedRestore::AcceptLoss => DecisionEffect::Accept,
         DecidedRestore::Use(backup) if record.backup == Some(backup) => DecisionEffect::Nothing,
         DecidedRestore::Use(backup) if record.given_up.contains(&backup) => {
             DecisionEffect::Refused(
-                "the bytes of that backup were read and are wrong: name another one, or accept the loss",
+                "that backup is corrupt: choose another one with --backup, or use --accept-loss",
             )
         }
         DecidedRestore::Use(backup)
             if record
                 .bad
                 .iter()
-                .any(|(of, name)| *of == backup && !wish.lost.contains(name)) =>
+                .any(|(of, name)| *of == backup && !decision.lost.contains(name)) =>
         {
             DecisionEffect::Refused(
-                "a collection of that backup is bad: name the backup again to take it without, or name another one",
+                "a collection in that backup is corrupt: repeat the request to restore the backup without it, or choose another backup",
             )
         }
         DecidedRestore::Use(backup) => DecisionEffect::Use(backup),
     }
 }
 
-/// The record once the loss of what is not restored is accepted: what there is of it goes.
+/// The record after `by` accepts the loss. Unrestored collections are marked for deletion.
 pub fn accept(record: &RestoreProgress, by: &str) -> RestoreProgress {
     let mut record = record.clone();
     for at in record.collections.values_mut() {
@@ -99,7 +98,7 @@ pub fn accept(record: &RestoreProgress, by: &str) -> RestoreProgress {
     record
 }
 
-/// The record from which another backup is begun.
+/// The record with its choice of backup cleared, ready to start from another one.
 pub fn instead(record: &RestoreProgress) -> RestoreProgress {
     RestoreProgress {
         backup: None,

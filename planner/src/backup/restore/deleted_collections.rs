@@ -1,4 +1,4 @@
-//! Tells collections that somebody deleted from those that a disaster took.
+//! Distinguishes deliberately deleted collections from those lost in a disaster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +9,11 @@ use crate::names::CollectionName;
 use crate::records::backup::ids::BackupId;
 use crate::records::{CollectionProgress, RestoreProgress};
 
-/// The collections whose end is on record when this backup is planned, each with the first backup
-/// after it.
+/// The deletions to record in the backup being planned, each with the first backup after the deletion.
 ///
-/// Only an end within one generation is one: there its Raft says what is gone. What a new
-/// generation lacks may be what a disaster took; that is on record only when a person `accepted`
-/// it. What is here again has not ended, and what no backup lists any more is forgotten.
+/// A missing collection counts as deleted only within one generation, where Raft is authoritative. One that is missing
+/// from a new generation may have been lost in a disaster, and counts only if it is in `accepted`. Collections that
+/// exist again, or that no backup lists any more, are dropped from the result.
 pub fn deleted(
     backups: &[KnownBackup],
     backup: BackupId,
@@ -23,11 +22,13 @@ pub fn deleted(
     accepted: &BTreeSet<CollectionName>,
 ) -> BTreeMap<CollectionName, BackupId> {
     let made = || backups.iter().filter_map(KnownBackup::contents);
-    let listed: BTreeSet<_> = made().flat_map(|there| there.collections.keys()).collect();
+    let listed: BTreeSet<_> = made()
+        .flat_map(|contents| contents.collections.keys())
+        .collect();
     let before = newest_of_all(backups).map(|(_, contents)| &contents.deleted);
     let before = before.cloned().unwrap_or_default();
-    let own = made().filter(|there| there.generation == *generation);
-    let own = own.flat_map(|there| there.collections.keys());
+    let own = made().filter(|contents| contents.generation == *generation);
+    let own = own.flat_map(|contents| contents.collections.keys());
     let ended = own.chain(accepted).map(|name| (name.clone(), backup));
     let mut deleted: BTreeMap<_, _> = ended.collect();
     deleted.extend(before);
@@ -35,13 +36,12 @@ pub fn deleted(
     deleted
 }
 
-/// The collections that have ended in this generation though no backup of it lists them: those that
-/// its restore brought back, for they were here since, and those of which a person was told that
-/// they are lost by a decision, once it has taken effect.
+/// The collections that count as deleted if absent, although no backup of this generation lists them: those that
+/// disaster recovery restored, and those whose loss an operator accepted in a decision that has taken effect.
 pub fn accepted(
     generation: &GenerationId,
     restore: Option<&RestoreProgress>,
-    wish: Option<&RestoreDecision>,
+    decision: Option<&RestoreDecision>,
 ) -> BTreeSet<CollectionName> {
     let restore = restore.filter(|record| record.generation == *generation && record.finished);
     let brought_back = restore.into_iter().flat_map(|record| &record.collections);
@@ -49,21 +49,25 @@ pub fn accepted(
         .filter(|(_, at)| matches!(at, CollectionProgress::Done { .. }))
         .map(|(name, _)| name.clone())
         .collect();
-    let wish = wish.filter(|wish| wish.generation == *generation);
-    let wish = wish.filter(|wish| match wish.what {
+    let decision = decision.filter(|decision| decision.generation == *generation);
+    let decision = decision.filter(|decision| match decision.what {
         DecidedRestore::AcceptLoss => true,
         DecidedRestore::Use(backup) => restore.is_some_and(|record| record.backup == Some(backup)),
     });
-    accepted.extend(wish.into_iter().flat_map(|wish| wish.lost.clone()));
+    accepted.extend(
+        decision
+            .into_iter()
+            .flat_map(|decision| decision.lost.clone()),
+    );
     accepted
 }
 
-/// What is lost when only `kept` is restored: all that backups have and whose end is not on record.
+/// The collections lost if only `kept` is restored: all others in any backup, except those recorded as deleted.
 pub fn lost(backups: &[KnownBackup], kept: &BTreeSet<CollectionName>) -> BTreeSet<CollectionName> {
     let ended = newest_of_all(backups).map(|(_, contents)| &contents.deleted);
     let listed = backups.iter().filter_map(KnownBackup::contents);
     listed
-        .flat_map(|there| there.collections.keys())
+        .flat_map(|contents| contents.collections.keys())
         .filter(|name| !kept.contains(*name))
         .filter(|name| !ended.is_some_and(|ended| ended.contains_key(*name)))
         .cloned()

@@ -1,10 +1,9 @@
-//! The restore of all collections into a new cluster: the next step, what it may delete, and when a
-//! collection is complete.
+//! Plans disaster recovery, the restore of all collections into a new cluster: the next step, what it may delete, and
+//! when a collection is complete.
 //!
-//! All that is remembered is in [`RestoreProgress`], which is committed by Raft: a controller that
-//! takes over goes on with what is not *done*. A pending collection is resumed if
-//! [`super::replicas`] allows it, and otherwise deleted and restored again. Files of one backup go to every copy of a shard, so copies
-//! that do not count the same are not restored.
+//! All state is in [`RestoreProgress`], which Raft commits, so a new controller continues with the collections that are
+//! not done. A pending collection is resumed if [`super::replicas`] allows it, and otherwise deleted and restored
+//! again. Every replica of a shard loads the same file, so differing point counts mean that the restore failed.
 //!
 //! No task is ready before the end, because clients would create the collections that are missing.
 
@@ -22,26 +21,26 @@ use crate::records::backup::{BackupManifest, CollectionEntry, FileEntry};
 use crate::records::{CollectionProgress, FORMAT, RestoreProgress};
 use crate::repair::cluster_view::{ClusterView, Collection};
 
-/// After so many times that its bytes were found to be wrong a backup yields to the next older one.
+/// How many times a backup may be found corrupt before the restore falls back to an older one.
 pub const TRIES: u32 = 2;
 
-/// What a restore does next.
+/// The next step of disaster recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreStep {
-    /// Nothing: the cluster may serve.
+    /// The restore is finished and the cluster may serve.
     Finished,
-    /// A backup has to be chosen.
+    /// Choose a backup.
     Choose,
-    /// These are not part of the backup, or given up: what there is of them is deleted.
+    /// Delete these collections, which are abandoned or not in the chosen backup.
     Clear(Vec<CollectionName>),
-    /// This one is made, filled, and compared.
+    /// Create this collection, load its replicas and compare them.
     Collection(BackupId, CollectionName),
-    /// All are restored, or given up: the aliases, and with the word that all is finished the end.
-    /// `None`: a person has accepted the loss before any backup was chosen.
+    /// Restore the aliases and mark the restore as finished. The backup is `None` if an operator accepted the loss
+    /// before one was chosen.
     Finish(Option<BackupId>),
 }
 
-/// What comes next, by the record.
+/// Derives the next step from the record.
 pub fn next_restore_step(record: &RestoreProgress) -> RestoreStep {
     if record.finished {
         return RestoreStep::Finished;
@@ -60,8 +59,8 @@ pub fn next_restore_step(record: &RestoreProgress) -> RestoreStep {
     }
 }
 
-/// The collections that are still to be restored, in their order, each with the backup that it comes from. What
-/// has failed before comes first: if it fails again, nothing else was restored in vain.
+/// The collections left to restore, in order, each with its source backup. Those that fall back to an older backup come
+/// first, so that little work is wasted if they fail again.
 pub fn pending(record: &RestoreProgress) -> Vec<(BackupId, CollectionName)> {
     let Some(chosen) = record.backup else {
         return Vec::new();
@@ -75,9 +74,9 @@ pub fn pending(record: &RestoreProgress) -> Vec<(BackupId, CollectionName)> {
     pending
 }
 
-/// The record once Qdrant has refused all that are pending: they are left out, so that the others can be served.
-/// `None` while none is restored: what refuses everything is no fault of a collection, and an empty cluster serves
-/// nobody.
+/// The record after Qdrant has rejected all pending collections: they are left out so that the others can be served.
+/// Returns `None` if nothing is restored yet, because the cause is then unlikely to be one collection, and an empty
+/// cluster is of no use.
 pub fn without_refused(record: &RestoreProgress) -> Option<RestoreProgress> {
     let mut record = record.clone();
     let mut restored = false;
@@ -106,11 +105,11 @@ pub fn empty(generation: GenerationId) -> RestoreProgress {
     }
 }
 
-/// The record to go on with in our generation: the one that is there, also of the generation before
-/// a quorum recovery, which takes the key map along.
+/// The record for this generation: the stored one, or a new one. A record of an earlier generation is adopted, because
+/// quorum recovery preserves the cluster metadata.
 ///
 /// # Errors
-/// It is of a generation that does not come before ours: for people.
+/// The stored record belongs to another generation that is not older than this one.
 pub fn ours(
     record: Option<RestoreProgress>,
     generation: &GenerationId,
@@ -123,15 +122,15 @@ pub fn ours(
             ..record
         }),
         Some(record) => Err(format!(
-            "the record of the restore is of generation {}, ours is {generation}",
+            "the restore record belongs to generation {}, but this cluster is generation {generation}",
             record.generation
         )
         .into()),
     }
 }
 
-/// The record once this backup is chosen: everything in it is pending, and what a backup before it
-/// had and this one lacks goes.
+/// The record after choosing this backup: its intact collections are pending, and any other collections from a
+/// previously chosen backup are marked for deletion.
 pub fn begun(record: &RestoreProgress, manifest: &BackupManifest) -> RestoreProgress {
     let good = |there: &&CollectionEntry| {
         there.complete && !record.bad.contains(&(manifest.backup, there.name.clone()))
@@ -156,8 +155,8 @@ pub fn begun(record: &RestoreProgress, manifest: &BackupManifest) -> RestoreProg
     }
 }
 
-/// The record once this backup is chosen, with the collections in `older` from older backups. What is restored
-/// already, from the backup that it is to come from, stays restored.
+/// Like [`begun`], but takes the collections in `older` from older backups. A collection that is already restored from
+/// the right backup stays restored.
 pub fn chosen(
     record: &RestoreProgress,
     manifest: &BackupManifest,
@@ -181,7 +180,7 @@ pub fn chosen(
     after
 }
 
-/// The backup that a collection of the record comes from.
+/// The source backup of a collection.
 pub fn source(record: &RestoreProgress, name: &CollectionName) -> Option<BackupId> {
     record.older.get(name).copied().or(record.backup)
 }
@@ -195,7 +194,7 @@ pub fn restored(record: &RestoreProgress) -> impl Iterator<Item = (&CollectionNa
     done.filter_map(|(name, _)| Some((name, source(record, name)?)))
 }
 
-/// The record once this collection is restored as the one with this uuid.
+/// The record after restoring `name` as the collection with this uuid.
 pub fn done(record: &RestoreProgress, name: &CollectionName, uuid: &str) -> RestoreProgress {
     let mut record = record.clone();
     if let Some(at) = record.collections.get_mut(name) {
@@ -206,14 +205,14 @@ pub fn done(record: &RestoreProgress, name: &CollectionName, uuid: &str) -> Rest
     record
 }
 
-/// The record once what was not part of the backup is deleted.
+/// The record after deleting these collections.
 pub fn cleared(record: &RestoreProgress, names: &[CollectionName]) -> RestoreProgress {
     let mut record = record.clone();
     record.collections.retain(|name, _| !names.contains(name));
     record
 }
 
-/// The record once all is restored.
+/// The record with the restore marked as finished.
 pub fn finished(record: &RestoreProgress) -> RestoreProgress {
     RestoreProgress {
         finished: true,
@@ -221,9 +220,8 @@ pub fn finished(record: &RestoreProgress) -> RestoreProgress {
     }
 }
 
-/// The record once bytes of this backup were read here and found to be wrong; says whether it is
-/// given up: at once while it was only about to be chosen. What the backup has lost is its trust:
-/// what was restored from it before goes as well.
+/// The record after `backup` was found corrupt, and whether the backup is now abandoned. A backup that was not chosen
+/// yet is abandoned immediately. Collections already restored from an abandoned backup are restored again.
 pub fn failed(record: &RestoreProgress, backup: BackupId) -> (RestoreProgress, bool) {
     let mut record = record.clone();
     record.tries = record.tries.saturating_add(1);
@@ -244,8 +242,8 @@ pub fn failed(record: &RestoreProgress, backup: BackupId) -> (RestoreProgress, b
     (record, true)
 }
 
-/// The same when the bytes are those of one collection of several: only that is given up in this backup. Backups in
-/// the repository share their chunks, so one bad chunk would otherwise take every collection back to before it.
+/// Like [`failed`], but abandons only the corrupt collection if there are several. Backups in the repository share
+/// chunks, so one corrupt chunk would otherwise roll every collection back to before that chunk was written.
 pub fn collection_failed(
     record: &RestoreProgress,
     backup: BackupId,
@@ -257,8 +255,8 @@ pub fn collection_failed(
     }
 }
 
-/// The record once these collections of these backups were found to be bad; says whether they are given up there. Then
-/// the choice is made again, and `older` keeps where each restored collection has come from.
+/// The record after these collections were found corrupt in these backups, and whether they are now abandoned there.
+/// If so, the backup is chosen again, and `older` keeps the source of each restored collection.
 pub fn collections_failed(
     record: &RestoreProgress,
     bad: BTreeSet<(BackupId, CollectionName)>,
@@ -276,7 +274,7 @@ pub fn collections_failed(
     (after, true)
 }
 
-/// The record once these were found not to be there any more, or not complete: they are made again.
+/// The record with these collections pending again, because they are missing or incomplete.
 pub fn undone(record: &RestoreProgress, names: &[CollectionName]) -> RestoreProgress {
     let mut record = record.clone();
     for name in names {
@@ -287,15 +285,14 @@ pub fn undone(record: &RestoreProgress, names: &[CollectionName]) -> RestoreProg
     record
 }
 
-/// Qdrant's own name of each collection that is there.
+/// Qdrant's uuid of each existing collection.
 pub type Uuids = BTreeMap<CollectionName, String>;
 
-/// The collections of the record that are not there, are others than those that were restored, or
-/// have a shard without a living Active copy: the backup holds them still, and nobody has been
-/// served.
+/// The collections of the record that are missing, were replaced, or have a shard without a live Active replica.
+/// Restoring them again is safe, because no client has been served.
 ///
 /// # Errors
-/// What could not be read; for people.
+/// The state of a collection is unknown.
 pub fn lost(
     view: &ClusterView,
     there: &Uuids,
@@ -308,7 +305,7 @@ pub fn lost(
     lost_among(view, there, made)
 }
 
-/// The same of any collections, each with the uuid that it was restored as.
+/// Like [`lost`], for any collections with the uuids that they were restored as.
 pub(super) fn lost_among<'a>(
     view: &ClusterView,
     there: &Uuids,
@@ -327,7 +324,7 @@ pub(super) fn lost_among<'a>(
     Ok(lost)
 }
 
-/// Every shard of a collection has a living Active copy.
+/// Whether every shard of the collection has a live Active replica.
 fn is_complete(
     view: &ClusterView,
     there: Option<&Observed<Collection>>,
@@ -346,22 +343,22 @@ fn is_complete(
 /// Why a restore may not delete a collection.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum MustKeep {
-    /// The record is of another generation than the one that we are in.
-    #[display("the restore is of another generation")]
+    /// The record belongs to another generation.
+    #[display("the restore belongs to another generation")]
     Generation,
-    /// The restore is finished: the collections are somebody's.
+    /// The restore is finished, so clients may be using the collection.
     #[display("the restore is finished")]
     Finished,
-    /// The restore did not make it.
-    #[display("the restore did not make it")]
+    /// The collection is not in the record.
+    #[display("the restore did not create it")]
     NotOurs,
-    /// It is restored.
-    #[display("it is restored")]
+    /// The collection is fully restored.
+    #[display("it is already restored")]
     Done,
 }
 
-/// May the restore delete what there is of this collection? Only what it made itself and has not
-/// finished, in a generation that has never served.
+/// Checks that the restore may delete this collection. It may delete only its own unfinished collections, and only in a
+/// generation that has never served.
 ///
 /// # Errors
 /// [`MustKeep`].
@@ -383,25 +380,25 @@ pub fn may_delete(
     }
 }
 
-/// Whether everybody is here among whom the copies are spread; when it is `late`, whoever is.
+/// Checks that the desired number of tasks has joined. If `late`, the tasks that have joined are enough.
 ///
 /// # Errors
-/// Who is waited for; for people.
+/// Cluster formation is incomplete, or tasks are missing.
 pub fn enough_peers_are_here(view: &ClusterView, late: bool) -> Result<(), Obstacle> {
     if !view.service.complete {
-        return Err("the first formation is not complete".into());
+        return Err("initial cluster formation is not complete".into());
     }
     let here = here(view);
     match view.wanted_tasks {
         Some(wanted) if here < wanted && !late => {
-            Err(format!("{here} of {wanted} tasks are here").into())
+            Err(format!("{here} of {wanted} tasks have joined").into())
         }
         _ => Ok(()),
     }
 }
 
-/// Whether a formation that waits for more peers than ECS wants tasks is complete as it is: the service
-/// was made smaller before everything was lost, and nobody else comes.
+/// Whether an incomplete formation already has every task that ECS wants. This happens when the service was scaled in
+/// before the total loss, so no more peers will join.
 pub fn is_all_there_will_be(view: &ClusterView) -> bool {
     let enough = |wanted| wanted > 0 && here(view) >= wanted;
     let service = &view.service;
@@ -412,14 +409,14 @@ fn here(view: &ClusterView) -> usize {
     view.peers.values().filter(|peer| peer.stays()).count()
 }
 
-/// Who holds each shard.
+/// The peers that hold each shard.
 pub type Holders = BTreeMap<ShardId, BTreeSet<PeerId>>;
 
-/// Who holds each shard of a collection that was just made, once every copy is where it stays: what
-/// is filled now must not move.
+/// The holders of each shard of a new collection, once all replicas are in their final place. A replica must not move
+/// while it is loaded.
 ///
 /// # Errors
-/// What is waited for; for people.
+/// The reason why placement is not finished.
 pub fn copies_are_placed(
     view: &ClusterView,
     name: &CollectionName,
@@ -427,20 +424,20 @@ pub fn copies_are_placed(
 ) -> Result<Holders, Obstacle> {
     let there = match &view.collections {
         Observed::Unknown(why) => return Err(why.clone().into()),
-        Observed::Known(all) => all.get(name).ok_or("it is not there")?,
+        Observed::Known(all) => all.get(name).ok_or("the collection does not exist")?,
     };
     let there = match there {
         Observed::Unknown(why) => return Err(why.clone().into()),
         Observed::Known(there) => there,
     };
     if !there.transfers.is_empty() {
-        return Err("copies of it are under way".into());
+        return Err("shard transfers are in progress".into());
     }
     let listed: BTreeSet<ShardId> = there.shards.keys().copied().collect();
     let files: BTreeSet<ShardId> = wanted.files.iter().map(|file| file.shard).collect();
     if listed != files {
         return Err(format!(
-            "it has the shards {}, the backup has {}",
+            "the collection has shards {}, but the backup has {}",
             list(&listed),
             list(&files)
         )
@@ -455,49 +452,50 @@ fn holders(view: &ClusterView, there: &Collection, copies: usize) -> Result<Hold
     let mut holders = Holders::new();
     for (id, shard) in &there.shards {
         if let Some((peer, copy)) = shard.copies.iter().find(|(_, copy)| !copy.is_active()) {
-            return Err(
-                format!("the copy of shard {id} on peer {peer} is {:?}", copy.state).into(),
-            );
+            return Err(format!(
+                "the replica of shard {id} on peer {peer} is {:?}",
+                copy.state
+            )
+            .into());
         }
         if let Some((peer, _)) = shard.copies.iter().find(|(peer, _)| !view.alive(**peer)) {
-            return Err(format!("peer {peer}, which holds shard {id}, is silent").into());
+            return Err(format!("peer {peer}, which holds shard {id}, is unreachable").into());
         }
         if shard.copies.len() < copies {
             let has = shard.copies.len();
-            return Err(format!("shard {id} has {has} of {copies} copies").into());
+            return Err(format!("shard {id} has {has} of {copies} replicas").into());
         }
         holders.insert(*id, shard.copies.keys().copied().collect());
     }
     Ok(holders)
 }
 
-/// Why the copies of a shard are not restored.
+/// The point counts of a shard's replicas, which disagree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopiesDiffer(BTreeMap<PeerId, u64>);
 
-/// How what was restored stands to what was noted when the file was made.
+/// How the restored point count compares with the counts recorded during the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Agreement {
-    /// It has as many points as were counted before and after, or lies between them.
+    /// The count is within the range of the counts before and after the snapshot.
     Agrees,
-    /// It does not. The file is the one whose hash is in the manifest, so this tells of writers
-    /// that deleted meanwhile, or of an estimate; it is said, and no reason to prefer an older
-    /// backup. So with none: the last point may have been deleted before the cut, and another one
-    /// written after it.
+    /// The count is outside that range. The file matches the manifest's hash, so the cause is concurrent deletes or an
+    /// estimated count. This is logged, but is no reason to prefer an older backup. Even zero is plausible: the last
+    /// point may have been deleted before the snapshot, and another written after it.
     Differs {
-        /// So many were restored.
+        /// The number of restored points.
         restored: u64,
     },
 }
 
-/// Whether all copies of a shard count the same, and what the file promised.
+/// Compares the point counts of a shard's replicas with each other and with the backup.
 ///
 /// # Errors
-/// [`CopiesDiffer`]: they do not count the same, or there is none.
+/// [`CopiesDiffer`] if the counts disagree or there is no replica.
 pub fn agree(file: &FileEntry, counts: &BTreeMap<PeerId, u64>) -> Result<Agreement, CopiesDiffer> {
     let restored = match (counts.values().min(), counts.values().max()) {
         (Some(least), Some(most)) if least == most => *least,
-        // Estimates differ while a copy is optimized. One that was not filled is empty.
+        // Estimates differ while a replica is being optimized, but a replica that was not loaded is empty.
         (Some(least), Some(most)) if file.is_estimated() && *least > most / 2 => *least,
         _ => return Err(CopiesDiffer(counts.clone())),
     };
@@ -522,7 +520,7 @@ impl fmt::Display for CopiesDiffer {
             .map(|(peer, points)| format!("peer {peer} has {points} points"))
             .collect();
         match counts.is_empty() {
-            true => f.write_str("there is no copy"),
+            true => f.write_str("the shard has no replica"),
             false => f.write_str(&counts.join(", ")),
         }
     }

@@ -1,5 +1,5 @@
-//! What differs when a restore after a total loss cannot take everything from the newest backup: where aliases lead,
-//! and what a person must be told.
+//! Handles disaster recovery that cannot take every collection from the newest backup: resolves the aliases, and
+//! reports the affected collections to the operator.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::records::RestoreProgress;
 use crate::records::backup::BackupManifest;
 use crate::records::backup::ids::BackupId;
 
-/// The aliases of the restored cluster. `manifests` are those of the backups that it comes from.
+/// The aliases of the restored cluster. `manifests` are those of the source backups.
 ///
-/// The newest backup decides, unless it leads an alias to a collection that comes from an older one in which the alias
-/// still led elsewhere: that collection may have been half loaded then.
+/// The newest backup decides, unless an alias points to a collection restored from an older backup in which that alias
+/// still pointed elsewhere: the collection may have been only partially loaded at that time.
 pub fn aliases(
     record: &RestoreProgress,
     manifests: &[BackupManifest],
@@ -43,13 +43,13 @@ pub fn aliases(
             }
         }
     }
-    // It has become the name of a collection since.
+    // Drop aliases whose name now belongs to a collection.
     aliases.retain(|alias, _| !restored.contains_key(&CollectionName(alias.clone())));
     aliases
 }
 
-/// The collections of the newest backup that are not restored from it, as sentences, by the backup that must be kept
-/// for them. `decided`: a person has named the backup, so newer ones do not count.
+/// One message for each collection of the newest backup that is not restored from it, grouped by the backup to pin.
+/// `decided` means that an operator chose the backup, so newer ones are ignored.
 pub fn shortfalls(
     backups: &[KnownBackup],
     record: &RestoreProgress,
@@ -79,8 +79,8 @@ pub fn shortfalls(
             }
             None => {
                 let good = backups.iter().filter(|it| {
-                    let there = it.contents().and_then(|it| it.collections.get(name));
-                    there.is_some_and(|there| there.is_good())
+                    let entry = it.contents().and_then(|it| it.collections.get(name));
+                    entry.is_some_and(|entry| entry.is_good())
                         && !record.bad.contains(&(it.id, name.clone()))
                 });
                 let holder = good.map(|it| it.id).filter(|id| *id <= newest).max();

@@ -1,11 +1,10 @@
-//! A restore that a person asked for: the next step, what it may delete, and what it may replace.
+//! Plans a manual restore: the next step, what it may delete, and what it may replace.
 //!
-//! It works beside collections that are served, so nothing that it did not make itself is touched before
-//! all is made: what it makes has another name, or one that nobody had, and carries its mark. Names and
-//! aliases change at the end, and from then on nothing is thrown away any more.
+//! The cluster keeps serving, so the job touches no other collection until all of its own are restored. It creates them
+//! under unused names and marks them with its token. Aliases change at the end, after which the restored collections
+//! are never deleted.
 //!
-//! A restore in place, under writers, would leave copies that differ for ever: Qdrant 1.19 has no
-//! lock against writes.
+//! Restoring in place during writes would leave replicas permanently diverged: Qdrant 1.19 has no write lock.
 
 use derive_more::Display;
 
@@ -17,24 +16,24 @@ use crate::obstacle::Obstacle;
 use crate::records::{JobCollectionState, NameChange, RestoreJob, RestoreJobState};
 use crate::repair::cluster_view::ClusterView;
 
-/// What a job does next.
+/// The next step of a manual restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobStep {
-    /// Nothing.
+    /// The job has ended.
     Over,
     /// Record that these collections are being restored, before any of them is created.
     Begin(Vec<CollectionName>),
     /// Restore or resume these collections.
     Make(Vec<CollectionName>),
-    /// All are made: a last look, and then names may be given.
+    /// Check the restored collections once more before assigning aliases.
     Check,
-    /// Names and aliases are given, and the mark is taken off.
+    /// Remove the marks and assign the aliases.
     Name,
-    /// What was made of these goes, and then the job has failed for this reason.
+    /// Delete these collections, then fail the job with this reason.
     Undo(Vec<CollectionName>, String),
 }
 
-/// What comes next, by the record.
+/// Derives the next step from the job's record.
 pub fn next_job_step(job: &RestoreJob) -> JobStep {
     match &job.state {
         RestoreJobState::Finished | RestoreJobState::Failed(_) => JobStep::Over,
@@ -65,7 +64,7 @@ pub fn next_job_step(job: &RestoreJob) -> JobStep {
     }
 }
 
-/// The job once this piece is so far.
+/// The job with collection `name` in state `at`.
 pub fn moved(job: &RestoreJob, name: &CollectionName, at: JobCollectionState) -> RestoreJob {
     let mut job = job.clone();
     if let Some(piece) = job.pieces.get_mut(name) {
@@ -74,7 +73,7 @@ pub fn moved(job: &RestoreJob, name: &CollectionName, at: JobCollectionState) ->
     job
 }
 
-/// The job in this state.
+/// The job in this state. An ended job drops the fields that earlier releases cannot read.
 pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     let mut job = RestoreJob {
         state,
@@ -89,7 +88,7 @@ pub fn in_state(job: &RestoreJob, state: RestoreJobState) -> RestoreJob {
     job
 }
 
-/// The job once bytes of its backup were read here and found to be wrong, and why.
+/// The job after its backup was found corrupt. It is rolled back after [`TRIES`] failures.
 pub fn failed(job: &RestoreJob, why: &str) -> RestoreJob {
     let mut job = job.clone();
     job.tries = job.tries.saturating_add(1);
@@ -99,55 +98,56 @@ pub fn failed(job: &RestoreJob, why: &str) -> RestoreJob {
     job
 }
 
-/// The job once a person has called it off. While names are given, what was made is not thrown away any
-/// more: it stays as it is.
+/// The job after an operator cancels it. Once aliases are being assigned, the restored collections are kept.
 ///
 /// # Errors
-/// It is over; for people.
+/// The job has already ended.
 pub fn called_off(job: &RestoreJob, by: &str) -> Result<RestoreJob, &'static str> {
     let state = match job.state {
         RestoreJobState::Running | RestoreJobState::Undoing(_) => {
-            RestoreJobState::Undoing(format!("called off by {by}"))
+            RestoreJobState::Undoing(format!("cancelled by {by}"))
         }
         RestoreJobState::Naming => RestoreJobState::Failed(format!(
-            "called off by {by} while names were given: what was restored stays"
+            "cancelled by {by} while aliases were being assigned; the restored collections are kept"
         )),
-        RestoreJobState::Finished | RestoreJobState::Failed(_) => return Err("it is over"),
+        RestoreJobState::Finished | RestoreJobState::Failed(_) => {
+            return Err("the restore has already ended");
+        }
     };
     Ok(in_state(job, state))
 }
 
-/// Why something is left alone.
+/// Why a job must not delete or replace a collection.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum JobMustKeep {
-    /// The job is not one that throws anything away now.
-    #[display("the job throws nothing away any more")]
+    /// The job is assigning aliases or has ended.
+    #[display("the restore can no longer be rolled back")]
     Over,
-    /// The job does not make it, or has not begun to.
-    #[display("the job did not make it")]
+    /// The collection is not part of the job, or the job has not started on it.
+    #[display("the restore did not create it")]
     NotOurs,
-    /// It is complete.
-    #[display("it is restored")]
+    /// The collection is fully restored.
+    #[display("it is already restored")]
     Done,
-    /// It has no mark, or another job's: somebody else made it.
-    #[display("it does not carry the job's mark: somebody else made it")]
+    /// The collection has no mark, or another job's mark.
+    #[display("it does not carry this restore's mark, so the restore did not create it")]
     NoMark,
-    /// The job was not told to replace it.
-    #[display("the job was not told to replace it")]
+    /// The request did not ask to replace the collection.
+    #[display("the request did not ask to replace it")]
     NotAsked,
-    /// Not everything is restored.
-    #[display("not everything is restored")]
+    /// Some of the job's collections are not restored yet.
+    #[display("not all collections are restored yet")]
     Early,
-    /// It is another collection than the one that was to be replaced.
-    #[display("it is another collection than the one that was to be replaced")]
+    /// The collection's uuid has changed since the request.
+    #[display("it was recreated after the restore was requested")]
     Another,
-    /// It is what the job has made.
-    #[display("it is what the job has made")]
+    /// The collection is one of the job's own.
+    #[display("this restore created it")]
     Restored,
 }
 
-/// May the job throw away what there is of a collection that it makes? `mark` is what the collection
-/// itself says ([`crate::records::MARK`]), read just before.
+/// Checks that the job may delete one of its own collections. `mark` is the collection's [`crate::records::MARK`],
+/// freshly read.
 ///
 /// # Errors
 /// [`JobMustKeep`].
@@ -174,8 +174,8 @@ pub fn may_delete(
     }
 }
 
-/// May the job delete the collection that one of its pieces replaces? `old` is that collection's name
-/// and `uuid` and `mark` what it says of itself, read just before.
+/// Checks that the job may delete the collection `old`, which `piece` replaces. `uuid` and `mark` are those of `old`,
+/// freshly read.
 ///
 /// # Errors
 /// [`JobMustKeep`].
@@ -203,7 +203,7 @@ pub fn may_replace(
         return Err(JobMustKeep::NotOurs);
     };
     match &piece.then {
-        // An old collection without a uuid cannot be told from another one.
+        // Without a uuid, the old collection is indistinguishable from a recreated one.
         NameChange::Replace { uuid: wanted } if piece.subject() == old && !wanted.is_empty() => {
             match wanted == uuid {
                 true => Ok(()),
@@ -217,19 +217,19 @@ pub fn may_replace(
     }
 }
 
-/// The collections of a job that are not there, are others than those that were made, or have a shard
-/// without a living Active copy, although they were made: before anybody is led to them they are made again.
+/// The job's collections that are missing, were replaced, or have a shard without a live Active replica. They are
+/// restored again before any alias points to them.
 ///
 /// # Errors
-/// What could not be read; for people.
+/// The state of a collection is unknown.
 pub fn lost(
     view: &ClusterView,
-    there: &Uuids,
+    uuids: &Uuids,
     job: &RestoreJob,
 ) -> Result<Vec<CollectionName>, Obstacle> {
     let made = job.pieces.iter().map(|(name, piece)| match &piece.at {
         JobCollectionState::Done { uuid } => (name, Some(uuid)),
         _ => (name, None),
     });
-    lost_among(view, there, made)
+    lost_among(view, uuids, made)
 }

@@ -1,4 +1,4 @@
-//! Restoring: which backup is used, and the next step of a restore.
+//! Restore decisions: which backup to use, and which step comes next.
 
 pub mod choose;
 pub mod decision;

@@ -1,5 +1,4 @@
-//! Decides what a restore by hand will do: which backup, which collections under which names, and what is in the
-//! way.
+//! Validates a manual restore request, and decides which backup and which collection names it uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,110 +15,107 @@ use crate::records::{JobCollection, JobCollectionState, NameChange};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// Who asks.
+    /// The operator who requests the restore.
     pub owner: String,
-    /// The backup; otherwise the newest that has what is wanted.
+    /// The backup to restore. Defaults to the newest one that has the requested collections.
     #[serde(rename = "set", default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupId>,
     /// Another cluster's store to restore from: a directory, or `s3://bucket/prefix`. Earlier releases refuse a
     /// request with this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The one collection that is wanted; otherwise all.
+    /// The collection to restore. Defaults to all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collection: Option<CollectionName>,
-    /// What it is to be called; otherwise as in the backup.
+    /// The name of the restored collection. Defaults to its name in the backup.
     #[serde(default, rename = "as", skip_serializing_if = "Option::is_none")]
     pub new_name: Option<CollectionName>,
-    /// The aliases of the collection that is there lead to the restored one in the end.
+    /// Move the existing collection's aliases to the restored one at the end.
     #[serde(default)]
     pub switch: bool,
-    /// Collections that are there are deleted in the end, and their names lead to the restored ones.
+    /// Delete the existing collections at the end, and make their names aliases of the restored ones.
     #[serde(default)]
     pub replace: bool,
-    /// What is missing stays lost: while everything is restored, and of earlier lives of the cluster.
+    /// Accept the loss of collections that disaster recovery cannot restore, or that earlier generations had.
     #[serde(default)]
     pub accept_loss: bool,
-    /// A backup of a newer Qdrant is restored although the one that is here has not done so for a
-    /// test. The first released version refuses a request that names it.
+    /// Restore a backup from a newer Qdrant version without a prior test restore. The first release rejects a request
+    /// with this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub newer_qdrant: bool,
-    /// Say what would be done, and do nothing.
+    /// Report what would be done without changing anything.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// Why nothing comes of a request; each for people.
+/// Why a request is rejected. Each variant carries a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// What is asked for makes no sense.
+    /// The request is invalid.
     Bad(String),
-    /// It is not there.
+    /// The backup or collection does not exist.
     NotFound(String),
-    /// Something that is there is in the way.
+    /// The request conflicts with the current state.
     InTheWay(String),
-    /// It cannot be said now.
+    /// Required state is temporarily unreadable.
     Unread(String),
 }
 
 impl Refusal {
-    /// The reason.
+    /// The message for the operator.
     pub fn why(&self) -> &str {
         let (Self::Bad(why) | Self::NotFound(why) | Self::InTheWay(why) | Self::Unread(why)) = self;
         why
     }
 }
 
-fn in_the_way<T>(why: String) -> Result<T, Refusal> {
+fn conflict<T>(why: String) -> Result<T, Refusal> {
     Err(Refusal::InTheWay(why))
 }
 
 impl RestoreRequest {
-    /// Whether its words agree.
+    /// Checks that the options are compatible.
     ///
     /// # Errors
     /// [`Refusal::Bad`] with the first contradiction.
     pub fn makes_sense(&self) -> Result<(), Refusal> {
         let bad = |why: &str| Err(Refusal::Bad(why.to_owned()));
         if self.new_name.is_some() && self.collection.is_none() {
-            return bad("--as needs --collection: one name cannot be given to all");
+            return bad("--as needs --collection: it renames a single collection");
         }
         if self.from.is_some() && self.collection.is_none() {
             return bad("--from needs --collection: one collection is restored at a time");
         }
         if self.switch && self.new_name.is_none() {
-            return bad("--switch needs --as: aliases are led to a collection of another name");
+            return bad("--switch needs --as: it moves aliases to a collection with another name");
         }
         if self.switch && self.replace {
-            return bad(
-                "--switch keeps the collection that is there, --replace deletes it: choose one",
-            );
+            return bad("--switch keeps the existing collection, --replace deletes it: choose one");
         }
         let more =
             self.backup.is_some() || self.collection.is_some() || self.replace || self.switch;
         if self.accept_loss && (more || self.newer_qdrant) {
-            return bad("--accept-loss stands alone");
+            return bad("--accept-loss cannot be combined with other restore options");
         }
         Ok(())
     }
 }
 
-/// A backup that is named counts when it is ours, nobody deletes it, and the Qdrant that is here
-/// can open what is wanted of it.
+/// Checks a backup that the request names.
 ///
 /// # Errors
-/// What speaks against it.
+/// The backup is missing, unfinished, unreadable, foreign or being deleted, or the running Qdrant cannot open it.
 pub fn named_backup(
     seen: &[KnownBackup],
     backup: BackupId,
-    ask: &RestoreRequest,
+    request: &RestoreRequest,
 ) -> Result<BackupId, Refusal> {
     let not = |why: String| Err(Refusal::InTheWay(format!("backup {backup}: {why}")));
     match seen.iter().find(|seen| seen.id == backup) {
-        None => Err(Refusal::NotFound(format!("there is no backup {backup}"))),
+        None => Err(Refusal::NotFound(format!("backup {backup} does not exist"))),
         Some(seen) if seen.tombstoned => not("it is being deleted".to_owned()),
         Some(seen) => match &seen.state {
-            BackupState::Made(contents) => opens(backup, contents, ask).map(|()| backup),
+            BackupState::Made(contents) => opens(backup, contents, request).map(|()| backup),
             BackupState::Bare | BackupState::Unfinished { .. } => {
                 not("it is not finished".to_owned())
             }
@@ -129,31 +125,31 @@ pub fn named_backup(
     }
 }
 
-/// The Qdrant that is here can open what is wanted of this backup, as far as it is complete.
+/// Checks that the running Qdrant can open those requested collections that are complete in this backup.
 ///
 /// # Errors
-/// What speaks against it.
+/// The backup is from a newer Qdrant version and has not passed a test restore.
 pub fn opens(
     backup: BackupId,
     contents: &BackupContents,
-    ask: &RestoreRequest,
+    request: &RestoreRequest,
 ) -> Result<(), Refusal> {
     let complete = contents
         .collections
         .iter()
-        .filter(|(_, there)| there.complete);
+        .filter(|(_, entry)| entry.complete);
     let wanted = complete.map(|(name, _)| name.clone());
-    let wanted = wanted.filter(|name| ask.collection.as_ref().is_none_or(|one| one == name));
+    let wanted = wanted.filter(|name| request.collection.as_ref().is_none_or(|one| one == name));
     let may = may_open(contents, &wanted.collect());
     may.map_err(|why| Refusal::InTheWay(format!("backup {backup}: {why}")))
 }
 
-/// The newest backup that has what is asked for.
+/// Chooses the newest backup that has the requested collections.
 ///
 /// # Errors
-/// What speaks against it.
-pub fn newest_backup(seen: &[KnownBackup], ask: &RestoreRequest) -> Result<BackupId, Refusal> {
-    let wanted = match &ask.collection {
+/// No backup is usable, or a newer one was skipped for a reason that needs the operator's decision.
+pub fn newest_backup(seen: &[KnownBackup], request: &RestoreRequest) -> Result<BackupId, Refusal> {
+    let wanted = match &request.collection {
         Some(name) => WantedCollections::These(BTreeSet::from([name.clone()])),
         None => WantedCollections::All,
     };
@@ -161,27 +157,27 @@ pub fn newest_backup(seen: &[KnownBackup], ask: &RestoreRequest) -> Result<Backu
     if let Some(backup) = choice.backup {
         let untested = |(_, why): &&(BackupId, SkipReason)| matches!(why, SkipReason::Newer(..));
         if let Some((newer, why)) = choice.skipped.iter().find(untested) {
-            return in_the_way(format!(
-                "backup {newer} is newer than {backup}, which could be restored: {why}; or name {backup} with --backup"
+            return conflict(format!(
+                "backup {newer} is newer than the restorable backup {backup}: {why}; or choose {backup} with --backup"
             ));
         }
         let unsettled = choice.skipped.iter().find(|(_, why)| !why.is_settled());
-        return match (unsettled, &ask.collection) {
-            // One collection by itself comes from the newest backup that has it.
+        return match (unsettled, &request.collection) {
+            // A single collection comes from the newest backup that has it.
             (None, _) | (_, Some(_)) => Ok(backup),
-            (Some((newer, why)), None) => in_the_way(format!(
-                "backup {newer} is newer than {backup} and not restored: {why}; name the backup with --backup"
+            (Some((newer, why)), None) => conflict(format!(
+                "backup {newer} is newer than {backup} but cannot be restored: {why}; choose a backup with --backup"
             )),
         };
     }
     let why = match choice.skipped.first() {
         Some((backup, why)) => format!("no backup can be restored; the newest is {backup}: {why}"),
-        None => "there is no backup".to_owned(),
+        None => "the store has no backups".to_owned(),
     };
     Err(Refusal::NotFound(why))
 }
 
-/// What is served now.
+/// The cluster's current collections and aliases.
 #[derive(Clone, Debug, Default)]
 pub struct ExistingCollections {
     /// Each collection, with its uuid where it has one.
@@ -195,30 +191,30 @@ impl ExistingCollections {
         self.uuids.contains_key(name) || self.aliases.contains_key(name)
     }
 
-    /// The collection that a name leads to: itself, unless it is an alias.
+    /// Resolves `name` if it is an alias.
     pub fn target<'a>(&'a self, name: &'a CollectionName) -> &'a CollectionName {
         self.aliases.get(name).unwrap_or(name)
     }
 }
 
-/// The collection of a backup that `name` means: the one that it leads to now, or else the one that it led to then.
+/// Finds `name` in a backup: by its current alias target, or else by what the name resolved to in the backup.
 pub fn meant<'a>(
     name: &CollectionName,
     manifest: &'a BackupManifest,
-    there: &ExistingCollections,
+    existing: &ExistingCollections,
 ) -> Option<&'a CollectionEntry> {
     let now = manifest
         .collections
         .iter()
-        .find(|entry| entry.name == *there.target(name));
+        .find(|entry| entry.name == *existing.target(name));
     now.or_else(|| manifest.named(&name.0))
 }
 
-/// Qdrant's limit in characters, and that of a directory in bytes.
+/// Qdrant's limit for a name in characters, which is also the limit for a directory name in bytes.
 const LONGEST_NAME: usize = 255;
 
-/// A name that nobody uses, so that nobody writes to what is half restored: `NAME-BACKUP`, with a number if that is
-/// taken. It does not grow when a restored collection is restored again.
+/// An unused name, so that no client writes to a partially restored collection: `NAME-BACKUP`, with a number if that is
+/// taken. The name does not grow when a restored collection is restored again.
 fn unused_name(
     name: &CollectionName,
     backup: BackupId,
@@ -242,85 +238,85 @@ fn unused_name(
     }
 }
 
-/// What is made, by the name that it gets.
+/// Plans the collections that the job creates, keyed by their new names.
 ///
 /// # Errors
-/// What speaks against it.
+/// A collection is missing or incomplete in the backup, or a name conflicts with an existing collection.
 pub fn job_collections(
-    ask: &RestoreRequest,
+    request: &RestoreRequest,
     manifest: &BackupManifest,
-    there: &ExistingCollections,
+    existing: &ExistingCollections,
 ) -> Result<BTreeMap<CollectionName, JobCollection>, Refusal> {
     let backup = manifest.backup;
-    let wanted: Vec<_> = match &ask.collection {
+    let wanted: Vec<_> = match &request.collection {
         // This cluster's aliases say nothing about the collections of another cluster.
-        Some(name) if ask.from.is_some() => manifest.named(&name.0).into_iter().collect(),
-        Some(name) => meant(name, manifest, there).into_iter().collect(),
+        Some(name) if request.from.is_some() => manifest.named(&name.0).into_iter().collect(),
+        Some(name) => meant(name, manifest, existing).into_iter().collect(),
         None => manifest.collections.iter().collect(),
     };
     if wanted.is_empty() {
-        let what = ask.collection.as_ref().map_or_else(
-            || "no collection".to_owned(),
+        let what = request.collection.as_ref().map_or_else(
+            || "no collections".to_owned(),
             |name| format!("no collection {name}"),
         );
-        return Err(Refusal::NotFound(format!(
-            "there is {what} in backup {backup}"
-        )));
+        return Err(Refusal::NotFound(format!("backup {backup} has {what}")));
     }
     let mut pieces = BTreeMap::new();
     for entry in wanted {
         let from = &entry.name;
         if !entry.complete || entry.description.is_none() {
-            return in_the_way(format!(
-                "{from} is not complete in backup {backup}: ask for it by itself from another backup, with --collection and --backup"
+            return conflict(format!(
+                "collection {from} is incomplete in backup {backup}: restore it separately from another backup with --collection and --backup"
             ));
         }
-        let asked = ask.collection.as_ref().unwrap_or(from);
-        let present = there.target(asked);
+        let asked = request.collection.as_ref().unwrap_or(from);
+        let present = existing.target(asked);
         if pieces
             .values()
             .any(|other: &JobCollection| other.subject() == present)
         {
-            return in_the_way(format!(
-                "two collections of backup {backup} would take the place of {present}: restore them one by one, with --collection"
+            return conflict(format!(
+                "two collections of backup {backup} would replace {present}: restore them one by one with --collection"
             ));
         }
-        let old = there.uuids.get(present);
+        let old = existing.uuids.get(present);
         let beside = unused_name(asked, backup, |name| {
-            there.is_taken(name) || pieces.contains_key(name)
+            existing.is_taken(name) || pieces.contains_key(name)
         });
-        let (name, then) = match (&ask.new_name, ask.replace, old) {
+        let (name, then) = match (&request.new_name, request.replace, old) {
             (Some(name), false, _) => (name.clone(), NameChange::Nothing),
             (None, _, None) => (beside, NameChange::Name),
             (None, false, Some(_)) => {
-                return in_the_way(format!(
-                    "there is a {asked} already: restore it --as another name (with --switch its aliases follow), or --replace it"
+                return conflict(format!(
+                    "collection {asked} already exists: restore it under another name with --as (add --switch to move its aliases), or use --replace"
                 ));
             }
             (Some(_), true, None) => {
-                return in_the_way(format!("there is no collection {asked} to be replaced"));
+                return conflict(format!(
+                    "cannot replace collection {asked}: it does not exist"
+                ));
             }
             (name, true, Some(old)) => {
                 let Some(uuid) = old.clone() else {
-                    return in_the_way(format!(
-                        "{present} has no uuid, so it could not be told from another one: restore it --as another name"
+                    return conflict(format!(
+                        "collection {present} has no uuid, so it cannot be replaced safely: restore it under another name with --as"
                     ));
                 };
                 (name.clone().unwrap_or(beside), NameChange::Replace { uuid })
             }
         };
-        let then = match ask.switch {
+        let then = match request.switch {
             true if old.is_none() => {
-                return in_the_way(format!(
-                    "there is no collection {asked} whose aliases could be switched"
+                return conflict(format!(
+                    "cannot switch the aliases of collection {asked}: it does not exist"
                 ));
             }
             true => NameChange::Switch,
             false => then,
         };
-        if there.is_taken(&name) {
-            return in_the_way(format!(
-                "there is a {name} already: choose another name with --as"
+        if existing.is_taken(&name) {
+            return conflict(format!(
+                "a collection or alias named {name} already exists: choose another name with --as"
             ));
         }
         let piece = JobCollection {

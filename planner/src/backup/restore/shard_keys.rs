@@ -1,30 +1,30 @@
-//! Gives the shard keys of a restored collection the shard numbers that they had. Qdrant routes a point to a shard of
-//! its key by a hash of those numbers, so with other ones an update would land beside the restored point.
+//! Recreates the shard keys of a restored collection with their original shard ids. Qdrant routes a point by a hash
+//! ring of those ids, so with other ids an update would go to a different shard than the restored point.
 
 use std::collections::BTreeMap;
 
 use crate::names::ShardId;
 use crate::records::backup::ShardKey;
 
-/// The most shards of one filler key. Two such keys exist at a time.
+/// The maximum number of shards in one filler key. At most two such keys exist at a time.
 pub const FILLER_SHARDS: u32 = 4;
 
 /// One request to Qdrant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyStep {
-    /// Creates a key of the backup with so many shards.
+    /// Creates a key from the backup with this many shards.
     Create(ShardKey, u32),
-    /// Creates a key that only uses up the numbers of so many deleted shards. One replica is enough.
+    /// Creates a temporary key that uses up the ids of this many deleted shards. One replica is enough.
     Filler(ShardKey, u32),
     /// Deletes a filler.
     Delete(ShardKey),
 }
 
-/// The steps by which keys get the shard numbers that they had: Qdrant gives a new key the
-/// numbers after the highest one, beginning with 1 (lib/collection/src/collection/sharding_keys.rs).
+/// The steps that give each key its original shard ids. Qdrant gives a new key the ids after the highest existing one,
+/// starting at 1 (lib/collection/src/collection/sharding_keys.rs).
 ///
 /// # Errors
-/// A key whose shards did not follow each other: no order gives it these numbers.
+/// Returns a key whose shard ids are not consecutive, which no sequence of steps can reproduce.
 pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<KeyStep>, ShardKey> {
     let mut shards: BTreeMap<&ShardKey, Vec<u32>> = BTreeMap::new();
     for (shard, key) in had {
@@ -44,7 +44,7 @@ pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<KeyStep>, 
     let mut steps = Vec::new();
     let mut next = 1;
     for (first, count, key) in ranges {
-        // Each filler goes once a higher number is taken, so that a gap of years needs no more disk than a short one.
+        // Delete each filler once a higher id is taken, so that a large gap needs no more disk than a small one.
         let mut filler = None;
         while next < first {
             let (name, taken) = (unlike(&shards, next), (first - next).min(FILLER_SHARDS));
@@ -59,7 +59,7 @@ pub fn keys_in_order(had: &BTreeMap<ShardId, ShardKey>) -> Result<Vec<KeyStep>, 
     Ok(steps)
 }
 
-/// A key that is none of these.
+/// A filler key that does not collide with any of `keys`.
 fn unlike(keys: &BTreeMap<&ShardKey, Vec<u32>>, number: u32) -> ShardKey {
     let mut name = format!("entrypoint-filler-{number}");
     while keys.contains_key(&ShardKey::Word(name.clone())) {
