@@ -1,5 +1,4 @@
-//! `cargo rehearse …`: arguments, and the verdict as the last line.
-//! Owns: the command line. Must not: hold anything a scenario needs.
+//! The command line of `cargo rehearse`. The verdict is the last line of its output.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -20,7 +19,7 @@ use crate::template::Template;
 use crate::tools::{self, Qdrant};
 use crate::world::Plan;
 
-/// ECS in a box: real entrypoints and Qdrants on loopback addresses, with faults and a verdict.
+/// Simulates ECS locally: runs real entrypoints and Qdrants on loopback addresses, injects faults and prints a verdict.
 #[derive(Debug, Parser)]
 #[command(name = "rehearse", version)]
 pub(crate) struct Args {
@@ -33,16 +32,16 @@ pub(crate) struct Args {
     /// Cluster size
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..=60))]
     pub tasks: u16,
-    /// Run the service as this CloudFormation template does
+    /// Run the service as this CloudFormation template defines it
     #[arg(long, value_name = "FILE", conflicts_with = "tasks")]
     pub template: Option<PathBuf>,
     /// Only print the template's container definition, as JSON
     #[arg(long, requires = "template")]
     pub container: bool,
-    /// A parameter of the template instead of its default
+    /// Override a parameter of the template
     #[arg(long = "parameter", value_name = "NAME=VALUE", requires = "template", value_parser = parameter)]
     pub parameters: Vec<(String, String)>,
-    /// A variable of every task, over what the scenario gives it
+    /// Set an environment variable on every task, overriding the scenario
     #[arg(long = "env", value_name = "NAME=VALUE", value_parser = parameter)]
     pub env: Vec<(String, String)>,
     /// Number of zones
@@ -51,20 +50,20 @@ pub(crate) struct Args {
     /// Seed of task ids and delays
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// How often to run it; each repetition has the next seed
+    /// Number of repetitions; each one uses the next seed
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub repeat: u16,
     /// How many tasks `kill-any` kills [default: 3] and `thousand` replaces [default: 12]; how many
     /// collections `random-collections` has [default: 20] and `bench-many` [default: 300]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=3000))]
     pub times: Option<u16>,
-    /// How many faults `chaos` has
+    /// Number of faults that `chaos` injects
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub faults: u16,
-    /// `chaos` draws only faults with this in their name: `Deploy`, `Frozen`, `Leader`
+    /// Restrict `chaos` to faults whose name contains this text: `Deploy`, `Frozen`, `Leader`
     #[arg(long = "fault", value_name = "TEXT")]
     pub fault_filter: Option<String>,
-    /// For how long `chaos` makes faults, instead of so many: `90s`, `10m`, `2h`
+    /// Run `chaos` for this long instead of for a number of faults: `90s`, `10m`, `2h`
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
     pub lasting: Option<Duration>,
     /// Write requests a second, instead of the scenario's own rate
@@ -76,13 +75,13 @@ pub(crate) struct Args {
     /// Entrypoint binary [default: built by cargo]
     #[arg(long, value_name = "PATH")]
     pub entrypoint: Option<PathBuf>,
-    /// Build the entrypoint in the release profile, for figures
+    /// Build the entrypoint in the release profile, for benchmarks
     #[arg(long)]
     pub release: bool,
-    /// Write all figures to this file
+    /// Write all measurements to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Draw the run into this file, one self-contained page
+    /// Write a self-contained HTML report to this file
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
     /// Print verdicts only
@@ -97,7 +96,7 @@ pub(crate) struct Args {
     /// Points of `bench-backup`, `bench-slow-store`, `bench-verification` and `bench-large`
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub points: u64,
-    /// Dimensions of each of them
+    /// Vector dimensions of those points
     #[arg(long, default_value_t = 768, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub dim: u16,
     /// Runs of a benchmark, each with its baseline
@@ -105,8 +104,8 @@ pub(crate) struct Args {
     pub runs: u16,
 }
 
-/// One program, three roles, so that a fresh clone needs nothing but this binary: the rehearsal,
-/// the guard of its children, and the stand-in Qdrant.
+/// One binary has three roles, so that a fresh clone needs nothing else: the test runner, the guard of its child
+/// processes, and the stand-in Qdrant.
 ///
 /// It is neither async nor generic, so that the binary does not compile the scenarios a second time.
 pub fn main() -> ExitCode {
@@ -129,7 +128,7 @@ pub fn main() -> ExitCode {
     match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(rehearse(Args::parse_from(args)));
-            // Tasks that still wait for something must not hold up the exit.
+            // Async tasks that are still waiting must not delay the exit.
             runtime.shutdown_background();
             exit_code(result)
         }
@@ -147,7 +146,7 @@ fn exit_code(result: Result<ExitCode>) -> ExitCode {
 /// Runs the command; the exit code is 0 for pass and skipped, 1 for fail.
 ///
 /// # Errors
-/// When the command itself is wrong or cannot begin.
+/// The arguments are invalid, or the run cannot start.
 async fn rehearse(mut args: Args) -> Result<ExitCode> {
     args.scenario = todays_name(&args.scenario);
     if args.list {
@@ -254,7 +253,7 @@ async fn rehearse(mut args: Args) -> Result<ExitCode> {
     })
 }
 
-/// The names of the first release go on working.
+/// Maps the names of the first release to the current ones.
 fn todays_name(name: &str) -> String {
     let parts = name.split('/').map(|part| match part {
         "corrupt-set" => "corrupt-backup".to_owned(),

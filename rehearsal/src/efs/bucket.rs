@@ -1,6 +1,5 @@
-//! The shared store as a bucket of moto's S3 server.
-//! Owns: the server, its faults, and a copy of what lies in the bucket, for who looks at files. Must
-//! not: write records.
+//! The shared store as a bucket on moto's S3 server, with fault injection and a read-only local mirror for scenarios
+//! that inspect files.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -25,23 +24,23 @@ mod moto;
 /// The folder of the cluster in the bucket.
 const FOLDER: &str = "cluster";
 
-/// Between two looks at the bucket; each of them costs the server as much as one of a task's.
+/// The mirror's polling interval. Each poll loads the server as much as one by a task.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A bucket, and what is seen of it.
+/// A bucket and its local mirror.
 pub struct Bucket {
     name: String,
-    /// Gone first, so that nobody waits for it.
+    /// Dropped first, so that nothing blocks on the server.
     moto: Option<Moto>,
     end: Option<Sender<()>>,
     copier: Option<JoinHandle<()>>,
 }
 
 impl Bucket {
-    /// Starts a server with an empty bucket, of which `copy` is kept up.
+    /// Starts a server with an empty bucket, and mirrors the bucket into `copy`.
     ///
     /// # Errors
-    /// When there is no such server.
+    /// The server is not installed or does not start.
     pub fn start(copy: PathBuf) -> Result<Self> {
         let moto = Moto::start()?;
         let name = moto
@@ -64,12 +63,12 @@ impl Bucket {
         })
     }
 
-    /// Where the tasks find it.
+    /// The store URL for the tasks.
     pub fn url(&self) -> String {
         format!("s3://{}/{FOLDER}", self.name)
     }
 
-    /// The variables that it takes, by the names of the configuration.
+    /// The environment variables that the entrypoint needs to reach the bucket.
     pub fn env(&self) -> Vec<(String, String)> {
         let all = self.moto.as_ref().map(Moto::variables).unwrap_or_default();
         let known = |(name, value): (String, String)| match name.as_str() {
@@ -81,7 +80,7 @@ impl Bucket {
         all.into_iter().filter_map(known).collect()
     }
 
-    /// Puts another fault in force: the server stands still, or refuses everything.
+    /// Sets the fault: the server either freezes or rejects every request.
     pub fn set(&self, fault: Fault) {
         let signals: &[Signal] = match fault {
             Fault::None | Fault::Slow(_) | Fault::Latency(_) => &[Signal::SIGCONT, Signal::SIGUSR2],
@@ -89,7 +88,7 @@ impl Bucket {
             Fault::ReadOnly | Fault::Full => &[Signal::SIGCONT, Signal::SIGUSR1],
         };
         for signal in signals {
-            // A server that has ended is noticed by everybody who waits for it.
+            // If the server has exited, its clients report that.
             let _ = self.moto.as_ref().map(|moto| moto.signal(*signal));
         }
     }
@@ -103,7 +102,7 @@ impl Drop for Bucket {
     }
 }
 
-/// Keeps the copy up.
+/// Keeps the mirror up to date.
 struct Copier {
     store: Arc<dyn Store>,
     copy: PathBuf,
@@ -113,7 +112,7 @@ struct Copier {
 impl Copier {
     fn run(mut self, ends: &Receiver<()>) {
         while ends.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
-            // While the bucket cannot be read the copy is as old as that.
+            // While the bucket is unreadable, the mirror stays stale.
             let _ = self.pass();
         }
     }
@@ -124,10 +123,10 @@ impl Copier {
             listed.push(object.key);
             ControlFlow::Continue(())
         })?;
-        // What counts only when the rest is there comes last, in the copy as in the bucket.
+        // Records that depend on other files are mirrored last, in the order in which they reach the bucket.
         listed.sort_by_key(|key| (place(key), key.clone()));
         for key in &listed {
-            // All but heartbeats and leases are written once, and of those only the names are looked at.
+            // Only heartbeats and leases are rewritten. All other objects are immutable, so comparing names is enough.
             if !self.there.contains(key) && self.fetch(key)? {
                 self.there.insert(key.clone());
             }
@@ -178,7 +177,7 @@ impl Copier {
     }
 }
 
-/// What says that the rest is there, or that it counts for nothing, comes after it.
+/// Orders files so that records that complete or invalidate a backup come after its other files.
 fn place(key: &Key) -> u8 {
     match key.name() {
         "manifest.json" => 1,

@@ -1,8 +1,7 @@
-//! A directory seen through FUSE, so that it can be slow, hang or refuse writes like EFS does.
-//! Owns: passing operations through and the fault in front of them. Must not: keep data.
+//! A pass-through FUSE file system that can be slow, hang or reject writes like EFS.
 //!
-//! FUSE and not a trick in the entrypoint: the product has no test hooks, and only a file system
-//! can make `open(2)` of an ordinary path hang the way a hard NFS mount hangs it.
+//! The product has no test hooks, and only a file system can make `open(2)` of an ordinary path hang as it does on a
+//! hard NFS mount.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;
@@ -24,46 +23,46 @@ use super::Fault;
 use super::translate::{attributes, kind, options};
 use crate::lock;
 
-/// How often a hang looks whether its asker was killed.
+/// How often a hanging operation checks whether its caller was killed.
 const LOOK_FOR_KILLED: Duration = Duration::from_millis(50);
-/// Nothing is cached by the kernel, so that every operation meets the fault.
+/// Disables kernel caching, so that every operation hits the fault.
 const NOW: Duration = Duration::ZERO;
 
-/// What an operation does, as far as a fault cares.
+/// Classifies an operation to decide which faults affect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Touch {
     /// A lookup or a read of attributes.
     Attributes,
-    /// Nothing is changed.
+    /// A read.
     Look,
-    /// No more space is needed for it.
+    /// A change that needs no additional space.
     Change,
-    /// More is stored afterwards.
+    /// A change that needs additional space.
     Add,
-    /// … of the file of a shard.
+    /// A write to a shard file.
     Shard,
 }
 
-/// What the hidden name of a shard's file holds while it is written.
+/// Part of the temporary name of a shard file while it is written.
 const SHARD: &str = ".shard.";
 
-/// The fault in force, shared with the scenario.
+/// The active fault, shared with the scenario.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     fault: Mutex<Fault>,
-    /// For processes of these groups it hangs in any case.
+    /// Operations by processes of these groups always hang.
     cut_off: Mutex<BTreeSet<u32>>,
     changed: Condvar,
 }
 
 impl Gate {
-    /// Puts another fault in force; operations that hang go on.
+    /// Sets the fault and wakes the hanging operations.
     pub(crate) fn set(&self, fault: Fault) {
         *lock(&self.fault) = fault;
         self.changed.notify_all();
     }
 
-    /// From now on it hangs for processes of these groups, or goes on for them.
+    /// Blocks or unblocks the processes of these groups.
     pub(crate) fn cut_off(&self, groups: &[u32], cut: bool) {
         let mut all = lock(&self.cut_off);
         all.retain(|group| !groups.contains(group));
@@ -75,8 +74,8 @@ impl Gate {
         all.is_empty() || group(asker).is_none_or(|group| !all.contains(&group))
     }
 
-    /// Waits as the fault wants it. Like a hard NFS mount, a hang lets go of who is killed: else the
-    /// kernel would keep the dead process, and nobody would notice its end.
+    /// Blocks as the fault requires. Like a hard NFS mount, it releases a caller that is killed; otherwise the kernel
+    /// would keep the process, and its exit would never be observed.
     fn pass(&self, touch: Touch, asker: u32) -> io::Result<()> {
         let mut fault = lock(&self.fault);
         loop {
@@ -122,7 +121,7 @@ fn group(thread: u32) -> Option<u32> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// Whether SIGKILL waits for this thread, or it is gone.
+/// Whether this thread has a pending SIGKILL or has exited.
 fn is_killed(thread: u32) -> bool {
     let Ok(status) = fs::read_to_string(format!("/proc/{thread}/status")) else {
         return true;
@@ -138,7 +137,6 @@ fn is_killed(thread: u32) -> bool {
         .any(|mask| mask & KILL != 0)
 }
 
-/// The file system.
 pub(crate) struct Through {
     root: PathBuf,
     gate: Arc<Gate>,
@@ -149,7 +147,7 @@ pub(crate) struct Through {
 }
 
 impl Through {
-    /// Shows `root` through `gate`.
+    /// Exposes `root`, with the faults of `gate`.
     pub(crate) fn new(root: PathBuf, gate: Arc<Gate>) -> Self {
         let (names, open, shards) = Default::default();
         Self {
@@ -218,7 +216,7 @@ impl Through {
         ];
         for entry in fs::read_dir(self.path(node)?)? {
             let entry = entry?;
-            // A file may vanish between listing and looking: then it is not listed.
+            // Skip a file that vanishes between the listing and its `stat`.
             if let Ok(metadata) = entry.path().symlink_metadata() {
                 all.push((metadata.ino(), kind(&metadata), entry.file_name()));
             }
@@ -227,7 +225,7 @@ impl Through {
     }
 }
 
-/// Runs one operation behind the gate and sends its answer.
+/// Applies the active fault, runs one operation and sends its reply.
 macro_rules! answer {
     ($self:ident, $request:ident, $touch:expr, $reply:ident, $work:block, |$value:pat_param| $send:expr) => {{
         let result = $self

@@ -1,5 +1,4 @@
-//! The shared store of a rehearsal: a directory or a bucket, and what the scenarios do to it.
-//! Owns: the place, faults, and reading records as a witness. Must not: write records.
+//! The shared store of a scenario, a directory or a bucket, with fault injection and read access to its records.
 
 mod bucket;
 pub(crate) mod fuse;
@@ -17,10 +16,10 @@ use serde_json::Value;
 use self::bucket::Bucket;
 use self::fuse::{Gate, Through};
 
-/// What is wrong with the store.
+/// A fault injected into the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Fault {
-    /// Nothing.
+    /// The store is healthy.
     #[default]
     None,
     /// Every operation takes this much longer.
@@ -33,21 +32,19 @@ pub(crate) enum Fault {
     ReadOnly,
     /// Whatever needs more space is refused with ENOSPC.
     Full,
-    /// What is written of shards hangs until the fault is over; all else is as ever.
+    /// Writes of shard files hang until the fault is cleared; everything else works.
     Stall,
 }
 
-/// A claim as it lies in the store.
+/// A claim as read from the store.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Claim {
-    /// Its token.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests read it"))]
     pub token: String,
     /// ECS id of the task that made it.
     pub task: String,
 }
 
-/// The store.
 pub(crate) struct Efs {
     real: PathBuf,
     seen: PathBuf,
@@ -73,10 +70,10 @@ impl Efs {
         })
     }
 
-    /// The same directory, seen through FUSE, so that faults can be set.
+    /// A directory mounted through FUSE, so that faults can be injected.
     ///
     /// # Errors
-    /// When the mount fails; ask [`Efs::cannot_break`] first.
+    /// The mount fails; check [`Efs::cannot_break`] first.
     pub(crate) fn breakable(folder: &Path) -> Result<Self> {
         let mut efs = Self::plain(folder)?;
         efs.seen = folder.join("efs-mount");
@@ -84,7 +81,7 @@ impl Efs {
         let files = Through::new(efs.real.clone(), efs.gate.clone());
         let mut config = fuser::Config::default();
         config.mount_options = vec![fuser::MountOption::FSName("rehearsal-efs".into())];
-        // Tasks may run as groups of their own, whom only root can let in.
+        // Tasks may run under their own groups, and only root can grant them access.
         if nix::unistd::geteuid().is_root() {
             config.acl = fuser::SessionACL::All;
         }
@@ -94,17 +91,17 @@ impl Efs {
         Ok(efs)
     }
 
-    /// A bucket of a real S3 server. What lies in it is seen in a copy that is a moment old.
+    /// A bucket on a real S3 server. Scenarios read it through a slightly stale local mirror.
     ///
     /// # Errors
-    /// When there is no such server.
+    /// The server is not installed or does not start.
     pub(crate) fn bucket(folder: &Path) -> Result<Self> {
         let mut efs = Self::plain(folder)?;
         efs.bucket = Some(Bucket::start(efs.records())?);
         Ok(efs)
     }
 
-    /// Why this machine has no bucket; `None` when it has one.
+    /// Why this machine cannot provide a bucket, or `None` if it can.
     pub(crate) fn no_bucket() -> Option<String> {
         let test = || -> Result<()> {
             let folder = tempfile::tempdir().context("make a folder")?;
@@ -113,7 +110,7 @@ impl Efs {
         test().err().map(|error| format!("{error:#}"))
     }
 
-    /// What the tasks are told of it.
+    /// The store URL for the tasks.
     pub(crate) fn url(&self) -> String {
         match &self.bucket {
             Some(bucket) => bucket.url(),
@@ -121,13 +118,13 @@ impl Efs {
         }
     }
 
-    /// The variables that it takes to reach it.
+    /// The environment variables needed to reach the store.
     pub(crate) fn env(&self) -> Vec<(String, String)> {
         let env = self.bucket.as_ref().map(Bucket::env);
         env.unwrap_or_default()
     }
 
-    /// Why this machine cannot have a breakable store; `None` when it can.
+    /// Why this machine cannot inject store faults, or `None` if it can.
     pub(crate) fn cannot_break() -> Option<String> {
         let test = || -> Result<()> {
             if !Path::new("/dev/fuse").exists() {
@@ -141,8 +138,8 @@ impl Efs {
         test().err().map(|error| format!("{error:#}"))
     }
 
-    /// Where the records lie: a folder of its own, which the entrypoints have to make. Seen from behind
-    /// the faults; of a bucket it is a copy.
+    /// The folder of the records, which the entrypoints create. This path bypasses the faults; for a bucket it is the
+    /// mirror.
     pub(crate) fn records(&self) -> PathBuf {
         self.real.join("cluster")
     }
@@ -160,7 +157,7 @@ impl Efs {
         }
     }
 
-    /// Cuts processes of these groups off from the store, as the network would, or lets them back.
+    /// Cuts processes of these groups off from the store, like a network partition, or reconnects them.
     pub(crate) fn cut_off(&self, groups: &[u32], cut: bool) {
         self.gate.cut_off(groups, cut);
     }
@@ -189,7 +186,7 @@ impl Efs {
     }
 
     /// Rewrites the owner in `identity.json`, as if another service's file system were mounted.
-    /// Returns what stood there, for [`Efs::give_back`].
+    /// Returns the previous content, for [`Efs::give_back`].
     ///
     /// # Errors
     /// When there is no readable identity.
@@ -206,7 +203,7 @@ impl Efs {
         Ok(text)
     }
 
-    /// Puts an identity in place.
+    /// Replaces `identity.json`.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -217,7 +214,7 @@ impl Efs {
         std::fs::rename(&fresh, &path).context("replace identity.json")
     }
 
-    /// The claim of a generation, when it lies there.
+    /// The claim of a generation, if it exists.
     pub(crate) fn claim(&self, generation: u64) -> Option<Claim> {
         self.record(generation, "claim.json")
     }
@@ -290,7 +287,7 @@ impl Efs {
 
 impl Drop for Efs {
     fn drop(&mut self) {
-        // Whoever hangs in the store goes on, else the mount could never be taken away.
+        // Release the hanging operations, or the file system could never be unmounted.
         self.gate.set(Fault::None);
         if let Some(session) = self.session.take() {
             let _ = session.umount_and_join();
@@ -302,7 +299,7 @@ impl Drop for Efs {
 mod tests {
     use super::*;
 
-    /// FUSE where this machine has it, with the reason printed where not.
+    /// A FUSE store if this machine supports it; otherwise prints why the test is skipped.
     fn breakable(folder: &Path) -> Option<Efs> {
         match Efs::cannot_break() {
             None => Some(Efs::breakable(folder).unwrap()),

@@ -1,5 +1,4 @@
-//! Between the kernel's words and the standard library's: attributes, kinds, open flags.
-//! Owns: the translation. Must not: touch a file.
+//! Converts attributes, file types and open flags between FUSE and the standard library.
 
 use std::fs::{Metadata, OpenOptions};
 use std::io;
@@ -8,7 +7,6 @@ use std::time::SystemTime;
 
 use fuser::{FileAttr, FileType, INodeNo};
 
-/// What kind of thing it is.
 pub(super) fn kind(metadata: &Metadata) -> FileType {
     if metadata.is_dir() {
         FileType::Directory
@@ -19,7 +17,7 @@ pub(super) fn kind(metadata: &Metadata) -> FileType {
     }
 }
 
-/// Its attributes as FUSE wants them; the root has a number of its own.
+/// Converts file metadata to FUSE attributes. The root has a fixed inode number.
 pub(super) fn attributes(metadata: &Metadata, root: bool) -> FileAttr {
     let time = |at: io::Result<SystemTime>| at.unwrap_or(SystemTime::UNIX_EPOCH);
     FileAttr {

@@ -1,4 +1,4 @@
-//! Proves that backups stay small and restores finish where a copy of the store, a long life or a name makes it hard.
+//! Checks backups and restores in hard cases: a partially replicated store, a long-lived cluster, and awkward names.
 
 mod other_store;
 
@@ -25,10 +25,9 @@ use crate::observe::logs::Tails;
 use crate::world::backups::Backup;
 use crate::world::restores;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "recoveries",
-    about: "a torn or untidy copy of the store, daily shard keys, a second restore, a long name, and steady sources",
+    about: "a partially replicated or cluttered store, daily shard keys, a second restore, a long name, and stable backup sources",
     cases: &[
         case!("torn", bad_backup, torn),
         case!("many-folders", setup, many_folders),
@@ -117,7 +116,7 @@ fn files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
     Ok(found)
 }
 
-/// A replica of the store has the newest manifest and not yet its data.
+/// A replicated store has the newest manifest but not yet its data.
 async fn torn(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     let names = ["c0", "c1", "c2", "c3"];
@@ -166,11 +165,15 @@ async fn torn(world: &World) -> Result<(), Failure> {
         alarms.any(all).then_some(())
     };
     world
-        .aim("an alarm that names what fell back", RESTORED, told)
+        .aim(
+            "an alarm that names the collections restored from an older backup",
+            RESTORED,
+            told,
+        )
         .await
 }
 
-/// A replica of the store has kept the folders of 44 days.
+/// A replicated store has kept 44 days of empty backup folders.
 async fn many_folders(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     create(world, &direct, "c", 1).await?;
@@ -184,7 +187,7 @@ async fn many_folders(world: &World) -> Result<(), Failure> {
     holds(world, &direct, "c", 10).await
 }
 
-/// A key a day, of which the last two are kept. An update after the restore must find its point.
+/// One shard key per day, of which the last two are kept. An update after the restore must find its point.
 async fn daily_keys(world: &World) -> Result<(), Failure> {
     const DAYS: u64 = 12;
     let (direct, at) = (begin(world).await?, host(world)?);
@@ -251,7 +254,7 @@ async fn replace(world: &World, name: &str, backup: Option<BackupId>) -> Result<
     finished(world, &restores::ask(&*world.leader()?, &ask).await?).await
 }
 
-/// A restore leaves the name as an alias, and it is needed again.
+/// Restores a collection again after the first restore has turned its name into an alias.
 async fn twice(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     create(world, &direct, "docs", 1).await?;
@@ -269,11 +272,14 @@ async fn twice(world: &World) -> Result<(), Failure> {
     let all = direct.get(&host(world)?, "/collections").await?;
     match all.to_string().matches("docs").count() {
         1 => Ok(()),
-        _ => Err(Failure::new("what is replaced is deleted", all.to_string())),
+        _ => Err(Failure::new(
+            "the replaced collection is deleted",
+            all.to_string(),
+        )),
     }
 }
 
-/// The longest name that Qdrant takes is backed up, restored both ways, and transferred to a new task.
+/// The longest name that Qdrant accepts is backed up, restored in both ways, and transferred to a new task.
 async fn long_name(world: &World) -> Result<(), Failure> {
     let (direct, name) = (begin(world).await?, "n".repeat(255));
     create(world, &direct, &name, 1).await?;
@@ -324,7 +330,7 @@ fn sources_of(backup: &Backup, name: &str) -> Result<BTreeMap<ShardId, PeerId>> 
     Ok(files.iter().map(|file| (file.shard, file.peer)).collect())
 }
 
-/// Neither a new collection nor a shutdown has a shard read from another replica.
+/// Neither a new collection nor a shutdown changes the replica from which a shard is backed up.
 async fn sources(world: &World) -> Result<(), Failure> {
     let direct = begin(world).await?;
     create(world, &direct, "b", 3).await?;

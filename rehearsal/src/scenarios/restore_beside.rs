@@ -1,6 +1,5 @@
-//! Proves that a collection comes back out of a backup beside what is served, under another name,
-//! while writers go on; that the controller or a holder may die meanwhile; and that what is called
-//! off leaves nothing behind.
+//! Checks a manual restore under another name while clients keep writing: it survives the death of the controller or
+//! of a replica's holder, and a cancelled restore leaves nothing behind.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +13,9 @@ use crate::observe::ask;
 use crate::world::backups::{self, Backup};
 use crate::world::restores;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-beside",
-    about: "a collection comes back out of a backup beside what is served, under writes",
+    about: "a collection is restored next to the live one while clients write",
     cases: &[
         Case {
             name: "",
@@ -42,13 +40,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Another name for what is restored.
+/// The name of the restored collection.
 pub(super) const BESIDE: &str = "points-again";
-/// From one backup to the next.
+/// The backup interval.
 const EVERY: Duration = Duration::from_secs(6);
-/// A backup comes within so many slots: one may be missed when its controller has just changed.
+/// How long to wait for a backup. A scheduled one may be missed right after the controller changes.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Copies are placed first, which the controller does one after the other.
+/// Includes placing the replicas, which the controller does one at a time.
 const RESTORED: Duration = Duration::from_secs(90);
 
 pub(super) fn setup(setup: &mut Setup) {
@@ -61,21 +59,21 @@ pub(super) fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "120s".to_owned()),
     ];
     let events = [
-        // A machine that is busy sees slots begin too late, and says so.
+        // On a busy machine, scheduled backups start late.
         "set.missed",
-        // Whole files are synced: a small record that comes just then may wait for its answer.
+        // A small record write can time out behind the sync of a large file.
         "store.lost",
         "set.given_up",
         "set.part_failed",
         "set.not_taken",
         "set.not_lent",
-        // The usual end of a restore is told to people.
+        // A restore logs its normal completion as a warning.
         "restore.*",
     ];
     setup.allowed.events.extend(events);
 }
 
-/// A cluster under writes, with a backup that holds what was acknowledged before it.
+/// A cluster under write load, with a backup of the writes acknowledged before it.
 pub(super) struct Begun {
     pub(super) points: Points,
     pub(super) then: BTreeMap<u64, u64>,
@@ -94,7 +92,7 @@ pub(super) async fn with_a_backup(world: &World) -> Result<Begun, Failure> {
     })
 }
 
-/// Asks for the collection out of this backup, through a task that does not lead.
+/// Requests a restore of the collection from this backup, through a follower.
 pub(super) async fn asked(
     world: &World,
     backup: &Backup,
@@ -129,14 +127,14 @@ pub(super) fn under(name: &str) -> Ask {
     }
 }
 
-/// The job as the leader's Qdrant has it.
+/// Reads the job from the leader's Qdrant.
 async fn now(world: &World, job: &RestoreJob) -> Option<RestoreJob> {
     let leader = world.leader().ok()?;
     let there = restores::job(&leader).await.ok()??;
     (there.token == job.token).then_some(there)
 }
 
-/// Waits until this task's own Qdrant says that the job has ended.
+/// Waits until this task's Qdrant reports that the job has ended.
 async fn read_by(world: &World, task: &Arc<Task>, job: &RestoreJob) -> Result<(), Failure> {
     let limit = std::time::Instant::now() + RESTORED;
     loop {
@@ -147,7 +145,7 @@ async fn read_by(world: &World, task: &Arc<Task>, job: &RestoreJob) -> Result<()
         }
         if std::time::Instant::now() > limit {
             let detail = format!("{}: {there:?}", task.name());
-            return Err(Failure::new("everybody reads the end of a job", detail));
+            return Err(Failure::new("every task sees the job end", detail));
         }
         world.check()?;
         tokio::time::sleep(timing::LOOK).await;
@@ -164,7 +162,7 @@ async fn ended(world: &World, job: &RestoreJob) -> Result<RestoreJob, Failure> {
         }
         if std::time::Instant::now() > limit {
             let detail = format!("{there:?}");
-            return Err(Failure::new("a restore by hand comes to its end", detail));
+            return Err(Failure::new("a manual restore ends", detail));
         }
         world.check()?;
         tokio::time::sleep(timing::LOOK).await;
@@ -177,11 +175,11 @@ pub(super) async fn finished(world: &World, job: &RestoreJob) -> Result<(), Fail
     match over.state {
         RestoreJobState::Finished => {
             let took = world.timeline.now() - since;
-            world.step(format!("restored {took:.1} s after it was asked for"));
+            world.step(format!("restored {took:.1} s after the request"));
             Ok(())
         }
         other => Err(Failure::new(
-            "a restore by hand succeeds",
+            "a manual restore succeeds",
             format!("{other:?}"),
         )),
     }
@@ -198,7 +196,7 @@ async fn beside(world: &World) -> Result<(), Failure> {
     points.more(world, 10).await?;
     finished(world, &job).await?;
     restored(world, &points, BESIDE, then).await?;
-    // Sets go on, and hold both.
+    // Backups continue and include both collections.
     let later = newer(world, &backup).await?;
     let names = later.manifest.iter().flat_map(|there| &there.collections);
     let names: Vec<_> = names.map(|there| there.name.0.as_str()).collect();
@@ -220,7 +218,7 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
     let job = asked(world, &backup, under(BESIDE)).await?;
     let controller = at_work(world, &["Creating", "Placing", "Loading", "Comparing"]).await?;
     let since = world.timeline.now();
-    world.kill(&controller, "its controller restores").await?;
+    world.kill(&controller, "it controls the restore").await?;
     finished(world, &job).await?;
     world
         .repaired("the controller died", since, world.size())
@@ -239,7 +237,9 @@ async fn holder_dies(world: &World) -> Result<(), Failure> {
     at_work(world, &["Placing", "Loading", "Comparing"]).await?;
     let holder = follower(world)?;
     let since = world.timeline.now();
-    world.kill(&holder, "it holds what is restored").await?;
+    world
+        .kill(&holder, "it holds a replica being restored")
+        .await?;
     finished(world, &job).await?;
     world.repaired("a holder died", since, world.size()).await?;
     restored(world, &points, BESIDE, then).await?;
@@ -253,14 +253,22 @@ async fn called_off(world: &World) -> Result<(), Failure> {
     let through = follower(world)?;
     restores::call_off(&through, "rehearsal").await?;
     match ended(world, &job).await?.state {
-        RestoreJobState::Failed(why) if why.contains("called off by rehearsal") => {}
-        other => return Err(Failure::new("it is called off", format!("{other:?}"))),
+        RestoreJobState::Failed(why) if why.contains("cancelled by rehearsal") => {}
+        other => {
+            return Err(Failure::new(
+                "the restore is cancelled",
+                format!("{other:?}"),
+            ));
+        }
     }
     let there = get(world, "/collections").await?.to_string();
     if there.contains(BESIDE) {
-        return Err(Failure::new("nothing is left of it", there));
+        return Err(Failure::new(
+            "a cancelled restore leaves nothing behind",
+            there,
+        ));
     }
-    // The next one is taken, by whomever, once everybody has read that this one is over.
+    // Any task accepts the next request once it has seen this job end.
     for task in world.ecs.running() {
         read_by(world, &task, &job).await?;
     }
@@ -269,7 +277,7 @@ async fn called_off(world: &World) -> Result<(), Failure> {
     untouched(world, points).await
 }
 
-/// What would be in the way is refused, and nothing is written.
+/// A conflicting request is rejected and writes nothing.
 async fn refused(world: &World, backup: &Backup) -> Result<(), Failure> {
     for (more, says) in [
         (Ask::default(), "already"),
@@ -285,17 +293,25 @@ async fn refused(world: &World, backup: &Backup) -> Result<(), Failure> {
         let through = follower(world)?;
         let done = restores::ask(&through, &of(backup, more)).await;
         let words = match done {
-            Ok(job) => return Err(Failure::new("it is refused", format!("{job:?}"))),
+            Ok(job) => {
+                return Err(Failure::new(
+                    "a conflicting request is rejected",
+                    format!("{job:?}"),
+                ));
+            }
             Err(why) => format!("{why:#}"),
         };
         if !words.contains(says) {
-            return Err(Failure::new("a refusal says what is in the way", words));
+            return Err(Failure::new("a rejection names the conflict", words));
         }
     }
     let leader = world.leader()?;
     match restores::job(&leader).await? {
         None => Ok(()),
-        Some(job) => Err(Failure::new("nothing is on record", format!("{job:?}"))),
+        Some(job) => Err(Failure::new(
+            "a rejected request records no job",
+            format!("{job:?}"),
+        )),
     }
 }
 
@@ -310,13 +326,11 @@ pub(super) async fn at_work(world: &World, steps: &[&str]) -> Result<Arc<Task>, 
         })?;
         world.ecs.task(&view.id)
     };
-    world
-        .aim("a restore that is under way", RESTORED, at_work)
-        .await
+    world.aim("a running restore", RESTORED, at_work).await
 }
 
-/// The restored collection has what was acknowledged before its backup was planned, the same on every copy,
-/// and is a collection like any other.
+/// Checks that every replica of the restored collection has the writes acknowledged before the backup was planned, and
+/// that the restore mark is gone.
 pub(super) async fn restored(
     world: &World,
     points: &Points,
@@ -327,12 +341,15 @@ pub(super) async fn restored(
     copied.audit(world).await?;
     let there = get(world, &format!("/collections/{name}")).await?;
     match there.to_string().contains(MARK) {
-        true => Err(Failure::new("the mark is taken off", there.to_string())),
+        true => Err(Failure::new(
+            "the restore mark is removed",
+            there.to_string(),
+        )),
         false => Ok(()),
     }
 }
 
-/// The collection beside it has lost nothing, and nobody was refused.
+/// Checks that the live collection lost nothing and that no request to it was rejected.
 pub(super) async fn untouched(world: &World, points: Points) -> Result<(), Failure> {
     super::repairing::end_unnoticed(world, points).await
 }

@@ -1,6 +1,5 @@
-//! Proves that a restore of everything ends whoever dies at whatever step of it: the founder,
-//! controllers, members. Each successor goes on with it, and nobody is served before it is
-//! finished.
+//! Checks that disaster recovery finishes no matter which task dies at which step: the bootstrap task, a controller or
+//! another member. Each new controller resumes it, and no client is served before it finishes.
 
 use std::sync::Arc;
 
@@ -18,17 +17,15 @@ use crate::observe::logs::Tails;
 use crate::observe::sample::View;
 use crate::world::restores;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-interrupted",
-    about: "founder, controllers and members die at each step of a restore of everything: it ends all the same",
+    about: "disaster recovery finishes although the bootstrap task, controllers and members die at each step",
     cases: &[
         Case {
             name: "formed",
             setup: |alone| {
                 lose_everything::setup(alone);
-                // Nobody had joined it: the generation that it formed is lost as well, and whoever was
-                // on the way begins anew.
+                // No task has joined yet, so this generation is lost too and the joining tasks start over.
                 alone.generations = 3;
                 alone.allowed.events.push("qdrant.killed");
             },
@@ -67,16 +64,15 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Collections beside the usual one, so that each step lasts long enough to be observed.
+/// Extra collections, so that each step lasts long enough to be observed.
 const MORE: usize = 7;
 /// Three tasks are replaced meanwhile, one after the other.
 const LONGEST: Duration = Duration::from_secs(240);
 
-/// Who dies, one after the other: the founder, who is the first controller as well, while it is
-/// that; a member; and, when the others are replaced before all is restored, the controller of
-/// then.
+/// The kill order: the bootstrap task while it is still the first controller, then another member, then the current
+/// controller if the first two are replaced before the restore finishes.
 const VICTIMS: [Victim; 3] = [Victim::Founder, Victim::Member, Victim::Controller];
-/// So many of them can die at once without a majority being lost.
+/// How many of them can be dead at once without losing quorum.
 const AT_ONCE: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,9 +85,9 @@ enum Victim {
 fn setup(setup: &mut Setup) {
     lose_everything::setup(setup);
     setup.longest = LONGEST * 2;
-    // With fewer, three that die are half of the voters.
+    // With fewer tasks, three dead ones would be half of the voters.
     setup.at_least = 6;
-    // Backups are made all the time, also while collections come and copies move to their zones.
+    // Backups keep running while collections are created and replicas move between zones.
     setup.allowed.events.push("set.incomplete");
 }
 
@@ -100,9 +96,11 @@ async fn formed(world: &World) -> Result<(), Failure> {
     let since = lose(world, &mut points, then).await?;
     let formed = || world.efs.formed(2).then(|| world.claimant(2)).flatten();
     let founder = world
-        .aim("the generation that is restored into", RESTORED, formed)
+        .aim("the new generation to form", RESTORED, formed)
         .await?;
-    world.kill(&founder, "it has just formed").await?;
+    world
+        .kill(&founder, "it has just bootstrapped the cluster")
+        .await?;
     let from = newest(world)?.id;
     let size = world.size();
     restored_within(world, points, since, from, size, RESTORED).await
@@ -145,9 +143,7 @@ async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
     let job = match manual {
         true => Some(restores::ask(&*world.leader()?, &ask).await?),
         false => {
-            world
-                .kill_all(&world.ecs.running(), "everything is lost")
-                .await?;
+            world.kill_all(&world.ecs.running(), "total loss").await?;
             None
         }
     };
@@ -213,7 +209,7 @@ async fn resumed(world: &World, manual: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// At this step of whichever collection.
+/// Kills tasks while any collection is at this step.
 async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
     let points = begin(world).await?;
     let since = world.timeline.now();
@@ -248,7 +244,7 @@ async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
             }
         };
         world
-            .kill(&dies, &format!("a restore is at: {step}"))
+            .kill(&dies, &format!("the restore is at step {step}"))
             .await?;
         gone(world, &dies).await?;
     }
@@ -256,7 +252,7 @@ async fn interrupted(world: &World, step: &str) -> Result<(), Failure> {
     restored_within(world, points, since, from, size, LONGEST).await
 }
 
-/// What is seen next is the restore after that.
+/// Waits until the killed task is no longer observed, so that later samples show the resumed restore.
 async fn gone(world: &World, dead: &Arc<Task>) -> Result<(), Failure> {
     let seen = || {
         world
@@ -265,11 +261,11 @@ async fn gone(world: &World, dead: &Arc<Task>) -> Result<(), Failure> {
             .running()
             .any(|view| view.id == dead.id)
     };
-    let what = "the killed one is seen no more";
+    let what = "the killed task to disappear";
     world.aim(what, RESTORED, || (!seen()).then_some(())).await
 }
 
-/// The controller that is at this step; `None` once everybody is ready, because all is restored.
+/// The controller once it is at this step, or `None` once the restore has finished and all tasks are ready.
 async fn at_work_or_over(world: &World, step: &str) -> Result<Option<Arc<Task>>, Failure> {
     let size = world.size();
     let there = || {
@@ -286,15 +282,15 @@ async fn at_work_or_over(world: &World, step: &str) -> Result<Option<Arc<Task>>,
         (ready == size).then_some(None)
     };
     world
-        .aim("a restore that is under way, or over", RESTORED, there)
+        .aim("a running or finished restore", RESTORED, there)
         .await
 }
 
-/// Waits until other tasks vote in the place of those that died: three dead ones would be half of all.
+/// Waits until replacements vote instead of the dead tasks, because three dead voters would be half of all.
 async fn replaced(world: &World) -> Result<(), Failure> {
     let size = world.size();
     world
-        .until("the replacements of the dead", RESTORED, |sample| {
+        .until("replacements for the dead tasks", RESTORED, |sample| {
             let all: Vec<_> = sample.running().collect();
             let listed = |view: &&View| {
                 view.raft
@@ -307,7 +303,7 @@ async fn replaced(world: &World) -> Result<(), Failure> {
                 .count();
             ensure!(
                 all.len() == size && in_it == size,
-                "{in_it} of {} tasks are in",
+                "{in_it} of {} tasks have joined",
                 all.len()
             );
             Ok(())

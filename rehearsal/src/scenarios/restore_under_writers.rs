@@ -1,5 +1,5 @@
-//! Proves that readers and writers are led from a collection to what was restored of it while they go on:
-//! by an alias, or under the collection's own name, in whose place it is put at the end.
+//! Checks that active readers and writers switch to a restored collection: through an alias, or through the name of the
+//! collection that it replaces.
 
 use serde_json::json;
 
@@ -10,10 +10,9 @@ use super::restore_beside::{
 };
 use entrypoint::backup::restore_request::Ask;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-under-writers",
-    about: "a collection is replaced by what is restored of it, by alias or by name, under writes",
+    about: "a restored collection replaces the live one, by alias or by name, while clients write",
     cases: &[
         Case {
             name: "switch",
@@ -33,7 +32,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// A name that leads to the collection.
+/// An alias of the collection.
 const ALIAS: &str = "live";
 
 async fn switch(world: &World) -> Result<(), Failure> {
@@ -54,7 +53,7 @@ async fn switch(world: &World) -> Result<(), Failure> {
     untouched(world, points).await
 }
 
-/// With `dies` its controller does, just before readers are led to what was made.
+/// With `dies`, the controller is killed shortly before clients switch to the restored collection.
 async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
     let Begun {
         mut points,
@@ -66,11 +65,13 @@ async fn replace(world: &World, dies: bool) -> Result<(), Failure> {
         replace: true,
         ..Ask::default()
     };
-    // The writers go on; from the swap on they write to the restored one, under the old name.
+    // The writers continue. After the swap they write to the restored collection under the old name.
     let job = asked(world, &backup, more).await?;
     if dies {
         let controller = at_work(world, &["Loading", "Comparing"]).await?;
-        world.kill(&controller, "its controller replaces").await?;
+        world
+            .kill(&controller, "it controls the replacement")
+            .await?;
     }
     finished(world, &job).await?;
     let name = format!("{COLLECTION}-{}", backup.id);
@@ -94,7 +95,7 @@ async fn leads_to(world: &World, alias: &str, collection: &str) -> Result<(), Fa
     match all.is_some_and(|all| all.contains(&wanted)) {
         true => Ok(()),
         false => Err(Failure::new(
-            "aliases lead to the restored collection",
+            "aliases point to the restored collection",
             format!("{alias} to {collection}: {there}"),
         )),
     }

@@ -1,5 +1,4 @@
-//! Everything a scenario can touch: the scheduler, names, the store, the clock of a wait.
-//! Owns: putting a world together, waiting on conditions. Must not: contain a scenario.
+//! The simulated environment of a scenario: the ECS scheduler, DNS, the store, and helpers that wait for conditions.
 
 pub(crate) mod absence;
 pub(crate) mod backups;
@@ -48,94 +47,91 @@ pub(crate) const API_KEY: &str = "rehearsal-key";
 /// The service's name in DNS.
 const DNS_NAME: &str = "qdrant.rehearsal.local";
 
-/// What all worlds of one command share.
+/// The settings shared by all scenarios of one command.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     /// The entrypoint under test.
     pub entrypoint: PathBuf,
-    /// The Qdrant under it.
+    /// The Qdrant that the entrypoint runs.
     pub qdrant: Qdrant,
-    /// How many zones.
+    /// The number of Availability Zones.
     pub zones: usize,
-    /// Seed of everything random.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// Print nothing but verdicts.
+    /// Print only verdicts.
     pub quiet: bool,
     /// Keep the folders with disks and logs.
     pub keep: bool,
     /// Where the store is created, if not beside the disks of the tasks.
     pub store_in: Option<PathBuf>,
-    /// How often scenarios that repeat something do so, when the command says it.
+    /// Overrides the repetition count of scenarios that have one.
     pub times: Option<usize>,
-    /// How many faults `chaos` has.
+    /// How many faults `chaos` injects.
     pub faults: usize,
-    /// It draws only faults with this in their name.
+    /// Restricts `chaos` to faults whose name contains this text.
     pub fault_filter: Option<String>,
-    /// For how long it makes them instead.
+    /// Runs `chaos` for this long instead of for a number of faults.
     pub lasting: Option<Duration>,
     /// Write requests a second, if the command overrides the scenario's rate.
     pub rate: Option<u32>,
-    /// Variables of every task, over those of the scenario.
+    /// Environment variables for every task, overriding the scenario's.
     pub env: Vec<(String, String)>,
-    /// The template that the service is run by.
+    /// The CloudFormation template that defines the service.
     pub template: Option<Arc<Template>>,
 }
 
-/// One world.
+/// The environment of one scenario run.
 pub(crate) struct World {
-    /// How it was made.
     pub setup: Setup,
-    /// The scheduler.
+    /// The simulated ECS scheduler.
     pub ecs: Arc<Ecs>,
     /// Service discovery.
     pub dns: Registry,
     /// The shared store.
     pub efs: Efs,
-    /// What happened.
     pub timeline: Arc<Timeline>,
-    /// What must hold.
+    /// Checks the invariants.
     pub judge: Arc<Judge>,
-    /// What is seen.
+    /// Samples the state of the tasks.
     pub observer: Observer,
-    /// Addresses.
+    /// Allocates loopback addresses.
     pub network: Arc<Network>,
-    /// Whether the stand-in is under the entrypoints.
+    /// Whether the entrypoints run the stand-in instead of a real Qdrant.
     pub standin: bool,
-    /// What is under the entrypoints.
     pub qdrant: Qdrant,
     breakable: Option<Breakable>,
-    /// How often scenarios that repeat something do so, when the command says it.
+    /// Overrides the repetition count of scenarios that have one.
     pub times: Option<usize>,
-    /// How many faults `chaos` has.
+    /// How many faults `chaos` injects.
     pub faults: usize,
-    /// It draws only faults with this in their name.
+    /// Restricts `chaos` to faults whose name contains this text.
     pub fault_filter: Option<String>,
-    /// For how long it makes them instead.
+    /// Runs `chaos` for this long instead of for a number of faults.
     pub lasting: Option<Duration>,
     /// Write requests a second, if the command overrides the scenario's rate.
     pub rate: Option<u32>,
-    /// Seed of everything random.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// What repair scenarios have beside all that.
+    /// Extra state for repair scenarios.
     pub repairing: repair::Repairing,
     template: Option<Arc<Template>>,
     client: reqwest::Client,
     _server: Server,
-    // Last, so that disks vanish after everything that writes to them.
+    // Declared last, so that the disks are deleted after everything that writes to them is dropped.
     folder: TempDir,
     _store_folder: Option<TempDir>,
 }
 
 impl Drop for World {
     fn drop(&mut self) {
-        // Not left to the scheduler's own drop: the observers hold it for a moment longer.
+        // Close the scheduler explicitly, because the observers keep it alive a little longer.
         self.ecs.close();
     }
 }
 
 impl Names for Registry {
     fn register(&self, task: &str, address: Ipv4Addr) {
-        // Refused only for ids that are no DNS labels, and ours are hexadecimal.
+        // This fails only for ids that are not valid DNS labels, and task ids are hexadecimal.
         let _ = Registry::register(self, task, address.into());
     }
 
@@ -145,10 +141,10 @@ impl Names for Registry {
 }
 
 impl World {
-    /// Makes a world with nothing running.
+    /// Builds an environment with no tasks running.
     ///
     /// # Errors
-    /// When an address is taken, a folder cannot be made or FUSE is wanted and missing.
+    /// An address is in use, a folder cannot be created, or FUSE is required but unavailable.
     pub(crate) async fn build(plan: &Plan, setup: Setup) -> Result<Self> {
         let mut folder = tempfile::Builder::new()
             .prefix("rehearsal-")
@@ -185,7 +181,7 @@ impl World {
                 .map(|(name, value)| ((*name).into(), (*value).into()))
                 .collect(),
         };
-        // What a template says stays, right or wrong.
+        // Never override a template's value, even a wrong one.
         env.entry("ENTRYPOINT_CLUSTER_SIZE".into())
             .or_insert_with(|| setup.size.to_string());
         for (name, value) in [
@@ -217,7 +213,7 @@ impl World {
         );
         env.extend(plan.env.iter().cloned());
         if setup.released {
-            // It refuses to start with a variable that it does not know.
+            // The entrypoint refuses to start with an unknown variable.
             env.remove("ENTRYPOINT_CANARY");
             for (old, new) in entrypoint::config::OLD_NAMES {
                 let value = env.remove(*new);
@@ -286,30 +282,30 @@ impl World {
         self.folder.path()
     }
 
-    /// The program in Qdrant's place.
+    /// The wrapper that lets a scenario inject faults into Qdrant.
     ///
     /// # Errors
-    /// In a case that did not ask for one.
+    /// The case did not request one.
     pub(crate) fn breakable(&self) -> Result<&Breakable, Failure> {
         let breakable = self.breakable.as_ref();
         breakable.ok_or_else(|| anyhow::anyhow!("this case cannot break Qdrant").into())
     }
 
-    /// Says what comes next.
+    /// Adds a step to the timeline.
     pub(crate) fn step(&self, text: impl Into<String>) {
         self.timeline.push(Kind::Step, &[], text);
     }
 
-    /// Notes a fault.
+    /// Adds a fault to the timeline.
     pub(crate) fn fault(&self, tasks: &[&Arc<Task>], text: impl Into<String>) {
         let numbers: Vec<usize> = tasks.iter().map(|task| task.number).collect();
         self.timeline.push(Kind::Fault, &numbers, text);
     }
 
-    /// SIGKILL to the entrypoint alone, and a check that nothing of the task survives it.
+    /// Sends SIGKILL to the entrypoint only, and checks that no process of the task survives.
     ///
     /// # Errors
-    /// When its Qdrant still lives after a moment.
+    /// The task's Qdrant is still running shortly afterwards.
     pub(crate) async fn kill(&self, task: &Arc<Task>, why: &str) -> Result<(), Failure> {
         self.repairing.harm(task);
         self.fault(&[task], format!("kill -9: {why}"));
@@ -318,7 +314,10 @@ impl World {
         let limit = Instant::now() + timing::ORPHAN;
         while below.iter().any(|pid| process::alive(*pid)) {
             if Instant::now() > limit {
-                let detail = format!("{} was killed and its Qdrant {below:?} lives", task.name());
+                let detail = format!(
+                    "{} was killed, but its Qdrant {below:?} is still running",
+                    task.name()
+                );
                 return Err(Failure::new("the child dies with its parent", detail));
             }
             tokio::time::sleep(timing::AIM).await;
@@ -326,7 +325,7 @@ impl World {
         Ok(())
     }
 
-    /// How long a wait may take here that usually takes no longer than this.
+    /// Scales a usual timeout for this environment.
     pub(crate) fn patience(&self, usual: Duration) -> Duration {
         usual * self.template.as_ref().map_or(1, |_| PATIENCE)
     }
@@ -342,10 +341,10 @@ impl World {
         }
     }
 
-    /// Waits until a sample fulfils a condition.
+    /// Waits until a sample meets a condition.
     ///
     /// # Errors
-    /// The name of the wait and the condition's last complaint when `bound` is over.
+    /// `bound` has elapsed. The error includes the condition's last failure.
     pub(crate) async fn until(
         &self,
         what: &str,
@@ -364,12 +363,15 @@ impl World {
     ) -> Result<Arc<Sample>, Failure> {
         let (started, bound) = (Instant::now(), self.patience(bound));
         let mut samples = self.observer.samples();
-        let mut last = anyhow!("nothing was seen");
+        let mut last = anyhow!("no sample was taken");
         loop {
             let left = bound.saturating_sub(started.elapsed());
             if tokio::time::timeout(left, samples.changed()).await.is_err() {
-                let detail = format!("{what} not within {:.0} s: {last:#}", bound.as_secs_f64());
-                return Err(Failure::new("bounded time to rest", detail));
+                let detail = format!(
+                    "timed out after {:.0} s waiting for `{what}`: {last:#}",
+                    bound.as_secs_f64()
+                );
+                return Err(Failure::new("the cluster stabilizes in time", detail));
             }
             let sample = samples.borrow_and_update().clone();
             match condition(&sample) {
@@ -380,19 +382,19 @@ impl World {
         }
     }
 
-    /// Waits until so many members are one cluster, and stay so for a moment.
+    /// Waits until `members` tasks form one cluster and stay stable for a moment.
     ///
     /// # Errors
-    /// What is still missing when the time is over.
+    /// The wait timed out. The error names the unmet condition.
     pub(crate) async fn rest(&self, members: usize) -> Result<Arc<Sample>, Failure> {
         let mut since: Option<f64> = None;
         let still = timing::STILL.as_secs_f64();
-        let what = format!("{members} members at rest");
+        let what = format!("a stable cluster of {members} members");
         let sample = self
             .until(&what, timing::REST, |sample| {
                 match at_rest(sample, members) {
                     Ok(()) if sample.at - *since.get_or_insert(sample.at) >= still => Ok(()),
-                    Ok(()) => bail!("at rest, but only just"),
+                    Ok(()) => bail!("the cluster is not stable for long enough yet"),
                     Err(complaint) => {
                         since = None;
                         Err(complaint)
@@ -400,14 +402,14 @@ impl World {
                 }
             })
             .await?;
-        self.step(format!("at rest: {members} members are one cluster"));
+        self.step(format!("stable: {members} members form one cluster"));
         Ok(sample)
     }
 
-    /// Watches for a while that a condition never holds.
+    /// Checks for a while that a condition never holds.
     ///
     /// # Errors
-    /// When it holds once.
+    /// The condition held at least once.
     pub(crate) async fn never(
         &self,
         invariant: &str,
@@ -438,10 +440,10 @@ impl World {
         Ok(())
     }
 
-    /// Looks as often as it can until something can be had: for moments that pass quickly.
+    /// Polls rapidly until a value is available, to catch short-lived states.
     ///
     /// # Errors
-    /// When `bound` is over.
+    /// `bound` has elapsed.
     pub(crate) async fn aim<T>(
         &self,
         what: &str,
@@ -466,17 +468,17 @@ impl World {
     ) -> Result<(), Failure> {
         if started.elapsed() > bound {
             let state = self.observer.latest().describe();
-            let detail = format!("{what} not within {:.0} s [{state}]", bound.as_secs_f64());
-            return Err(Failure::new("bounded time to rest", detail));
+            let detail = format!(
+                "timed out after {:.0} s waiting for `{what}` [{state}]",
+                bound.as_secs_f64()
+            );
+            return Err(Failure::new("the cluster stabilizes in time", detail));
         }
         tokio::time::sleep(timing::AIM).await;
         Ok(())
     }
 
-    /// The first broken invariant, if any, unless the scenario collects them itself.
-    ///
-    /// # Errors
-    /// That one.
+    /// Fails with the first violated invariant, unless the scenario collects violations itself.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.setup.collects_violations {
             return Ok(());
@@ -491,7 +493,7 @@ impl World {
             .and_then(|claim| self.ecs.task(&claim.task))
     }
 
-    /// The founder of the highest formed generation.
+    /// The task that bootstrapped the newest formed generation.
     ///
     /// # Errors
     /// When no formed generation's claim names one of our tasks.
@@ -507,19 +509,19 @@ impl World {
             })
     }
 
-    /// The task that leads now, else any running one.
+    /// The current leader, or else any running task.
     ///
     /// # Errors
-    /// When nothing runs.
+    /// No task is running.
     pub(crate) fn leader(&self) -> Result<Arc<Task>, Failure> {
         let leader = story::leader(&self.observer.latest());
         let by_number = leader.and_then(|number| self.ecs.task(&format!("t{number}")));
         by_number
             .or_else(|| self.ecs.running().into_iter().next())
-            .ok_or_else(|| Failure::new("a task runs", "none does"))
+            .ok_or_else(|| Failure::new("a task is running", "none is"))
     }
 
-    /// Whether a task's Qdrant leads itself with `commit ≥ 2`: all that a founder waits for.
+    /// Whether a task's Qdrant is the leader with `commit ≥ 2`, which is all that a bootstrapping task waits for.
     pub(crate) async fn leads_itself(&self, task: &Task) -> bool {
         let raft = ask::raft(&self.client, &task.address.to_string(), &task.api_key).await;
         raft.is_some_and(|raft| raft.leader == Some(raft.peer_id) && raft.commit >= 2)
@@ -528,12 +530,12 @@ impl World {
     /// Kills every process and waits until they are gone.
     pub(crate) async fn end(&self) {
         self.repairing.over();
-        // A process whose thread hangs in the store is not gone before that answers.
+        // A process with a thread blocked in the store cannot exit until the store responds.
         self.efs.set(crate::efs::Fault::None);
         self.ecs.end().await;
     }
 
-    /// Checks what must hold at the end, after the scenario has run.
+    /// Checks the final invariants after the scenario has run.
     pub(crate) fn finish(&self) {
         let formed = self.efs.all_formed();
         if formed.len() > self.setup.generations {

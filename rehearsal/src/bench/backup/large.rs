@@ -1,7 +1,7 @@
 //! `bench-large`: a backup, a repair and a restore of many gigabytes, to compare with those of a few.
 //!
-//! The disk must hold three times as much. So that it need not be more there are two copies, and the bytes are
-//! payload, which Qdrant takes fastest.
+//! The disk must hold three times the data. To keep it at that, there are two replicas. The data is payload, which
+//! Qdrant ingests fastest.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -22,7 +22,7 @@ const WEIGHT: Weight = Weight {
     payload: 20_000,
 };
 
-/// Runs it with so many points of 20 kB, and prints the figures.
+/// Runs the benchmark with points of 20 kB, and prints the results.
 ///
 /// # Errors
 /// When a step fails.
@@ -98,18 +98,21 @@ async fn repair(loaded: &Loaded) -> Result<()> {
     let before = loaded.direct.copies(&host, COLLECTION).await?.all;
     loaded
         .world
-        .kill(&victim.context("a follower")?, "it holds a copy")
+        .kill(&victim.context("a follower")?, "it holds a replica")
         .await
         .map_err(broken)?;
     let killed = Instant::now();
     while loaded.direct.copies(&host, COLLECTION).await?.all == before {
-        ensure!(killed.elapsed() < LIMIT, "its copy is not dropped");
+        ensure!(
+            killed.elapsed() < LIMIT,
+            "the killed task's replica was not dropped"
+        );
         tokio::time::sleep(timing::LOOK_AT_COPIES).await;
     }
     let dropped = Instant::now();
     loaded.settled(&[host], false).await?;
     println!(
-        "repair: {:.1?}, after {:.1?} of silence",
+        "repair: {:.1?}, after {:.1?} of failure detection",
         dropped.elapsed(),
         dropped - killed
     );

@@ -1,9 +1,8 @@
-//! How long a write takes while a backup is made, how long while none is, and how long while Qdrant streams the
-//! same shards to somebody who throws them away.
-//! Owns: the steady writer, and these figures. Must not: make backups.
+//! Measures write latency during a backup, without one, and while Qdrant streams the same shards to a client that
+//! discards them.
 //!
-//! Writes are begun by the clock, whether those before them have ended or not, and are timed from when
-//! they should have begun: who waits for an answer first would write less just when it is slow.
+//! Writes start on a fixed schedule and are timed from their scheduled start. This avoids coordinated omission: a
+//! client that waits for each response would send less exactly when the server is slow.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,15 +19,15 @@ use crate::bench::percentile;
 use crate::direct::{Direct, Weight};
 use crate::report::figures::Spread;
 
-/// Writes in a second.
+/// Writes per second.
 const RATE: u32 = 100;
 /// Five windows hold 10,000 writes each way. With fewer, one stall is the whole 99th percentile.
 const WRITE_WINDOW: Duration = Duration::from_secs(20);
 const SEARCH_WINDOW: Duration = Duration::from_secs(4);
-/// After a window, so that none has what is left of the other.
+/// A pause after each window, so that its load does not spill into the next.
 const BETWEEN: Duration = Duration::from_secs(2);
 
-/// Milliseconds: of each window its median and its 99th percentile, and of those the spread.
+/// The spread, in milliseconds, of the windows' medians and 99th percentiles.
 #[derive(Debug, Serialize)]
 pub(super) struct Latency {
     writes_per_second: u32,
@@ -38,10 +37,10 @@ pub(super) struct Latency {
     with_p99_ms: Option<Spread>,
     streamed_p50_ms: Option<Spread>,
     streamed_p99_ms: Option<Spread>,
-    /// Of the medians.
+    /// The ratio of the medians.
     p50_ratio: Option<f64>,
     p99_ratio: Option<f64>,
-    /// How long the backups took that were made meanwhile, in seconds.
+    /// The duration of the backups during the measurement, in seconds.
     set_s: Option<Spread>,
 }
 
@@ -51,7 +50,7 @@ pub(super) struct Steady {
     hosts: Vec<String>,
     weight: Weight,
     next: AtomicU64,
-    /// It searches instead.
+    /// Sends searches instead of writes.
     searches: bool,
 }
 
@@ -66,7 +65,7 @@ impl Steady {
         }
     }
 
-    /// Writes until `what` is over; gives its result and how long each write took, in milliseconds.
+    /// Writes until `what` completes. Returns its result and each write's latency in milliseconds.
     async fn during<T>(&self, what: impl Future<Output = T>) -> Result<(T, Vec<f64>)> {
         let mut tick = tokio::time::interval(Duration::from_secs(1) / RATE);
         tick.set_missed_tick_behavior(MissedTickBehavior::Burst);
@@ -93,7 +92,7 @@ impl Steady {
         let (direct, weight, searches) = (self.direct.clone(), self.weight, self.searches);
         writes.spawn(async move {
             if searches {
-                // The collection has no graph: among all points it would read every vector.
+                // The collection has no HNSW graph, so an unfiltered search would read every vector.
                 let among: Vec<_> = (0..100).collect();
                 let query = json!({"query": vec![1; weight.dimensions], "filter": {"must": [{"has_id": among}]}});
                 direct.post(&host, &format!("/collections/{COLLECTION}/points/query"), &query).await?;
@@ -119,7 +118,7 @@ pub(super) async fn measure(loaded: &Loaded, runs: usize, searches: bool) -> Res
     } else {
         WRITE_WINDOW
     };
-    // What connections and caches cost at first is nobody's.
+    // Warm up connections and caches outside the measurement.
     writer.during(tokio::time::sleep(BETWEEN)).await?;
     for run in 1..=runs {
         let ((), quiet) = writer.during(tokio::time::sleep(window)).await?;

@@ -1,8 +1,7 @@
-//! `bench-backup`: what making backups costs and how long a restore takes, beside the same by hand on the same
-//! bytes in the same run.
-//! Owns: these figures and their order. Must not: judge what is fast enough.
+//! `bench-backup`: measures the cost of backups and the duration of a restore, against a manual baseline on the same
+//! data in the same run.
 //!
-//! Every pair is measured in turn, so that a machine that is busy with something else hits both sides.
+//! The two sides of each comparison alternate, so that background load affects both.
 
 pub(crate) mod large;
 mod latency;
@@ -35,21 +34,20 @@ use crate::world::{Plan, World};
 const COLLECTION: &str = "bench";
 const SHARDS: usize = 2;
 const COPIES: usize = 3;
-/// How long one step may take: the bytes are the command's to choose.
+/// The timeout of one step. It is generous because the command line sets the data size.
 const LIMIT: Duration = Duration::from_secs(1800);
-/// The silence that proves a total loss.
+/// How long all heartbeats must be absent to confirm a total loss.
 const LOSS: Duration = Duration::from_secs(10);
 
-/// How much is kept.
+/// The size of the data set.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Amount {
-    /// Points.
     pub points: u64,
-    /// Numbers of each one's vector.
+    /// The dimensions of each vector.
     pub dimensions: usize,
 }
 
-/// All figures.
+/// All results.
 #[derive(Debug, Serialize)]
 struct Figured {
     format: u32,
@@ -60,17 +58,17 @@ struct Figured {
     dimensions: usize,
     shards: usize,
     copies: usize,
-    /// Of the files of one backup.
+    /// The size of one backup's files.
     set_bytes: u64,
     publishing: Publishing,
     latency: Latency,
     searches: Latency,
-    /// The most that any entrypoint ever held, from its start to the end of all that.
+    /// The peak resident memory of any entrypoint during the benchmark.
     entrypoint_peak_kib: Option<u64>,
     restoring: Restoring,
 }
 
-/// Runs it, prints the figures and writes them to `json`.
+/// Runs the benchmark, prints the results and writes them to `json`.
 ///
 /// # Errors
 /// When one of the runs fails.
@@ -82,7 +80,9 @@ pub(crate) async fn main(
     json: Option<&Path>,
 ) -> Result<ExitCode> {
     if plan.qdrant.standin {
-        println!("skipped: the stand-in's times say nothing of Qdrant's; give --qdrant PATH");
+        println!(
+            "skipped: the stand-in's timings are not representative of Qdrant; pass --qdrant PATH"
+        );
         return Ok(ExitCode::SUCCESS);
     }
     let weight = Weight {
@@ -117,7 +117,7 @@ pub(crate) async fn main(
     figured.latency.print("writes");
     figured.searches.print("searches");
     let peak = figured.entrypoint_peak_kib.unwrap_or_default() as f64 / 1024.0;
-    println!("entrypoints: {peak:.1} MiB resident at the most");
+    println!("entrypoints: peak resident memory {peak:.1} MiB");
     figured.restoring.print();
     if let Some(path) = json {
         let text = serde_json::to_string_pretty(&figured).context("write the figures")?;
@@ -126,11 +126,11 @@ pub(crate) async fn main(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Tasks that keep so many copies, and make backups when they are asked to.
+/// A cluster with the given replication factor that makes backups on request.
 async fn cluster(plan: &Plan, tasks: usize, copies: usize) -> Result<World> {
     ensure!(
         tasks >= SHARDS * COPIES,
-        "each copy needs a task of its own: give --tasks {} or more",
+        "each replica needs its own task: pass --tasks {} or more",
         SHARDS * COPIES
     );
     start(plan, Setup::new(tasks), copies).await
@@ -143,7 +143,7 @@ async fn start(plan: &Plan, mut setup: Setup, copies: usize) -> Result<World> {
     };
     let tasks = setup.size;
     let env = [
-        // Eager rounds would take the cores from what is measured, and short time-outs end in a busy disk.
+        // A fast reconcile loop would take CPU from the measurement, and short timeouts expire on a busy disk.
         ("ENTRYPOINT_HEARTBEAT", "2s"),
         ("ENTRYPOINT_ROUND", "100ms"),
         ("ENTRYPOINT_CLAIM_TIMEOUT", "7s"),
@@ -151,10 +151,10 @@ async fn start(plan: &Plan, mut setup: Setup, copies: usize) -> Result<World> {
         ("ENTRYPOINT_PROBE_TIMEOUT", "1s"),
         ("ENTRYPOINT_STORE_TIMEOUT", "5s"),
         ("ENTRYPOINT_COPIES", &copies.to_string()),
-        // Hardly a scheduled time comes.
+        // Scheduled backups practically never run.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h"),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h"),
-        // It would read each new backup during the next measurement.
+        // Verification would read each new backup during the next measurement.
         ("ENTRYPOINT_BACKUP_VERIFY", "off"),
         ("QDRANT__LOG_LEVEL", "WARN"),
     ];
@@ -212,7 +212,7 @@ struct Loaded {
 }
 
 impl Loaded {
-    /// Creates the collection, waits until its empty copies are in their zones, and fills it.
+    /// Creates the collection, waits until its empty replicas are spread over the zones, and fills it.
     async fn begin(world: World, amount: Amount, weight: Weight, copies: usize) -> Result<Self> {
         let loaded = Self {
             world,
@@ -257,8 +257,8 @@ impl Loaded {
         tasks.iter().map(|task| task.address.to_string()).collect()
     }
 
-    /// Waits until all hosts see all copies Active and none on its way; `still`: for a few rounds
-    /// of the controller, who may have them moved.
+    /// Waits until all hosts see all replicas Active with no transfers. With `still`, this must hold for a few
+    /// iterations of the controller, which may still move replicas.
     async fn settled(&self, hosts: &[String], still: bool) -> Result<()> {
         let hold = if still {
             Duration::from_secs(5)
@@ -279,15 +279,14 @@ impl Loaded {
             }
             tokio::time::sleep(timing::LOOK_AT_COPIES).await;
         }
-        bail!("the copies are not settled after {LIMIT:?}");
+        bail!("the replicas are not stable after {LIMIT:?}");
     }
 
     async fn backup(&self) -> Result<Backup> {
         backup(&self.world, None).await
     }
 
-    /// Has Qdrant stream each shard once, all at once, to somebody who throws it away: what a backup costs
-    /// whoever takes it.
+    /// Streams every shard from Qdrant concurrently and discards the data. This is the minimum cost of any full backup.
     async fn bare_streams(&self) -> Result<()> {
         let mut from = BTreeMap::new();
         for host in self.hosts() {
@@ -296,7 +295,11 @@ impl Loaded {
                 from.entry(shard).or_insert_with(|| host.clone());
             }
         }
-        ensure!(from.len() == SHARDS, "{} shards have a copy", from.len());
+        ensure!(
+            from.len() == SHARDS,
+            "only {} shards have a replica",
+            from.len()
+        );
         let streams = from.into_iter().map(|(shard, host)| async move {
             let mut answer = self.direct.stream(&host, COLLECTION, shard).await?;
             while answer.chunk().await.context("read a stream")?.is_some() {}
@@ -306,7 +309,7 @@ impl Loaded {
     }
 
     async fn print_memory(&self) {
-        // The entrypoint gives memory back every ten seconds.
+        // The entrypoint returns memory to the OS every ten seconds.
         tokio::time::sleep(Duration::from_secs(12)).await;
         let tasks = self.world.ecs.running();
         let now = tasks
@@ -317,14 +320,14 @@ impl Loaded {
         println!("the largest entrypoint: {peak:.1} MiB at most, {now:.1} MiB 12 s later");
     }
 
-    /// The most that any of the entrypoints that run now ever held.
+    /// The peak resident memory among the running entrypoints.
     fn peak_kib(&self) -> Option<u64> {
         let tasks = self.world.ecs.running();
         let pids = tasks.iter().filter_map(|task| Some(task.process()?.pid));
         pids.filter_map(process::peak_kib).max()
     }
 
-    /// One who writes at a steady rate through all tasks; nobody else uses the ids from here on.
+    /// A client that writes at a steady rate through all tasks, with its own range of ids.
     fn writer(&self) -> Steady {
         Steady::new(
             self.direct.clone(),

@@ -8,13 +8,13 @@ use serde::Serialize;
 use super::{COLLECTION, Loaded};
 use crate::report::figures::Spread;
 
-/// Ids from here on are nobody else's.
+/// Ids from this one up are reserved for this benchmark.
 const NEW: u64 = 1 << 40;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Publishing {
     pub(super) set_bytes: u64,
-    /// From the plan to the manifest: of the first backup, and of the later ones.
+    /// The time from plan to manifest, for the first backup and for the later ones.
     first_s: f64,
     set_s: Option<Spread>,
     /// Qdrant's streams alone.

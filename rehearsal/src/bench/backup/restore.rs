@@ -15,16 +15,16 @@ use crate::timing;
 use crate::world::backups::Backup;
 use crate::world::{Plan, World};
 
-/// Seconds.
+/// Durations in seconds.
 #[derive(Debug, Serialize)]
 pub(super) struct Restoring {
-    /// From *begun* to *finished*, as the controller says.
+    /// From `restore.begun` to `restore.finished` in the controller's log.
     ours_s: Option<Spread>,
-    /// From the loss of everything to all tasks ready, the silence that proves it included.
+    /// From the total loss until all tasks are ready, including the time to detect the loss.
     loss_to_serving_s: Option<Spread>,
     /// How old the newest backup was at the loss.
     age_s: Option<Spread>,
-    /// Until the loss was certain.
+    /// The time to detect the loss.
     silence_s: f64,
     by_hand_http_s: Option<Spread>,
     by_hand_file_s: Option<Spread>,
@@ -32,7 +32,7 @@ pub(super) struct Restoring {
     to_file: Option<f64>,
 }
 
-/// One loss.
+/// The measurements of one total loss.
 pub(super) struct Lost {
     pub(super) restored: f64,
     serving: f64,
@@ -88,17 +88,17 @@ impl Restoring {
     pub(super) fn print(&self) {
         let show = |spread: Option<Spread>| spread.map_or("–".into(), |it| it.to_string());
         let ratio = |ratio: Option<f64>| ratio.map_or("–".into(), |it| format!("{it:.2}"));
-        println!("restore of {SHARDS} shards × {COPIES} copies");
+        println!("restore of {SHARDS} shards × {COPIES} replicas");
         println!("  ours, begun to finished   {}", show(self.ours_s));
-        println!("  by hand, by HTTP          {}", show(self.by_hand_http_s));
-        println!("  by hand, from a directory {}", show(self.by_hand_file_s));
+        println!("  manual, over HTTP         {}", show(self.by_hand_http_s));
+        println!("  manual, from a directory  {}", show(self.by_hand_file_s));
         println!(
             "  ratios: {} and {}",
             ratio(self.to_http),
             ratio(self.to_file)
         );
         println!(
-            "  loss of everything to serving {}, of which {:.0} s prove the loss; age of the backup {}",
+            "  total loss to serving {}, of which {:.0} s to detect the loss; age of the backup {}",
             show(self.loss_to_serving_s),
             self.silence_s,
             show(self.age_s)
@@ -106,17 +106,14 @@ impl Restoring {
     }
 }
 
-/// Every task dies with its disk; waits until the newest backup, which is this one, is served.
+/// Kills every task and its disk, then waits until the cluster serves this backup, which is the newest.
 pub(super) async fn lose(world: &World, backup: &Backup) -> Result<Lost> {
     let tasks = world.ecs.running();
     let (wanted, last) = (tasks.len(), tasks.iter().map(|task| task.number).max());
     let planned = backup.plan.as_ref().context("a plan")?.planned;
     let begun = Instant::now();
     let age = Timestamp::now().duration_since(planned.to_string().parse::<Timestamp>()?);
-    world
-        .kill_all(&tasks, "everything is lost")
-        .await
-        .map_err(broken)?;
+    world.kill_all(&tasks, "total loss").await.map_err(broken)?;
     let limit = Instant::now() + LIMIT;
     loop {
         let sample = world.observer.latest();
@@ -138,7 +135,7 @@ pub(super) async fn lose(world: &World, backup: &Backup) -> Result<Lost> {
     })
 }
 
-/// The time between the two events of the restore, which the newest tasks' logs tell.
+/// The time between the restore's start and end events in the logs of the newest tasks.
 fn restored(world: &World, last: Option<usize>, backup: &Backup) -> Result<f64> {
     let mut tails = Tails::default();
     let (mut from, mut to) = (None::<Timestamp>, None::<Timestamp>);
