@@ -1,4 +1,4 @@
-//! What is known of each backup in the store. Retention and restores decide by it.
+//! The state of each backup in the store. Retention and restore decisions are based on it.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -14,87 +14,86 @@ use crate::records::backup::{
 };
 use crate::release::is_older;
 
-/// A folder of `sets/` that is named like a backup.
+/// A folder in `sets/` whose name is a valid backup ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownBackup {
-    /// Its name.
+    /// The backup ID, which is also the folder name.
     pub id: BackupId,
-    /// How it is.
+    /// The state derived from the records in the folder.
     pub state: BackupState,
-    /// It has a pin.
+    /// Whether a pin protects the backup from deletion.
     pub pinned: bool,
-    /// It has a tombstone of ours.
+    /// Whether the folder has a valid tombstone, which marks the backup as being deleted.
     pub tombstoned: bool,
-    /// A restore is reading it.
+    /// Whether a restore is reading the backup.
     pub restoring: bool,
 }
 
-/// How a backup is.
+/// The state of a backup, derived from the records in its folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupState {
-    /// It has a manifest.
+    /// The backup is finished: it has a manifest.
     Made(BackupContents),
-    /// It has a plan of ours, or what is left of a deletion, and no manifest.
+    /// The folder has a plan or a tombstone of this cluster, but no manifest.
     Unfinished {
-        /// It is being made.
+        /// Whether the backup is still running.
         under_way: bool,
-        /// For how long it has been seen like this, by the observer's own clock.
+        /// How long the observer has seen the backup in this state, by its own clock.
         age: Duration,
     },
-    /// A folder in which there is nothing.
+    /// The folder is empty.
     Bare,
-    /// It is not ours: of another cluster, without a plan, or its manifest is refused. For people.
+    /// The folder belongs to another cluster, has no plan, or has an invalid record. Holds the reason.
     Foreign(String),
-    /// It could not be read now; for people.
+    /// The folder could not be read. Holds the error message.
     Unread(String),
 }
 
-/// What a backup with a manifest holds.
+/// A summary of a finished backup's manifest and verification results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupContents {
-    /// Why it was made.
+    /// What triggered the backup.
     pub origin: BackupOrigin,
-    /// It is of all collections that there were.
+    /// Whether the backup covers all collections rather than a single one.
     pub all: bool,
-    /// The generation that it is of.
+    /// The cluster generation in which the backup was taken.
     pub generation: GenerationId,
-    /// The Qdrant that made it, unless the one that would restore it is known to be as new.
+    /// The Qdrant version that created the backup, if it may be newer than the version that would restore it.
     pub newer: Option<String>,
-    /// Every collection that it lists.
+    /// The status of each collection in the manifest.
     pub collections: BTreeMap<CollectionName, BackedUpCollection>,
-    /// Collections of earlier backups whose end was seen, by the first backup after it.
+    /// Collections known to have been deleted, each with the first backup taken after its deletion.
     pub deleted: BTreeMap<CollectionName, BackupId>,
-    /// The bytes of all its files.
+    /// The total size of the backup's files.
     pub bytes: u64,
-    /// They are in the backup repository.
+    /// Whether the files are in the restic repository rather than in separate archives.
     pub repository: bool,
-    /// From its beginning to its end, in seconds.
+    /// How long the backup took.
     pub seconds: u64,
 }
 
-/// How a collection stands in a backup.
+/// The status of one collection within a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackedUpCollection {
-    /// Every shard is there.
+    /// Whether the backup contains every shard of the collection.
     pub complete: bool,
-    /// Something was found to be wrong with one of its files.
+    /// Whether one of the collection's files failed verification.
     pub failed: bool,
-    /// The highest level at which each of its files was found to be good, by any version of Qdrant.
+    /// The highest verification level that all files of the collection passed, with any Qdrant version.
     pub verified: Option<VerificationLevel>,
-    /// The Qdrant that would restore it has restored each of its files for a test, and found it good.
+    /// Whether all files of the collection passed a test restore with the Qdrant version that would restore them.
     pub restored: bool,
 }
 
 impl BackedUpCollection {
-    /// It can be restored, as far as is known.
+    /// Whether the collection is complete and has not failed verification.
     pub fn is_good(&self) -> bool {
         self.complete && !self.failed
     }
 }
 
 impl BackupContents {
-    /// What a manifest says, and what was found about its files. `running` is the version of Qdrant
-    /// that a restore would use.
+    /// Summarises a manifest and its verification records. `running` is the Qdrant version that a restore would use.
     pub fn of(
         manifest: &BackupManifest,
         verifications: &[VerificationRecord],
@@ -105,7 +104,7 @@ impl BackupContents {
             .filter(|p| p.backup == manifest.backup)
             .collect();
         let repository = manifest.format == REPOSITORY_FORMAT;
-        let standing = |entry: &CollectionEntry| BackedUpCollection {
+        let collection_status = |entry: &CollectionEntry| BackedUpCollection {
             complete: entry.complete,
             failed: entry.files.iter().any(|file| {
                 Findings::of(verifications.iter().copied(), entry.index, file.shard)
@@ -126,7 +125,7 @@ impl BackupContents {
             },
             collections: entries
                 .clone()
-                .map(|e| (e.name.clone(), standing(e)))
+                .map(|e| (e.name.clone(), collection_status(e)))
                 .collect(),
             deleted: manifest.deleted.clone(),
             bytes: entries.flat_map(|e| &e.files).map(|f| f.bytes).sum(),
@@ -138,27 +137,29 @@ impl BackupContents {
         }
     }
 
-    /// Some collection of it can be restored, as far as is known.
+    /// Whether at least one collection in the backup has all its shards.
     pub fn has_complete(&self) -> bool {
-        self.collections.values().any(|there| there.complete)
+        self.collections
+            .values()
+            .any(|collection| collection.complete)
     }
 
-    /// Every collection of it can be restored, as far as is known.
+    /// Whether the backup covers all collections, and each is complete and has not failed verification.
     pub fn is_complete(&self) -> bool {
         self.all && self.collections.values().all(BackedUpCollection::is_good)
     }
 
-    /// The level at which all of it was found to be good.
+    /// The highest verification level that the whole backup passed.
     pub fn verified(&self) -> Option<VerificationLevel> {
         let least = self
             .collections
             .values()
-            .map(|there| there.verified)
+            .map(|collection| collection.verified)
             .min()?;
         least.filter(|_| self.is_complete())
     }
 
-    /// It was made by the clock or by a stop, and so it is for retention to keep or delete.
+    /// Whether this is a scheduled or final backup. Retention never deletes manual backups.
     pub(crate) fn is_automatic(&self) -> bool {
         self.origin != BackupOrigin::Hand
     }
@@ -182,7 +183,7 @@ fn verified(
                 })
         })
     });
-    // Of a collection without files there is nothing that a verification could name.
+    // A collection without files passes every level trivially, so also require it to be complete.
     passed.next().filter(|_| entry.complete)
 }
 
@@ -200,7 +201,7 @@ fn restored(entry: &CollectionEntry, verifications: &[&VerificationRecord], runn
 }
 
 impl KnownBackup {
-    /// What it holds, when that counts: it has a manifest of ours and no tombstone.
+    /// The contents of the backup, if it has a manifest of this cluster and no tombstone.
     pub fn contents(&self) -> Option<&BackupContents> {
         match &self.state {
             BackupState::Made(contents) if !self.tombstoned => Some(contents),
@@ -209,7 +210,7 @@ impl KnownBackup {
     }
 }
 
-/// The newest backup with a manifest of all collections.
+/// The newest finished backup that covers all collections.
 pub(super) fn newest_of_all(backups: &[KnownBackup]) -> Option<(BackupId, &BackupContents)> {
     let made = backups
         .iter()
@@ -218,8 +219,8 @@ pub(super) fn newest_of_all(backups: &[KnownBackup]) -> Option<(BackupId, &Backu
         .max_by_key(|(id, _)| *id)
 }
 
-/// The plans that the clock goes by, each with whether the backup has a tombstone: the newest that
-/// has none, and those that have one.
+/// Builds the schedule's input from the stored backup plans, each paired with whether it has a tombstone. Manual
+/// backups are ignored.
 pub fn scheduled_backups<'a>(
     plans: impl IntoIterator<Item = (&'a BackupPlan, bool)>,
 ) -> ScheduledBackups {

@@ -1,7 +1,7 @@
-//! Turns what was read of a folder in `sets/` into what is known of that backup.
+//! Derives the state of a backup from the records in its folder in `sets/`.
 //!
-//! A record that is refused makes the backup not ours, and one that could not be read makes it
-//! unread: in both cases it is neither used nor deleted.
+//! An invalid record marks the backup as foreign, and an unreadable record marks it as unreadable. In both cases the
+//! backup is neither restored nor deleted.
 
 use core::time::Duration;
 
@@ -12,47 +12,47 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::refusal::RecordRefusal;
 use crate::records::backup::{BackupManifest, BackupPlan, Tombstone, VerificationRecord};
 
-/// How the reading of one record ended.
+/// The result of reading one record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecordRead<R> {
-    /// There is none.
+    /// The record does not exist.
     Absent,
-    /// This one.
+    /// The record is valid.
     Good(R),
-    /// It is there and not believed.
+    /// The record exists but is invalid.
     Refused(RecordRefusal),
-    /// It could not be read; for people.
+    /// The record could not be read. Holds the error message.
     Unread(String),
 }
 
-/// What was read of a folder that is named like a backup.
+/// The records read from one backup folder.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BackupFolder {
-    /// Its name.
+    /// The backup ID, which is also the folder name.
     pub id: BackupId,
-    /// The plan.
+    /// The result of reading `plan.json`.
     pub plan: RecordRead<BackupPlan>,
-    /// The manifest.
+    /// The result of reading `manifest.json`.
     pub manifest: RecordRead<BackupManifest>,
-    /// The tombstone.
+    /// The result of reading `tombstone.json`.
     pub tombstone: RecordRead<Tombstone>,
-    /// There is a pin, whatever it says.
+    /// Whether a pin exists, valid or not.
     pub pinned: bool,
-    /// The verifications. One that is refused is left out: a newer version's verification must not
-    /// make an older version's restore impossible.
+    /// The verification records. Invalid ones are skipped, so that a record written by a newer version cannot prevent
+    /// an older version from restoring the backup.
     pub verifications: Observed<Vec<VerificationRecord>>,
-    /// There is nothing in it at all. Looked at where it has none of its records; else it is false.
+    /// Whether the folder is empty. Checked only if it has no plan, manifest or tombstone; otherwise `false`.
     pub empty: Observed<bool>,
-    /// It is being made.
+    /// Whether the backup is still running.
     pub under_way: bool,
-    /// A restore is reading it.
+    /// Whether a restore is reading the backup.
     pub restoring: bool,
-    /// For how long it has been seen like this, by the observer's own clock.
+    /// How long the observer has seen the backup in this state, by its own clock.
     pub age: Duration,
 }
 
-/// What is known of the backup. `ours` is the store's own name, `running` the version of Qdrant
-/// that a restore would use.
+/// Derives the state of a backup. `ours` is the ID of this cluster's store, and `running` is the Qdrant version that a
+/// restore would use.
 pub fn known_backup(folder: &BackupFolder, ours: &StoreId, running: &str) -> KnownBackup {
     KnownBackup {
         id: folder.id,
@@ -68,24 +68,24 @@ fn state(
     ours: &StoreId,
     running: &str,
 ) -> Result<BackupState, Box<BackupState>> {
-    let tombstone = given(&folder.tombstone)?;
-    let manifest = given(&folder.manifest)?;
-    let plan = given(&folder.plan)?;
+    let tombstone = valid_record(&folder.tombstone)?;
+    let manifest = valid_record(&folder.manifest)?;
+    let plan = valid_record(&folder.plan)?;
     let clusters = [
-        tombstone.map(|there| &there.cluster),
-        manifest.map(|there| &there.source.cluster),
-        plan.map(|there| &there.source.cluster),
+        tombstone.map(|record| &record.cluster),
+        manifest.map(|record| &record.source.cluster),
+        plan.map(|record| &record.source.cluster),
     ];
-    if let Some(other) = clusters.into_iter().flatten().find(|there| *there != ours) {
-        return Err(BackupState::Foreign(format!("it is of the cluster {other}")).into());
+    if let Some(other) = clusters.into_iter().flatten().find(|id| *id != ours) {
+        return Err(BackupState::Foreign(format!("it belongs to cluster {other}")).into());
     }
     match (manifest, &folder.verifications) {
         (Some(_), Observed::Unknown(why)) => Err(BackupState::Unread(why.clone()).into()),
         (Some(manifest), Observed::Known(verifications)) => Ok(BackupState::Made(
             BackupContents::of(manifest, verifications, running),
         )),
-        // The plan goes last but for the tombstone: what has neither was never ours, or is the
-        // folder of a controller that died before its plan was there.
+        // Deletion removes the plan and the tombstone last. A folder with neither was never a backup of this cluster,
+        // or was left by a controller that died before it wrote the plan.
         (None, _) if plan.is_none() && tombstone.is_none() => Ok(match &folder.empty {
             Observed::Known(true) => BackupState::Bare,
             Observed::Known(false) => BackupState::Foreign("it has no plan".to_owned()),
@@ -98,7 +98,7 @@ fn state(
     }
 }
 
-fn given<R>(found: &RecordRead<R>) -> Result<Option<&R>, Box<BackupState>> {
+fn valid_record<R>(found: &RecordRead<R>) -> Result<Option<&R>, Box<BackupState>> {
     match found {
         RecordRead::Absent => Ok(None),
         RecordRead::Good(record) => Ok(Some(record)),

@@ -1,19 +1,18 @@
-//! Backups: when one is due, who copies what, how they are verified, which are kept, and which one
-//! is restored.
+//! Backup decisions: scheduling, source selection, verification, retention and restore.
 //!
-//! A backup is a folder of files that are written once, and its manifest comes last. So a folder
-//! without a manifest is no backup, whoever died when, and two controllers cannot disagree.
-//! Everything here is decided from what was read of the store and observed of the cluster;
-//! `docs/backups.md` explains it for people. The records are in [`crate::records::backup`].
+//! A backup is a folder of write-once files, and its manifest is written last. A folder without a manifest is therefore
+//! not a backup, no matter when a task crashed, and two controllers cannot disagree about it. All decisions are based
+//! on what was read from the store and observed in the cluster. `docs/backups.md` is the user guide, and
+//! [`crate::records::backup`] defines the records.
 //!
 //! | module | decides |
 //! |---|---|
-//! | [`schedule`], [`request`] | when a backup is due: by the clock, or because somebody asks |
-//! | [`create`] | which copy of each shard is taken, and what the manifest says |
-//! | [`verify`] | which backup is verified next, by whom, and what was found |
+//! | [`schedule`], [`request`] | when a backup is due: on schedule or on request |
+//! | [`create`] | which replica of each shard is read, and what the manifest contains |
+//! | [`verify`] | which backup is verified next, by which task, and what the results mean |
 //! | [`prune`] | which backups are kept, and why |
 //! | [`restore`] | which backup a restore uses, and its next step |
-//! | [`folder`], [`catalog`] | nothing: they hold what is known of each backup |
+//! | [`folder`], [`catalog`] | nothing: they describe the state of each backup |
 
 pub mod catalog;
 pub mod create;

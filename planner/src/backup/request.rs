@@ -1,10 +1,9 @@
-//! Decides what becomes of a person's request for a backup.
+//! Decides how to handle a request for a manual backup.
 //!
-//! A request becomes one backup, however many controllers see it: the token stands in the plan, and
-//! the name follows from the request and the backups that there are, so that two who plan at the
-//! same moment plan the same backup. The clock goes first: a requested backup waits for the
-//! scheduled time that is due, and its name is later than every other's, since the order of the
-//! names is the order in which backups were made.
+//! A request results in exactly one backup, however many controllers see it. The request's token is stored in the plan,
+//! and the backup ID is derived from the request and the existing backups, so two controllers that plan concurrently
+//! plan the same backup. Scheduled backups take priority: a manual backup waits for one that is due. Its ID is later
+//! than all existing IDs, because IDs must sort in the order in which the backups were taken.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -18,147 +17,147 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupScope, Requester};
 use crate::time::Utc;
 
-/// A request that is older is dropped: whoever asked has gone, or has done something else instead.
+/// Older requests are dropped, because the requester is unlikely to be waiting any more.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60 * 60);
-/// While a request is younger, no other one takes its place: there is one at a time.
+/// Only one request can be pending. A new request cannot replace one that is younger than this.
 pub const HOLDS_PLACE_FOR: Duration = Duration::from_secs(15 * 60);
 
-/// Somebody has asked for a backup.
+/// A request for a manual backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRequest {
-    /// Who, and the word that makes it unlike any other request.
+    /// The requester, and the token that identifies the request.
     pub asked: Requester,
-    /// Of what.
+    /// Which collections to back up.
     pub scope: BackupScope,
-    /// When, by the clock of the task that took it.
+    /// When the request was made, by the clock of the task that accepted it.
     pub at: Utc,
 }
 
-/// What a controller knows when it looks at a request.
+/// The state from which the controller decides on a backup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestInput {
-    /// The wall clock.
+    /// The current wall-clock time.
     pub now: Utc,
-    /// From one scheduled time to the next.
+    /// The interval between scheduled backups.
     pub interval: Interval,
     /// The backups in the store.
     pub backups: Observed<StoredBackups>,
-    /// The backup that is being made, and for which request.
+    /// The running backup, with the token of its request if it is a manual backup.
     pub under_way: Option<(BackupId, Option<Token>)>,
-    /// What the clock says; `None`: it was not asked.
+    /// Whether a scheduled backup is due, or `None` if the schedule was not checked.
     pub clock: Option<schedule::DueBackup>,
-    /// Why no backup is wanted at all.
+    /// Why backups are on hold, if they are.
     pub hold: Option<HoldReason>,
 }
 
-/// The backups in the store, whatever became of them.
+/// A summary of all backups in the store, in any state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredBackups {
-    /// The latest name that is taken, by whomever.
+    /// The latest backup ID in use, including those of foreign folders.
     pub latest: Option<BackupId>,
-    /// The requests that have their backup.
+    /// The backup created for each request, by request token.
     pub asked: BTreeMap<Token, BackupId>,
 }
 
-/// What is done with a request.
+/// What to do with a backup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestDecision {
-    /// This backup is planned now.
+    /// Plan the backup with this ID now.
     Due(BackupId),
-    /// It stays.
+    /// Leave the request pending.
     Waits(RequestWaits),
-    /// It has its backup, finished or not: it goes.
+    /// Remove the request: its backup has already been started.
     Taken(BackupId),
-    /// It goes, and nothing comes of it.
+    /// Remove the request without taking a backup.
     Dropped(RequestDropped),
 }
 
-/// Why a request waits.
+/// Why a backup request is still pending.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum RequestWaits {
-    /// A backup is being made.
-    #[display("backup {_0} is being made")]
+    /// Another backup is running.
+    #[display("backup {_0} is in progress")]
     UnderWay(BackupId),
-    /// The clock's backup is due, or it is not known.
-    #[display("the clock's backup comes first")]
+    /// A scheduled backup is due, or the schedule has not been checked.
+    #[display("the scheduled backup runs first")]
     Clock,
-    /// Which backups there are could not be read; for people.
-    #[display("the backups in the store cannot be read: {_0}")]
+    /// The backups in the store could not be read. Holds the error message.
+    #[display("cannot read the backups in the store: {_0}")]
     Unread(String),
-    /// No backup is wanted now.
+    /// Backups are on hold.
     #[display("{_0}")]
     Hold(HoldReason),
-    /// Its name would be in the future: the clock of another task is ahead, or was.
-    #[display("its name, {_0}, is later than this task's clock")]
+    /// The backup ID would be in the future, because another task's clock is or was ahead.
+    #[display("its backup ID {_0} is in the future by this task's clock")]
     Early(BackupId),
 }
 
-/// Why nothing comes of a request.
+/// Why a backup request is dropped.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum RequestDropped {
-    /// It has waited for too long.
-    #[display("it has waited for {} s", age.as_secs())]
+    /// The request has expired.
+    #[display("the request expired after {} s", age.as_secs())]
     TooOld {
-        /// For so long.
+        /// The age of the request.
         age: Duration,
     },
-    /// It is from so far in the future that one of the two clocks is wrong.
-    #[display("it is {} s ahead of this task's clock: one of the two clocks is wrong", by.as_secs())]
+    /// The request is dated so far in the future that one of the two clocks must be wrong.
+    #[display("the request is dated {} s ahead of this task's clock: one of the two clocks is wrong", by.as_secs())]
     Ahead {
-        /// By so much.
+        /// How far the request's time is ahead of this task's clock.
         by: Duration,
     },
 }
 
-/// For how long a request has waited; also of one from the future, for which a clock is wrong, so that
-/// it does not stand in the way for ever.
+/// The age of a request. A request dated in the future by a wrong clock gets the absolute difference, so that it does
+/// not block new requests forever.
 pub fn age(at: Utc, now: Utc) -> Duration {
     now.since(at).max(at.since(now))
 }
 
-/// What is done with a request.
-pub fn decide_request(request: &BackupRequest, sight: &RequestInput) -> RequestDecision {
+/// Decides whether a backup request starts a backup now, stays pending or is removed.
+pub fn decide_request(request: &BackupRequest, input: &RequestInput) -> RequestDecision {
     let token = &request.asked.token;
-    if let Some((backup, Some(made_for))) = &sight.under_way
+    if let Some((backup, Some(made_for))) = &input.under_way
         && made_for == token
     {
         return RequestDecision::Taken(*backup);
     }
-    let backups = sight.backups.known();
+    let backups = input.backups.known();
     if let Some(backup) = backups.and_then(|backups| backups.asked.get(token)) {
         return RequestDecision::Taken(*backup);
     }
-    let age = sight.now.since(request.at);
+    let age = input.now.since(request.at);
     if age > EXPIRES_AFTER {
         return RequestDecision::Dropped(RequestDropped::TooOld { age });
     }
-    let by = request.at.since(sight.now);
+    let by = request.at.since(input.now);
     if by > EXPIRES_AFTER {
         return RequestDecision::Dropped(RequestDropped::Ahead { by });
     }
-    if let Some((backup, _)) = sight.under_way {
+    if let Some((backup, _)) = input.under_way {
         return RequestDecision::Waits(RequestWaits::UnderWay(backup));
     }
-    if let Some(hold) = sight.hold {
+    if let Some(hold) = input.hold {
         return RequestDecision::Waits(RequestWaits::Hold(hold));
     }
-    let backups = match &sight.backups {
+    let backups = match &input.backups {
         Observed::Known(backups) => backups,
         Observed::Unknown(why) => return RequestDecision::Waits(RequestWaits::Unread(why.clone())),
     };
-    // Its scheduled time's name is earlier than any that a requested backup could have now.
-    if matches!(sight.clock, None | Some(schedule::DueBackup::Due(_))) {
+    // A due scheduled backup runs first, because its ID is earlier than any ID that a manual backup could get now.
+    if matches!(input.clock, None | Some(schedule::DueBackup::Due(_))) {
         return RequestDecision::Waits(RequestWaits::Clock);
     }
-    let backup = requested_backup_id(request.at, backups.latest, sight.interval);
-    match backup.time() > sight.now {
+    let backup = requested_backup_id(request.at, backups.latest, input.interval);
+    match backup.time() > input.now {
         true => RequestDecision::Waits(RequestWaits::Early(backup)),
         false => RequestDecision::Due(backup),
     }
 }
 
-/// The second in which a backup that is not the clock's was wanted, or the first one after all
-/// names that are taken; never a scheduled time's.
+/// The ID for an unscheduled backup: the second in which it was requested, or the first second after all existing IDs.
+/// Scheduled times are skipped.
 pub fn requested_backup_id(at: Utc, latest: Option<BackupId>, interval: Interval) -> BackupId {
     let after = |latest: BackupId| latest.time().plus(Duration::from_secs(1));
     let free = latest.map_or(at, after);

@@ -1,10 +1,9 @@
 //! Decides when the next scheduled backup is due.
 //!
-//! Scheduled times are complete multiples of the interval, by UTC. A scheduled time belongs to the
-//! controller that sees it begin; one that nobody saw begin is missed, and nothing is made up for.
-//! The rule that no scheduled time is taken at or before the newest backup's makes the order of the
-//! names the order in which backups were made, whatever clocks do; retention and restore rely on
-//! it.
+//! Scheduled times are whole multiples of the interval in UTC. The controller that is running at a scheduled time takes
+//! that backup. If none is running, the backup is missed and is not caught up later. A scheduled backup is never taken
+//! at or before the time of the newest backup, so IDs sort in creation order even if clocks are wrong. Retention and
+//! restore rely on that order.
 
 use core::fmt;
 use core::time::Duration;
@@ -16,69 +15,64 @@ use crate::observed::Observed;
 use crate::records::backup::ids::BackupId;
 use crate::time::{DAY, Utc};
 
-/// The longest time after its beginning in which a scheduled time may still be taken, see
-/// [`Interval::tolerance`].
-const LATEST: u64 = 60;
+/// The maximum delay in seconds with which a scheduled backup may still start, see [`Interval::tolerance`].
+const MAX_DELAY_SECS: u64 = 60;
 
-/// From one scheduled time to the next: whole seconds that divide a day, so that every day has the
-/// same scheduled times.
+/// The interval between scheduled backups: a whole number of seconds that divides a day evenly, so that every day has
+/// the same scheduled times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Interval(u64);
 
-/// An interval that does not divide a day into scheduled times.
+/// The error for an interval that does not divide a day evenly.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
-#[display("{_0:?} does not divide a day into equal parts of whole seconds: 15 minutes do")]
+#[display("{_0:?} does not divide a day evenly into whole seconds; use an interval such as 15m")]
 pub struct BadInterval(Duration);
 
 impl core::error::Error for BadInterval {}
 
 impl Default for Interval {
-    /// A quarter of an hour.
     fn default() -> Self {
         Self(15 * 60)
     }
 }
 
 impl Interval {
-    /// The interval of this length.
+    /// Validates a backup interval.
     ///
     /// # Errors
-    /// It does not divide a day, or is not of whole seconds.
+    /// Fails if `length` is not a whole number of seconds or does not divide a day evenly.
     pub fn new(length: Duration) -> Result<Self, BadInterval> {
         let seconds = length.as_secs();
         let divides = seconds > 0 && DAY.is_multiple_of(seconds) && length.subsec_nanos() == 0;
         divides.then_some(Self(seconds)).ok_or(BadInterval(length))
     }
 
-    /// Its length.
+    /// The interval as a duration.
     pub fn length(self) -> Duration {
         Duration::from_secs(self.0)
     }
 
-    /// The scheduled time in which this moment is: when that began.
+    /// The latest scheduled time at or before `at`.
     pub fn scheduled_time(self, at: Utc) -> Utc {
         at.minus(Duration::from_secs(at.unix() % self.0))
     }
 
-    /// The scheduled time after the one in which this moment is.
+    /// The first scheduled time after `at`.
     pub fn next(self, at: Utc) -> Utc {
         self.scheduled_time(at).plus(self.length())
     }
 
-    /// For so long after its beginning a scheduled time can be taken: a minute, or a quarter of a
-    /// short interval.
+    /// How late a scheduled backup may still start: one minute, or a quarter of the interval if that is shorter.
     ///
-    /// A new leader's controller needs a gone time-out and a first survey until it may change
-    /// anything, and a process on a busy machine its time to be scheduled: together less than a
-    /// minute. The plan of the former controller stands in the store, so nobody takes a scheduled
-    /// time twice for that. What comes later would be an extra backup after a restart, too near to
-    /// the next.
+    /// A new leader's controller must wait for the dead timeout and observe the cluster once before it may change
+    /// anything, and a busy machine adds scheduling delay. Together these take less than a minute. The former
+    /// controller's plan is in the store, so the tolerance never causes a duplicate backup. A longer tolerance would
+    /// add a backup after each restart, too close to the next one.
     pub fn tolerance(self) -> Duration {
-        Duration::from_secs(LATEST.min(self.0 / 4))
+        Duration::from_secs(MAX_DELAY_SECS.min(self.0 / 4))
     }
 
-    /// The name for a requested backup: this second, or the next when a scheduled time begins in
-    /// it, whose name is the clock's.
+    /// The ID for a manual backup: the current second, or the next one if the current second is a scheduled time.
     pub fn by_hand(self, now: Utc) -> BackupId {
         match self.scheduled_time(now) == now && self.0 > 1 {
             true => BackupId::at(now.plus(Duration::from_secs(1))),
@@ -87,79 +81,76 @@ impl Interval {
     }
 }
 
-/// Whether the machine's clock is set right, as the task metadata says.
+/// Whether the host's clock is synchronised, according to the ECS task metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Synchronised {
-    /// It is.
+    /// The clock is synchronised.
     Yes,
-    /// It is known not to be.
+    /// The clock is known not to be synchronised.
     No,
-    /// Nobody says. Most places have no such word, so it holds up nothing.
+    /// The status is not reported. This is the case on most platforms, so it does not block backups.
     Unknown,
 }
 
-/// What is looked at.
+/// The state from which the schedule decides whether a backup is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleInput {
-    /// The wall clock.
+    /// The current wall-clock time.
     pub now: Utc,
-    /// What is known of the wall clock.
+    /// Whether the wall clock is synchronised.
     pub synchronised: Synchronised,
     /// The backups in the store.
     pub taken: Observed<ScheduledBackups>,
-    /// A backup that is being made.
+    /// The running backup, if any.
     pub under_way: Option<BackupId>,
-    /// Why no backup is wanted at all.
+    /// Why backups are on hold, if they are.
     pub hold: Option<HoldReason>,
 }
 
-/// The backups in the store that were not made by hand, finished or only planned.
+/// The scheduled and final backups in the store, including unfinished ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScheduledBackups {
-    /// The newest one without a tombstone: a backup whose date is wrong does not count any more
-    /// when a person deletes it.
+    /// The newest backup without a tombstone. Deleting a backup with a wrong date therefore unblocks the schedule.
     pub newest: Option<BackupId>,
-    /// Those with a tombstone. Their names are taken.
+    /// The backups with a tombstone. Their IDs cannot be reused.
     pub given_up: BTreeSet<BackupId>,
 }
 
-/// Why no backup is wanted. Scheduled times that pass meanwhile are not missed.
+/// Why backups are on hold. Scheduled times that pass during a hold do not count as missed.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum HoldReason {
-    /// There is no collection. An empty cluster never becomes a backup: it could be one that has
-    /// just lost everything.
-    #[display("there is no collection")]
+    /// The cluster has no collections. An empty cluster is never backed up, because it may have just lost all its data.
+    #[display("there are no collections to back up")]
     Empty,
-    /// What was lost is not all back yet.
-    #[display("a restore is not finished")]
+    /// Disaster recovery has not finished restoring the data.
+    #[display("a restore is in progress")]
     Restoring,
-    /// Somebody asked for no changes, or a configuration for no backups.
-    #[display("no backups are wanted")]
+    /// An operator has paused the controller, or backups are disabled.
+    #[display("backups are paused or disabled")]
     Off,
 }
 
-/// What one look says.
+/// The result of one check of the schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleCheck {
     /// Whether a backup is due.
     pub verdict: DueBackup,
-    /// Scheduled times that have passed without a backup since the last look, at most a day of
-    /// them.
+    /// The number of scheduled backups missed since the last check, capped at one day's worth.
     pub missed: u64,
-    /// A person must look at the clock.
+    /// A clock problem that needs an operator's attention.
     pub alarm: Option<ClockError>,
 }
 
 /// Whether a backup is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DueBackup {
-    /// This one, now.
+    /// The backup with this ID is due now.
     Due(BackupId),
-    /// None.
+    /// No backup is due.
     NotYet {
-        /// The next scheduled time that can be due.
+        /// The next scheduled time at which a backup can be due.
         until: Utc,
-        /// Why none now.
+        /// Why no backup is due now.
         why: NotDueReason,
     },
 }
@@ -167,55 +158,53 @@ pub enum DueBackup {
 /// Why no backup is due.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum NotDueReason {
-    /// This scheduled time has its backup, or the plan for it.
-    #[display("this scheduled time has its backup")]
+    /// The backup for the current interval has already been planned or finished.
+    #[display("the backup for this interval has already been started")]
     Taken,
-    /// The backup of this scheduled time was given up or deleted.
-    #[display("the backup of this scheduled time was given up")]
+    /// The backup for the current interval was aborted or deleted.
+    #[display("the backup for this interval was aborted or deleted")]
     GivenUp,
-    /// This scheduled time has none, and began too long ago.
-    #[display("nobody began the backup of {scheduled_time} in time")]
+    /// The current interval has no backup, and it is too late to start one.
+    #[display("the backup scheduled for {scheduled_time} was not started in time")]
     TooLate {
-        /// When it began.
+        /// The scheduled time that was missed.
         scheduled_time: Utc,
     },
-    /// The newest backup is later than this scheduled time: a clock was wrong, then or now.
-    #[display("the newest backup, {newest}, is later than this scheduled time")]
+    /// The newest backup is dated after the current interval, so a clock is or was wrong.
+    #[display("the newest backup, {newest}, is dated after the current interval")]
     Backwards {
-        /// The newest backup.
+        /// The ID of the backup that is dated in the future.
         newest: BackupId,
     },
     /// The clock is known to be wrong.
-    #[display("the clock of this task is not synchronised")]
+    #[display("this task's clock is not synchronised")]
     Unsynchronised,
-    /// Which backups there are could not be read; for people.
-    #[display("the backups in the store cannot be read: {_0}")]
+    /// The backups in the store could not be read. Holds the error message.
+    #[display("cannot read the backups in the store: {_0}")]
     Unread(String),
-    /// A backup is being made.
-    #[display("backup {_0} is being made")]
+    /// Another backup is running.
+    #[display("backup {_0} is in progress")]
     UnderWay(BackupId),
-    /// None is wanted.
+    /// Backups are on hold.
     #[display("{_0}")]
     Hold(HoldReason),
 }
 
-/// The clock and the backups do not go together.
+/// The wall clock is inconsistent with the date of the newest backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockError {
-    /// The newest backup is later than now, by more than two scheduled times: none is made until
-    /// then.
+    /// The newest backup is dated more than two intervals in the future. No scheduled backup is taken until then.
     Behind {
-        /// The newest backup.
+        /// The ID of the newest backup.
         newest: BackupId,
-        /// The wall clock.
+        /// The current wall-clock time.
         now: Utc,
     },
-    /// The newest backup is more than a day old: nothing was running for so long, or the clock is
-    /// ahead.
+    /// The newest backup is more than a day old: either the service was stopped for that long, or the clock is ahead.
     Ahead {
-        /// The newest backup.
+        /// The ID of the newest backup.
         newest: BackupId,
-        /// The wall clock.
+        /// The current wall-clock time.
         now: Utc,
     },
 }
@@ -226,17 +215,17 @@ impl ScheduleInput {
     }
 }
 
-/// One controller's watch over the clock: which scheduled times it has settled.
+/// The backup schedule of one controller. It tracks which scheduled times have been accounted for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSchedule {
     interval: Interval,
-    /// The last scheduled time that is taken, missed, or was not this controller's.
+    /// The latest scheduled time that has a backup, was counted as missed, or precedes this controller's start.
     settled: Utc,
 }
 
 impl BackupSchedule {
-    /// The watch of a controller that began at this moment. Earlier scheduled times are not its
-    /// own, but for one that can still be taken.
+    /// Creates the schedule of a controller that started at `began`. The controller is not responsible for earlier
+    /// scheduled times, except one that is still within the tolerance.
     pub fn new(interval: Interval, began: Utc) -> Self {
         let earliest = began.minus(interval.tolerance());
         let own = match interval.scheduled_time(earliest) == earliest {
@@ -249,31 +238,31 @@ impl BackupSchedule {
         }
     }
 
-    /// Looks once.
-    pub fn tick(&mut self, sight: &ScheduleInput) -> ScheduleCheck {
-        let newest = sight.newest();
+    /// Checks whether a backup is due, counts missed backups, and checks the clock against the newest backup.
+    pub fn tick(&mut self, input: &ScheduleInput) -> ScheduleCheck {
+        let newest = input.newest();
         ScheduleCheck {
-            verdict: self.verdict(sight),
-            missed: self.settle(sight),
-            alarm: newest.and_then(|newest| self.wrong(newest, sight.now)),
+            verdict: self.verdict(input),
+            missed: self.count_missed(input),
+            alarm: newest.and_then(|newest| self.clock_error(newest, input.now)),
         }
     }
 
-    fn verdict(&self, sight: &ScheduleInput) -> DueBackup {
-        let scheduled_time = self.interval.scheduled_time(sight.now);
-        let newest = sight.newest();
-        let after = newest.map_or(sight.now, |newest| newest.time().max(sight.now));
+    fn verdict(&self, input: &ScheduleInput) -> DueBackup {
+        let scheduled_time = self.interval.scheduled_time(input.now);
+        let newest = input.newest();
+        let after = newest.map_or(input.now, |newest| newest.time().max(input.now));
         let not_yet = |why| DueBackup::NotYet {
             until: self.interval.next(after),
             why,
         };
-        if let Some(hold) = sight.hold {
+        if let Some(hold) = input.hold {
             return not_yet(NotDueReason::Hold(hold));
         }
-        if sight.synchronised == Synchronised::No {
+        if input.synchronised == Synchronised::No {
             return not_yet(NotDueReason::Unsynchronised);
         }
-        let taken = match &sight.taken {
+        let taken = match &input.taken {
             Observed::Known(taken) => taken,
             Observed::Unknown(why) => return not_yet(NotDueReason::Unread(why.clone())),
         };
@@ -288,26 +277,26 @@ impl BackupSchedule {
         if taken.given_up.contains(&BackupId::at(scheduled_time)) {
             return not_yet(NotDueReason::GivenUp);
         }
-        if self.is_over(scheduled_time, sight.now) {
+        if self.is_too_late(scheduled_time, input.now) {
             return not_yet(NotDueReason::TooLate { scheduled_time });
         }
-        match sight.under_way {
+        match input.under_way {
             Some(backup) => not_yet(NotDueReason::UnderWay(backup)),
             None => DueBackup::Due(BackupId::at(scheduled_time)),
         }
     }
 
-    /// Counts what was missed. While the backups cannot be read nothing is settled: another
-    /// controller may have taken those scheduled times.
-    fn settle(&mut self, sight: &ScheduleInput) -> u64 {
-        let Observed::Known(known) = &sight.taken else {
+    /// Counts the missed scheduled backups. Counts nothing while the store is unreadable, because another controller
+    /// may have taken those backups.
+    fn count_missed(&mut self, input: &ScheduleInput) -> u64 {
+        let Observed::Known(known) = &input.taken else {
             return 0;
         };
-        let scheduled_time = self.interval.scheduled_time(sight.now);
+        let scheduled_time = self.interval.scheduled_time(input.now);
         let taken = known
             .newest
             .map(|newest| self.interval.scheduled_time(newest.time()));
-        let last = match self.is_over(scheduled_time, sight.now)
+        let last = match self.is_too_late(scheduled_time, input.now)
             || taken.is_some_and(|t| t >= scheduled_time)
         {
             true => scheduled_time,
@@ -315,20 +304,20 @@ impl BackupSchedule {
         };
         let before = taken.map_or(self.settled, |taken| taken.max(self.settled));
         self.settled = self.settled.max(last);
-        match sight.hold {
+        match input.hold {
             Some(_) => 0,
-            // A jump of the clock is no miss of a year of scheduled times.
+            // Cap the count at one day, so that a clock jump is not reported as a year of missed backups.
             None => (last.since(before).as_secs() / self.interval.0).min(DAY / self.interval.0),
         }
     }
 
-    fn is_over(&self, scheduled_time: Utc, now: Utc) -> bool {
+    fn is_too_late(&self, scheduled_time: Utc, now: Utc) -> bool {
         now.since(scheduled_time) > self.interval.tolerance()
     }
 
-    fn wrong(&self, newest: BackupId, now: Utc) -> Option<ClockError> {
+    fn clock_error(&self, newest: BackupId, now: Utc) -> Option<ClockError> {
         let day = Duration::from_secs(DAY);
-        // A clock that is a little behind catches up before anything is missed.
+        // A clock that is only slightly behind catches up before any backup is missed.
         let behind = day.min(self.interval.length().saturating_mul(2));
         if newest.time().since(now) > behind {
             return Some(ClockError::Behind { newest, now });
@@ -338,19 +327,19 @@ impl BackupSchedule {
     }
 }
 
-/// In words that do not change while it lasts: an alarm that moves on with the clock is a new one each time.
+/// The text omits the current time, because an alarm whose text changes is treated as a new alarm.
 impl fmt::Display for ClockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Behind { newest, .. } => write!(
                 f,
-                "the newest backup, {newest}, is later than this task's clock: no backup is made until then; \
-                 set the clock right, or, when that backup has the wrong time, delete it by hand"
+                "the newest backup, {newest}, is dated later than this task's clock, so no scheduled backup runs \
+                 until then; correct the clock or, if that backup has the wrong date, delete its folder"
             ),
             Self::Ahead { newest, .. } => write!(
                 f,
                 "the newest backup, {newest}, is more than a day older than this task's clock: \
-                 look at the clock when the service was running meanwhile"
+                 if the service was running during that time, check the system clock"
             ),
         }
     }

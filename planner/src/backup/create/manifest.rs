@@ -1,9 +1,9 @@
-//! Creates the manifest of a backup from its plan and the files that have come.
+//! Creates the manifest of a backup from its plan and the shard files that were uploaded.
 //!
-//! A shard counts only with a file whose read-back passed and whose copy was Active all the time:
-//! as its own node knew just before and after, and as the controller sees at the end. A copy that
-//! has moved away meanwhile does not count, although its file may be good: nobody can say any more
-//! what it was. What is wrong with one shard concerns its own collection and no other.
+//! A shard is included only if its file passed the read-back check and its replica was Active throughout. The source
+//! node checks the replica state just before and after the upload, and the controller checks it again at the end. A
+//! replica that has moved in the meantime is excluded even though its file may be valid, because its state can no
+//! longer be confirmed. A problem with one shard affects only its own collection.
 
 use core::fmt;
 
@@ -22,38 +22,38 @@ use crate::time::Utc;
 
 const ACTIVE: &str = "Active";
 
-/// What the controller sees when it finishes a backup.
+/// The cluster state that the controller observes when it finishes a backup.
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterAtEnd<'a> {
-    /// The cluster.
+    /// The current peers and replicas.
     pub view: &'a ClusterView,
-    /// What the collections are now.
+    /// The current configuration of each collection.
     pub described: &'a CollectionDescriptions,
-    /// Who finishes it, and in which generation.
+    /// The task that finishes the backup, and its generation.
     pub source: &'a BackupSource,
-    /// The wall clock.
+    /// The current wall-clock time.
     pub now: Utc,
 }
 
-/// Why no manifest is made.
+/// Why no manifest can be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoManifest {
-    /// The plan is of another generation: copies of two lives are not one backup.
+    /// The plan is from another generation, and a backup must not mix data from two generations.
     OtherGeneration,
-    /// Which collections there are could not be read; for people.
+    /// The collections could not be listed. Holds the error message.
     Unread(String),
-    /// Every collection of the plan has been deleted.
+    /// Every collection in the plan has been deleted.
     Empty,
-    /// No collection is complete: there is nothing that could be restored from it.
+    /// No collection is complete, so nothing could be restored from the backup.
     NothingWhole(Vec<(CollectionName, Missing)>),
 }
 
 impl fmt::Display for NoManifest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OtherGeneration => f.write_str("it was planned in another generation"),
-            Self::Unread(why) => write!(f, "the collections cannot be read: {why}"),
-            Self::Empty => f.write_str("all its collections have been deleted"),
+            Self::OtherGeneration => f.write_str("the backup was planned in another generation"),
+            Self::Unread(why) => write!(f, "cannot list the collections: {why}"),
+            Self::Empty => f.write_str("all collections in the backup have been deleted"),
             Self::NothingWhole(all) => {
                 f.write_str("no collection is complete")?;
                 all.iter()
@@ -63,7 +63,7 @@ impl fmt::Display for NoManifest {
     }
 }
 
-/// What has not come yet: it is waited for while its source may still deliver it.
+/// The planned shards that have no part record yet.
 pub fn outstanding<'a>(
     plan: &'a BackupPlan,
     parts: &[PartRecord],
@@ -77,18 +77,22 @@ pub fn outstanding<'a>(
         .collect()
 }
 
-/// What is outstanding and may still come: its source is not lost for certain. The rest is not waited for,
-/// so that one source that is lost holds up nobody else's.
+/// The outstanding shards whose source may still deliver them. Shards whose source is certainly lost are excluded, so
+/// that they do not delay the rest of the backup.
 pub fn awaited<'a>(
     plan: &'a BackupPlan,
     parts: &[PartRecord],
     view: &ClusterView,
 ) -> Vec<(CollectionIndex, ShardId, &'a Holder)> {
-    let name = |index| plan.collections.iter().find(|there| there.index == index);
+    let name = |index| {
+        plan.collections
+            .iter()
+            .find(|collection| collection.index == index)
+    };
     let may_come = |(index, shard, holder): &(CollectionIndex, ShardId, &Holder)| {
-        name(*index).is_some_and(|there| {
+        name(*index).is_some_and(|collection| {
             let of = ShardRef {
-                collection: there.name.clone(),
+                collection: collection.name.clone(),
                 shard: *shard,
             };
             !is_lost(view, &of, holder)
@@ -100,10 +104,10 @@ pub fn awaited<'a>(
         .collect()
 }
 
-/// The manifest of a backup whose parts have come, or will not come any more.
+/// Creates the manifest once all parts have arrived or are no longer expected.
 ///
 /// # Errors
-/// There is nothing that could be restored from it, or that is not known.
+/// Fails if nothing could be restored from the backup, or if the collections cannot be listed.
 pub fn create_manifest(
     plan: &BackupPlan,
     parts: &[PartRecord],
@@ -127,10 +131,10 @@ pub fn create_manifest(
         .collect();
     for planned in gone {
         if move_aliases(planned, &mut collections, end.described) {
-            // Its end was seen in generation in which it was planned.
+            // The deletion is certain, because it was observed in the generation that planned the backup.
             deleted.insert(planned.name.clone(), plan.backup);
         } else {
-            // Listed as incomplete, it is restored from an earlier backup, with its aliases.
+            // List the collection as incomplete, so that a restore takes it and its aliases from an earlier backup.
             collections.push(CollectionEntry {
                 index: planned.index,
                 name: planned.name.clone(),
@@ -168,15 +172,15 @@ pub fn create_manifest(
     })
 }
 
-/// Gives the aliases of a collection that was deleted during the backup to the collections that they lead to now.
-/// `false`, and nothing changes, if one of those is not complete in this backup: the alias would be lost.
+/// Moves the aliases of a collection that was deleted during the backup to the collections they point to now. Returns
+/// `false` and changes nothing if a target is not complete in this backup, because the alias would be lost.
 fn move_aliases(
     gone: &PlannedCollection,
     entries: &mut [CollectionEntry],
     now: &CollectionDescriptions,
 ) -> bool {
     let mut moves = Vec::new();
-    // Its own name can have become an alias, as after a restore that replaces it.
+    // The collection's own name may have become an alias, for example after `restore --replace`.
     let aliases = gone.description.iter().flat_map(|it| &it.aliases);
     for alias in aliases.chain([&gone.name.0]) {
         let target = now
@@ -191,7 +195,7 @@ fn move_aliases(
             {
                 moves.push((alias, name))
             }
-            // It has ended with its collection.
+            // The alias was deleted together with its collection.
             None if now.values().all(|it| it.known().is_some()) => {}
             Some(_) | None => return false,
         }
@@ -216,8 +220,8 @@ fn entry(
     if let Err(why) = unchanged(planned, end) {
         missing.push(Missing { shard: None, why });
     }
-    // Files of a collection that as a whole is not what was planned are of no use.
-    if missing.iter().all(|there| there.shard.is_some()) {
+    // If the collection as a whole no longer matches the plan, none of its files is usable.
+    if missing.iter().all(|entry| entry.shard.is_some()) {
         for (shard, holder) in &planned.shards {
             match file(plan, planned, *shard, holder, parts, end.view) {
                 Ok(file) => files.push(file),
@@ -239,28 +243,32 @@ fn entry(
     }
 }
 
-/// The collection is at the end what it was when the backup was planned, as far as its files depend
-/// on it. Aliases, indexes and what optimizers do may have changed: the plan's stand.
+/// Checks that the collection's sharding and parameters have not changed since the backup was planned. Aliases, indexes
+/// and optimizer settings may change; the manifest keeps the values from the plan.
 fn unchanged(planned: &PlannedCollection, end: ClusterAtEnd<'_>) -> Result<(), MissingReason> {
     let Some(before) = &planned.description else {
-        return Ok(()); // The plan says why.
+        return Ok(()); // The plan already records why there is no description.
     };
     let after = match end.described.get(&planned.name) {
         Some(Observed::Known(after)) => after,
         Some(Observed::Unknown(why)) => return Err(MissingReason::Unread(why.clone())),
-        None => return Err(MissingReason::Unread("it was not asked".to_owned())),
+        None => {
+            return Err(MissingReason::Unread(
+                "its configuration was not requested".to_owned(),
+            ));
+        }
     };
-    if let Some(there) = end.view.collection(&planned.name)
-        && there.resharding
+    if let Some(collection) = end.view.collection(&planned.name)
+        && collection.resharding
     {
         return Err(MissingReason::Resharding);
     }
-    let essence = |d: &CollectionDescription| (d.sharding, d.shards, d.keys.clone());
-    let same = essence(before) == essence(after) && params(before) == params(after);
+    let sharding_of = |d: &CollectionDescription| (d.sharding, d.shards, d.keys.clone());
+    let same = sharding_of(before) == sharding_of(after) && params(before) == params(after);
     same.then_some(()).ok_or(MissingReason::Changed)
 }
 
-/// The parameters that a collection is created with, its vectors among them.
+/// The collection's creation parameters, including its vector configuration.
 fn params(description: &CollectionDescription) -> Option<&serde_json::Value> {
     description.config.get("params")
 }
@@ -281,16 +289,16 @@ fn file(
         why: why.to_owned(),
     };
     if part.format != plan.format {
-        return Err(stray("it lies where the others do not"));
+        return Err(stray("its storage format differs from the plan's"));
     }
     if part.backup != plan.backup {
-        return Err(stray("it is of another backup"));
+        return Err(stray("it belongs to another backup"));
     }
     if part.generation != plan.source.generation {
         return Err(stray("it was taken in another generation"));
     }
     if part.collection != planned.name {
-        return Err(stray("it is of another collection"));
+        return Err(stray("it belongs to another collection"));
     }
     let taken = match &part.outcome {
         PartOutcome::Taken(taken) => taken,
@@ -336,8 +344,8 @@ fn active_throughout(
             return Err(not_active(when, Some(state.clone())));
         }
     }
-    let copy = view.shard(of).and_then(|there| there.copies.get(&peer));
-    match copy.map(|copy| &copy.state) {
+    let replica = view.shard(of).and_then(|shard| shard.copies.get(&peer));
+    match replica.map(|replica| &replica.state) {
         Some(CopyState::Active) => Ok(()),
         Some(CopyState::Other(state)) => {
             Err(not_active(CheckedWhen::AtTheEnd, Some(state.clone())))
@@ -346,7 +354,7 @@ fn active_throughout(
     }
 }
 
-/// The record of one file of the plan.
+/// Finds the part record of one planned shard.
 pub(super) fn part<'a>(
     parts: &'a [PartRecord],
     index: CollectionIndex,

@@ -1,4 +1,4 @@
-//! Making a backup: the plan, the manifest, and what becomes of one that somebody else began.
+//! Creating a backup: the plan, the manifest, and whether to finish or abort an unfinished backup.
 
 pub mod manifest;
 pub mod plan;

@@ -1,15 +1,20 @@
-//! Plans a backup: chooses which task copies each shard.
+//! Plans a backup: chooses which task uploads each shard.
 //!
-//! A source is an Active copy on a peer that answers, whose task is known and is not being stopped.
-//! Of those, in this order: one that did not fail for this shard last time, since a disk that
-//! cannot be read fails again; one whose task is not being emptied, since the copy may be gone
-//! before the stream is at its end; the one that it was read from last time, because every replica
-//! builds its own segments, so another one is read and stored almost whole; one that gives no copy
-//! away just now; the task with the fewest
-//! bytes to take, then with the fewest shards, so that all network cards and disks share the work
-//! and the backup is done soonest; one that is not the leader, which has Raft to run; the lowest
-//! peer id. The largest shards are given out first, or the last of them would spoil the balance.
-//! Zones play no part: the store is as near to each of them.
+//! A source must be an Active replica on a reachable peer whose task is known and is not stopping. Among those, the
+//! planner prefers, in this order:
+//!
+//! 1. A replica that did not fail for this shard last time, because an unreadable disk tends to fail again.
+//! 2. A replica that is not known to have missed writes.
+//! 3. For a final backup, the replica that clients could write to last.
+//! 4. A task that is not being drained, because its replica may be dropped before the upload ends.
+//! 5. The previous source. Each replica builds its own segments, so another one would be uploaded almost in full.
+//! 6. A replica that is not the source of a running transfer.
+//! 7. The task with the fewest bytes, then the fewest shards, to spread network and disk load.
+//! 8. A peer other than the leader, which also runs Raft.
+//! 9. The lowest peer id.
+//!
+//! The largest shards are assigned first, which gives a better balance. Availability Zones are ignored, because the
+//! store is equally close to all of them.
 
 use core::cmp::Reverse;
 use core::fmt;
@@ -30,14 +35,14 @@ use crate::repair::cluster_view::{ClusterView, Collection, Peer, Shard};
 use crate::repair::liveness::Liveness;
 use crate::time::Utc;
 
-/// What every collection is, by its name. One that is not there was not read.
+/// The configuration of each collection, by name. A collection without an entry was not queried.
 pub type CollectionDescriptions = BTreeMap<CollectionName, Observed<CollectionDescription>>;
 
 /// The source of each shard, and the bytes of its snapshot.
 pub type PreviousSources = BTreeMap<ShardRef, (PeerId, u64)>;
 
-/// The sources of one collection of a backup. One that ran out of time is among them: it goes on from what it has
-/// uploaded.
+/// The source replicas of one collection in a backup. A source that timed out is included with size 0, because it can
+/// resume from what it has already uploaded.
 pub fn sources_of(entry: &CollectionEntry) -> PreviousSources {
     let stored = entry
         .files
@@ -60,56 +65,56 @@ pub fn sources_of(entry: &CollectionEntry) -> PreviousSources {
         .collect()
 }
 
-/// A backup that is wanted.
+/// The parameters of a backup to be planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupOrder {
-    /// Its name.
+    /// The ID of the new backup.
     pub backup: BackupId,
-    /// Why.
+    /// What triggered the backup.
     pub origin: BackupOrigin,
-    /// Who asked for it, when it is by hand.
+    /// The requester, for a manual backup.
     pub asked: Option<Requester>,
-    /// Of what.
+    /// Which collections to back up.
     pub scope: BackupScope,
-    /// Where it will be from.
+    /// The cluster, generation and Qdrant version to record in the backup.
     pub source: BackupSource,
-    /// Its shards go into the backup repository, if all who take them know of it.
+    /// Whether to store shards in the restic repository. Applies only if every live task supports it.
     pub repository: bool,
-    /// Now, by the wall clock.
+    /// The current wall-clock time.
     pub now: Utc,
-    /// Collections that a restore by hand is making: of these nothing is taken.
+    /// Collections that a manual restore is still filling. They are not backed up.
     pub unfinished: BTreeSet<CollectionName>,
-    /// Copies that could not be taken for the last backup.
+    /// Replicas that could not be read for the previous backup.
     pub failed_before: BTreeSet<(ShardRef, PeerId)>,
-    /// For how long no client has reached a peer; empty while clients reach all. Of copies that are Active
-    /// the one that clients could write to last is taken: see [`crate::shutdown::final_backup::of_several`].
-    /// It is empty as well where every Active replica is known to have every acknowledged write.
+    /// How long each peer has been closed to clients. Among the Active replicas, the planner prefers the one that
+    /// clients could write to last: see [`crate::shutdown::final_backup::of_several`]. Empty while all peers serve
+    /// clients, or if every Active replica is known to have every acknowledged write.
     pub shut: BTreeMap<PeerId, Duration>,
     /// Where each shard was read from for the newest backup that lists it.
     pub previous: PreviousSources,
-    /// Collections that ended, see [`crate::backup::restore::deleted_collections::deleted`].
+    /// Collections known to have been deleted, see [`crate::backup::restore::deleted_collections::deleted`].
     pub deleted: BTreeMap<CollectionName, BackupId>,
 }
 
-/// Why there is no plan.
+/// Why a backup cannot be planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoPlan {
-    /// Which collections there are could not be read; for people.
+    /// The collections could not be listed. Holds the error message.
     Unread(String),
-    /// There is no collection.
+    /// The cluster has no collections.
     Empty,
-    /// The one collection that is wanted is not there.
+    /// The requested collection does not exist.
     NoSuchCollection(CollectionName),
-    /// None of the collections could become complete.
+    /// Every collection would be incomplete.
     NothingWhole(Vec<(CollectionName, Missing)>),
 }
 
 impl fmt::Display for NoPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unread(why) => write!(f, "the collections cannot be read: {why}"),
-            Self::Empty => f.write_str("there is no collection"),
-            Self::NoSuchCollection(name) => write!(f, "there is no collection {name}"),
+            Self::Unread(why) => write!(f, "cannot list the collections: {why}"),
+            Self::Empty => f.write_str("there are no collections to back up"),
+            Self::NoSuchCollection(name) => write!(f, "collection {name} does not exist"),
             Self::NothingWhole(all) => {
                 f.write_str("every collection would be incomplete")?;
                 all.iter()
@@ -119,10 +124,10 @@ impl fmt::Display for NoPlan {
     }
 }
 
-/// The plan for a backup: complete, so that whoever reads it has nothing left to choose.
+/// Plans a backup. The plan fixes the source of every shard, so the tasks that execute it make no decisions.
 ///
 /// # Errors
-/// There is nothing that could be taken.
+/// Fails if no collection can be backed up completely.
 pub fn plan_backup(
     order: &BackupOrder,
     view: &ClusterView,
@@ -138,20 +143,20 @@ pub fn plan_backup(
     let wanted: Vec<_> = match &order.scope {
         BackupScope::All => finished.collect(),
         BackupScope::One(name) => {
-            let there = finished.find(|(there, _)| *there == name);
-            vec![there.ok_or_else(|| NoPlan::NoSuchCollection(name.clone()))?]
+            let found = finished.find(|(candidate, _)| *candidate == name);
+            vec![found.ok_or_else(|| NoPlan::NoSuchCollection(name.clone()))?]
         }
     };
     if wanted.is_empty() {
         return Err(NoPlan::Empty);
     }
     let mut collections = Vec::new();
-    let mut open = Vec::new();
+    let mut unassigned = Vec::new();
     for (index, (name, seen)) in (0_u32..).zip(&wanted) {
         let (description, ready) = readable(described.get(*name), seen);
         let missing = match ready {
-            Ok(there) => {
-                open.extend(there.shards.iter().map(|(id, shard)| {
+            Ok(collection) => {
+                unassigned.extend(collection.shards.iter().map(|(id, shard)| {
                     let of = ShardRef {
                         collection: (*name).clone(),
                         shard: *id,
@@ -172,27 +177,31 @@ pub fn plan_backup(
     }
     let mut by_name: BTreeMap<_, _> = collections
         .iter_mut()
-        .map(|there| (there.name.clone(), there))
+        .map(|collection| (collection.name.clone(), collection))
         .collect();
-    for (of, holder) in share_out(order, view, open) {
+    for (of, holder) in assign_sources(order, view, unassigned) {
         match (by_name.get_mut(&of.collection), holder) {
-            (Some(there), Some(holder)) => drop(there.shards.insert(of.shard, holder)),
-            (Some(there), None) => there.missing.push(Missing {
+            (Some(collection), Some(holder)) => drop(collection.shards.insert(of.shard, holder)),
+            (Some(collection), None) => collection.missing.push(Missing {
                 shard: Some(of.shard),
                 why: MissingReason::NoSource,
             }),
             (None, _) => {}
         }
     }
-    if collections.iter().all(|there| !there.missing.is_empty()) {
-        let first =
-            |there: PlannedCollection| Some((there.name, there.missing.into_iter().next()?));
+    if collections
+        .iter()
+        .all(|collection| !collection.missing.is_empty())
+    {
+        let first = |collection: PlannedCollection| {
+            Some((collection.name, collection.missing.into_iter().next()?))
+        };
         return Err(NoPlan::NothingWhole(
             collections.into_iter().filter_map(first).collect(),
         ));
     }
-    // Tasks of the first release would refuse the plan, and could not restore the backup if all
-    // went back to theirs.
+    // Use the repository only if every live task supports it. Tasks of the first release would reject the plan, and
+    // could not restore the backup after a rollback to that release.
     let mut alive = view
         .peers
         .values()
@@ -214,7 +223,7 @@ pub fn plan_backup(
     })
 }
 
-/// What a collection is and where its shards are, or what stands in the way.
+/// Returns a collection's configuration, and either its shard placement or the reason why it cannot be backed up.
 fn readable<'a>(
     described: Option<&Observed<CollectionDescription>>,
     seen: &'a Observed<Collection>,
@@ -228,33 +237,35 @@ fn readable<'a>(
         None => {
             return (
                 None,
-                Err(MissingReason::Unread("it was not asked".to_owned())),
+                Err(MissingReason::Unread(
+                    "its configuration was not requested".to_owned(),
+                )),
             );
         }
     };
-    let there = match seen {
-        Observed::Known(there) if there.resharding => Err(MissingReason::Resharding),
-        Observed::Known(there) => {
-            let listed = there.shards.keys().copied().collect();
+    let collection = match seen {
+        Observed::Known(collection) if collection.resharding => Err(MissingReason::Resharding),
+        Observed::Known(collection) => {
+            let listed = collection.shards.keys().copied().collect();
             match shards(description) == Some(listed) {
-                true => Ok(there),
+                true => Ok(collection),
                 false => Err(MissingReason::Shards),
             }
         }
         Observed::Unknown(why) => Err(MissingReason::Unread(why.clone())),
     };
-    // Keys that do not fit could not be read back from the record.
-    let sound = shards(description).is_some();
-    (sound.then(|| description.clone()), there)
+    // Omit a description with inconsistent shard keys: readers would reject the whole record.
+    let consistent = shards(description).is_some();
+    (consistent.then(|| description.clone()), collection)
 }
 
-/// One source for each shard, when it has any.
-fn share_out(
+/// Assigns a source to each shard, or `None` if the shard has no eligible replica.
+fn assign_sources(
     order: &BackupOrder,
     view: &ClusterView,
-    mut open: Vec<(ShardRef, &Shard)>,
+    mut unassigned: Vec<(ShardRef, &Shard)>,
 ) -> BTreeMap<ShardRef, Option<Holder>> {
-    let moved = one_to_move(order, view, &open);
+    let moved = shard_to_rebalance(order, view, &unassigned);
     let previous = |of: &ShardRef| match &moved {
         Some((shard, to)) if shard == of => Some(*to),
         _ => order.previous.get(of).map(|(peer, _)| *peer),
@@ -262,22 +273,22 @@ fn share_out(
     let size = |of: &ShardRef, shard| {
         bytes(shard).max(order.previous.get(of).map_or(0, |(_, bytes)| *bytes))
     };
-    // Those that keep their source come first, so that the others are balanced around them.
-    open.sort_by_cached_key(|(of, shard)| {
+    // Assign shards that keep their previous source first, so that the others are balanced around them.
+    unassigned.sort_by_cached_key(|(of, shard)| {
         let stays = sources(view, shard).any(|(peer, ..)| previous(of) == Some(peer));
         (!stays, Reverse(size(of, shard)), of.clone())
     });
     let mut load: BTreeMap<TaskId, (u64, u32)> = BTreeMap::new();
     let mut chosen = BTreeMap::new();
-    for (of, shard) in open {
-        let best = sources(view, shard).min_by_key(|(peer, there, task)| {
+    for (of, shard) in unassigned {
+        let best = sources(view, shard).min_by_key(|(peer, node, task)| {
             (
                 order.failed_before.contains(&(of.clone(), *peer)),
-                shard.copies.get(peer).and_then(|copy| copy.lacks),
+                shard.copies.get(peer).and_then(|replica| replica.lacks),
                 order.shut.get(peer).copied().unwrap_or_default(),
-                is_leaving(view, *peer, there),
+                is_leaving(view, *peer, node),
                 previous(&of) != Some(*peer),
-                gives_away(view, &of, *peer),
+                is_transfer_source(view, &of, *peer),
                 load.get(*task).copied().unwrap_or_default(),
                 *peer == view.us,
                 *peer,
@@ -297,18 +308,20 @@ fn share_out(
     chosen
 }
 
-/// The smallest shard whose source has more than twice as many as another replica's node, and that node. Sources would
-/// otherwise stay with the first task for ever. Each move narrows the gap, so they come to an end.
-fn one_to_move(
+/// Picks the smallest shard whose source uploads more than twice as many shards as the node of another replica, and
+/// returns it with that node. Without this rebalancing, the first task would remain the source forever. Each move
+/// narrows the gap, so the moves converge.
+fn shard_to_rebalance(
     order: &BackupOrder,
     view: &ClusterView,
-    open: &[(ShardRef, &Shard)],
+    unassigned: &[(ShardRef, &Shard)],
 ) -> Option<(ShardRef, PeerId)> {
     if order.origin != BackupOrigin::Clock {
         return None;
     }
     let known = || {
-        open.iter()
+        unassigned
+            .iter()
             .filter_map(|(of, shard)| Some((of, *shard, *order.previous.get(of)?)))
     };
     let mut counts = BTreeMap::<PeerId, usize>::new();
@@ -320,13 +333,13 @@ fn one_to_move(
         known()
             .filter(|(_, _, (_, bytes))| *bytes > 0)
             .filter_map(|(of, shard, (from, bytes))| {
-                let fit = sources(view, shard).filter(|(peer, there, _)| {
+                let fit = sources(view, shard).filter(|(peer, node, _)| {
                     let lacks = shard
                         .copies
                         .get(peer)
-                        .is_some_and(|copy| copy.lacks.is_some());
+                        .is_some_and(|replica| replica.lacks.is_some());
                     !lacks
-                        && !is_leaving(view, *peer, there)
+                        && !is_leaving(view, *peer, node)
                         && !order.failed_before.contains(&(of.clone(), *peer))
                 });
                 let to = fit.map(|(peer, ..)| peer).min_by_key(|peer| count(*peer))?;
@@ -335,54 +348,58 @@ fn one_to_move(
     moves.min().map(|(_, of, to)| (of.clone(), to))
 }
 
-/// Those who can take a shard.
+/// The replicas of a shard that are eligible as a backup source.
 fn sources<'a>(
     view: &'a ClusterView,
     shard: &'a Shard,
 ) -> impl Iterator<Item = (PeerId, &'a Peer, &'a TaskId)> {
-    let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
+    let active = shard
+        .copies
+        .iter()
+        .filter(|(_, replica)| replica.is_active());
     active.filter_map(|(peer, _)| {
-        let there = view.peers.get(peer)?;
-        Some((*peer, there, task(there)?))
+        let node = view.peers.get(peer)?;
+        Some((*peer, node, task(node)?))
     })
 }
 
-/// The task of a peer that answers and is not being stopped.
+/// The peer's task, if the peer is reachable and not stopping.
 fn task(peer: &Peer) -> Option<&TaskId> {
     let stays = peer.liveness == Liveness::Alive && !peer.details.ending;
     peer.task.as_ref().filter(|_| stays)
 }
 
-/// Whether this copy can certainly not be any more what a plan named as its source: it is not there
-/// or not Active, or its peer is dead, is being stopped, or belongs to another task. A peer that
-/// does not answer for a moment may still deliver.
+/// Whether a planned source certainly cannot deliver its shard: the replica is missing or not Active, or its peer is
+/// dead, is stopping, or now belongs to another task. A briefly unreachable peer may still deliver.
 pub(super) fn is_lost(view: &ClusterView, shard: &ShardRef, holder: &Holder) -> bool {
-    let copy = view
+    let replica = view
         .shard(shard)
-        .and_then(|there| there.copies.get(&holder.peer));
-    let Some(there) = view.peers.get(&holder.peer) else {
+        .and_then(|shard| shard.copies.get(&holder.peer));
+    let Some(node) = view.peers.get(&holder.peer) else {
         return true;
     };
-    let other = there.task.as_ref().is_some_and(|task| *task != holder.task);
-    !copy.is_some_and(|copy| copy.is_active())
-        || there.liveness.is_dead()
-        || there.details.ending
+    let other = node.task.as_ref().is_some_and(|task| *task != holder.task);
+    !replica.is_some_and(|replica| replica.is_active())
+        || node.liveness.is_dead()
+        || node.details.ending
         || other
 }
 
-fn is_leaving(view: &ClusterView, peer: PeerId, there: &Peer) -> bool {
+fn is_leaving(view: &ClusterView, peer: PeerId, node: &Peer) -> bool {
     let ordered = view.service.orders.leaving.as_ref();
-    there.leaving || ordered.is_some_and(|leaving| leaving.peer == peer)
+    node.leaving || ordered.is_some_and(|leaving| leaving.peer == peer)
 }
 
-fn gives_away(view: &ClusterView, of: &ShardRef, peer: PeerId) -> bool {
-    let there = view.collection(&of.collection);
-    let mut transfers = there.into_iter().flat_map(|there| &there.transfers);
+fn is_transfer_source(view: &ClusterView, of: &ShardRef, peer: PeerId) -> bool {
+    let collection = view.collection(&of.collection);
+    let mut transfers = collection
+        .into_iter()
+        .flat_map(|collection| &collection.transfers);
     transfers.any(|t| t.shard == of.shard && t.from == peer)
 }
 
-/// The size of a shard: of its largest copy, since every copy holds the same.
+/// The size of a shard, taken from its largest replica. All replicas hold the same points.
 fn bytes(shard: &Shard) -> u64 {
-    let known = shard.copies.values().filter_map(|copy| copy.bytes);
+    let known = shard.copies.values().filter_map(|replica| replica.bytes);
     known.max().unwrap_or(0)
 }

@@ -1,7 +1,7 @@
-//! Decides whether a backup that has a plan and no manifest is finished or given up.
+//! Decides whether to finish or abort a backup that has a plan but no manifest.
 //!
-//! Giving up is a tombstone: it outweighs a manifest that a former controller may still write, and
-//! a part that comes late. So two controllers never disagree for long about what a backup is.
+//! Aborting writes a tombstone, which takes precedence over any manifest or part that a former controller or a slow
+//! task still writes. Two controllers therefore never disagree for long about the state of a backup.
 
 use core::fmt;
 use core::time::Duration;
@@ -17,76 +17,75 @@ use crate::records::backup::ids::BackupId;
 use crate::records::backup::{BackupPlan, PartOutcome, PartRecord, PlannedCollection};
 use crate::repair::cluster_view::ClusterView;
 
-/// A backup is finished within an hour or given up: what is older is nearer to the next backups
-/// than to its own time, and its files take room.
+/// A backup that has not finished within this time is aborted. By then later backups are due, and its files only use
+/// space.
 pub const FINISH_WITHIN: Duration = Duration::from_secs(60 * 60);
 
-/// An unfinished backup, as a controller finds it.
+/// An unfinished backup and the current state of the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct UnfinishedBackup<'a> {
-    /// Its plan.
+    /// The stored plan of the backup.
     pub plan: &'a BackupPlan,
-    /// The records of its files that have come.
+    /// The part records that have been written so far.
     pub parts: &'a [PartRecord],
-    /// How old the plan is: by the wall clock, or as long as this controller has known it,
-    /// whichever is longer.
+    /// The age of the plan by the wall clock, or the time since this controller first saw it, whichever is longer.
     pub age: Duration,
-    /// The newest plan in the store that is not of a requested backup.
+    /// The newest backup in the store, excluding manual backups.
     pub newest: BackupId,
-    /// The generation now.
+    /// The cluster's current generation.
     pub generation: &'a GenerationId,
-    /// The cluster now.
+    /// The current peers and replicas.
     pub view: &'a ClusterView,
-    /// See [`FINISH_WITHIN`].
+    /// The maximum age, normally [`FINISH_WITHIN`].
     pub limit: Duration,
 }
 
-/// What is done with it.
+/// What to do with an unfinished backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ResumeDecision {
-    /// It is waited for and assembled. Tasks take what they have not taken yet by themselves.
+    /// Wait for the remaining parts and write the manifest. Tasks upload their shards without further instructions.
     Finish,
-    /// It gets its tombstone.
+    /// Abort the backup by writing a tombstone.
     GiveUp(GiveUpReason),
 }
 
-/// Why a backup is given up.
+/// Why a backup is aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GiveUpReason {
-    /// It was planned in another generation.
+    /// The backup was planned in another generation.
     OtherGeneration,
-    /// It took too long.
+    /// The backup exceeded its time limit.
     TooOld {
-        /// How old it is.
+        /// The age of the backup's plan.
         age: Duration,
     },
-    /// A newer backup was planned already.
+    /// A newer backup has been planned.
     Overtaken {
-        /// That one.
+        /// The ID of the newer backup.
         by: BackupId,
     },
-    /// No collection can become complete any more.
+    /// No collection can be completed any more.
     NothingLeft(Vec<(CollectionName, CollectionLoss)>),
 }
 
-/// Why a collection cannot become complete any more.
+/// Why a collection can no longer be completed in a backup.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum CollectionLoss {
-    /// It never could.
-    #[display("it could not be taken from the beginning")]
+    /// The collection was already incomplete in the plan.
+    #[display("already incomplete when the backup was planned")]
     Planned,
-    /// It has been deleted.
-    #[display("it has been deleted")]
+    /// The collection was deleted during the backup.
+    #[display("deleted during the backup")]
     Deleted,
-    /// A source has failed.
-    #[display("the source of shard {} has failed", _0.shard)]
+    /// The source of a shard reported a failure.
+    #[display("the upload of shard {} failed", _0.shard)]
     Failed(ShardRef),
-    /// A source is not Active, or not there, or being stopped.
-    #[display("the source of shard {} is lost", _0.shard)]
+    /// The source replica of a shard is missing or not Active, or its task is stopping.
+    #[display("the source replica of shard {} is no longer available", _0.shard)]
     SourceLost(ShardRef),
 }
 
-/// Whether an unfinished backup can still become something.
+/// Decides whether an unfinished backup can still be completed, or must be aborted.
 pub fn finish_or_give_up(backup: UnfinishedBackup<'_>) -> ResumeDecision {
     if backup.plan.source.generation != *backup.generation {
         return ResumeDecision::GiveUp(GiveUpReason::OtherGeneration);
@@ -107,7 +106,7 @@ pub fn finish_or_give_up(backup: UnfinishedBackup<'_>) -> ResumeDecision {
     ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost))
 }
 
-/// What keeps a collection from becoming complete. What is not known does not: the age ends that.
+/// Why a collection can no longer be completed, if that is certain. Uncertain cases are left to the time limit.
 fn loss(backup: &UnfinishedBackup<'_>, planned: &PlannedCollection) -> Option<CollectionLoss> {
     if !planned.missing.is_empty() {
         return Some(CollectionLoss::Planned);
@@ -123,12 +122,12 @@ fn loss(backup: &UnfinishedBackup<'_>, planned: &PlannedCollection) -> Option<Co
             collection: planned.name.clone(),
             shard: *shard,
         };
-        let copy = || backup.view.shard(&of)?.copies.get(&holder.peer);
-        let came = part(backup.parts, planned.index, *shard, holder);
-        let good = match came.map(|part| &part.outcome) {
+        let replica = || backup.view.shard(&of)?.copies.get(&holder.peer);
+        let uploaded = part(backup.parts, planned.index, *shard, holder);
+        let good = match uploaded.map(|part| &part.outcome) {
             Some(PartOutcome::Failed(_)) => return Some(CollectionLoss::Failed(of)),
-            // Its task may end now; the copy must still be what it was.
-            Some(PartOutcome::Taken(_)) => copy().is_some_and(|copy| copy.is_active()),
+            // After the upload the task may stop, but the replica must still be Active.
+            Some(PartOutcome::Taken(_)) => replica().is_some_and(|replica| replica.is_active()),
             None => !is_lost(backup.view, &of, holder),
         };
         (!good).then_some(CollectionLoss::SourceLost(of))
@@ -138,11 +137,11 @@ fn loss(backup: &UnfinishedBackup<'_>, planned: &PlannedCollection) -> Option<Co
 impl fmt::Display for GiveUpReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OtherGeneration => f.write_str("it was planned in another generation"),
-            Self::TooOld { age } => write!(f, "it is not finished after {} s", age.as_secs()),
-            Self::Overtaken { by } => write!(f, "backup {by} was planned meanwhile"),
+            Self::OtherGeneration => f.write_str("the backup was planned in another generation"),
+            Self::TooOld { age } => write!(f, "timed out after {} s", age.as_secs()),
+            Self::Overtaken { by } => write!(f, "superseded by backup {by}"),
             Self::NothingLeft(lost) => {
-                f.write_str("no collection can become complete any more")?;
+                f.write_str("no collection can be completed any more")?;
                 lost.iter()
                     .try_for_each(|(name, loss)| write!(f, "; {name}: {loss}"))
             }

@@ -1,5 +1,5 @@
-//! Decides which backup folders may lose the leftovers of interrupted writes: half files and empty
-//! folders. No record names them and no list shows them.
+//! Decides which backup folders may be cleaned of the leftovers of interrupted writes: partial files and empty folders.
+//! No record refers to these, and no listing shows them.
 
 use core::time::Duration;
 
@@ -8,19 +8,18 @@ use crate::backup::create::resume::FINISH_WITHIN;
 use crate::backup::schedule::Interval;
 use crate::records::backup::ids::BackupId;
 
-/// So many scheduled times, an hour at most.
+/// The number of backup intervals in [`settles_after`], before it is capped at one hour.
 const SLOTS: u32 = 4;
 
-/// For so long nothing comes late any more: a file that was not written to for as long is nobody's,
-/// for whoever hangs gives up much earlier, and a task that has not heard of a backup's end has by
-/// then.
+/// The time after which no late writes are expected. A file that has not been modified for this long is abandoned: a
+/// hung writer times out much earlier, and every task has learned by then that the backup has ended.
 pub fn settles_after(interval: Interval) -> Duration {
     let scheduled_times = interval.length().saturating_mul(SLOTS);
     scheduled_times.min(FINISH_WITHIN)
 }
 
-/// Whether what is left in this folder may go. `since` is for how long it has been as it is, and
-/// `newest` the newest backup that there is: nobody makes an older one.
+/// Whether the leftovers in this backup's folder may be removed. `since` is how long its state has been unchanged.
+/// `newest` is the newest backup in the store; older backups are no longer being written.
 pub fn may_remove_leftovers(
     backup: &KnownBackup,
     since: Duration,
@@ -30,9 +29,9 @@ pub fn may_remove_leftovers(
     let ours = match &backup.state {
         BackupState::Made(_) | BackupState::Bare => true,
         BackupState::Unfinished { under_way, .. } => !under_way,
-        // It is not ours to tidy up, or not known to be.
+        // Never clean up a folder that is not known to belong to this cluster.
         BackupState::Foreign(_) | BackupState::Unread(_) => false,
     };
-    let over = newest.is_some_and(|newest| backup.id < newest);
-    ours && over && !backup.restoring && since >= settles_after(interval)
+    let superseded = newest.is_some_and(|newest| backup.id < newest);
+    ours && superseded && !backup.restoring && since >= settles_after(interval)
 }

@@ -1,4 +1,4 @@
-//! Deleting backups: which are kept and why, and what goes with those that are deleted.
+//! Pruning: which backups retention keeps and why, and which data is removed with the others.
 
 pub mod leftovers;
 pub mod reasons;

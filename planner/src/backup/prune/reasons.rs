@@ -1,4 +1,4 @@
-//! The reasons to keep or delete a backup, as `list` and a dry run show them.
+//! The reasons to keep or delete a backup, as shown by `backup list` and `backup prune --dry-run`.
 
 use core::fmt;
 use core::time::Duration;
@@ -9,19 +9,19 @@ use crate::names::CollectionName;
 use crate::records::backup::VerificationLevel;
 use crate::time::Utc;
 
-/// How fine a part of the history is.
+/// A retention tier: the length of the period for which one backup is kept.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tier {
-    /// Every scheduled time of the clock.
-    #[display("slot")]
+    /// One backup per backup interval.
+    #[display("interval")]
     Slot,
-    /// The newest of an hour.
+    /// The newest backup of each hour.
     #[display("hour")]
     Hour,
-    /// The newest of a day, in UTC.
+    /// The newest backup of each UTC day.
     #[display("day")]
     Day,
-    /// The newest of a month, in UTC.
+    /// The newest backup of each UTC month.
     #[display("month")]
     Month,
 }
@@ -29,64 +29,63 @@ pub enum Tier {
 /// A reason to keep a backup.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeepReason {
-    /// Somebody pinned it.
+    /// The backup is pinned.
     Pinned,
-    /// A restore is reading it.
+    /// A restore is reading the backup.
     Restoring,
-    /// There is nothing in it that could be deleted.
+    /// The folder is empty, so there is nothing to delete.
     Bare,
-    /// It is not ours; for people.
+    /// The folder is not a valid backup of this cluster. Holds the reason.
     Foreign(String),
-    /// It could not be read; for people.
+    /// The folder could not be read. Holds the error message.
     Unread(String),
-    /// Somebody asked for it: only somebody deletes it.
+    /// Manual backups are deleted only by an operator.
     ByHand,
-    /// It is being made.
+    /// The backup is still running.
     UnderWay,
-    /// It has no manifest, and may still get one.
+    /// The backup has no manifest yet but may still get one.
     Unfinished {
-        /// For so long it stays.
+        /// The time left until the backup is deleted.
         left: Duration,
     },
-    /// The newest with this collection complete in its part of the history, which began at this
-    /// moment.
+    /// The newest complete backup of this collection in the tier's period that starts at the given time.
     Tier(CollectionName, Tier, Utc),
-    /// Found to be bad, and kept as long as if it were good.
+    /// The collection failed verification, but is kept as long as it would be if it had passed.
     Suspect(CollectionName, Tier, Utc),
-    /// Backups are failing, and it is one of the newest good ones.
+    /// Backups are failing, and this is one of the newest good backups of the collection.
     Failing(CollectionName),
-    /// Nothing newer has this collection complete.
+    /// No newer backup has a complete, restorable copy of this collection.
     LastWhole(CollectionName),
-    /// The newest in which this collection was found to be good at this level.
+    /// The newest backup in which this collection passed verification at this level.
     ProvenCollection(CollectionName, VerificationLevel),
-    /// The newest that as a whole was found to be good at this level.
+    /// The newest backup that passed verification at this level as a whole.
     Proven(VerificationLevel),
-    /// The newest of all: that some collections have ended stands only there.
+    /// The newest backup of all collections, which holds the only current list of deleted collections.
     Ends,
 }
 
 /// Why a backup is deleted.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum DeleteReason {
-    /// It is being deleted already.
+    /// The backup already has a tombstone.
     #[display("being deleted")]
     Tombstoned,
-    /// It has had no manifest for too long.
+    /// The backup has had no manifest for too long.
     #[display("unfinished for {} s", age.as_secs())]
     Unfinished {
-        /// For so long.
+        /// How long the backup has been unfinished.
         age: Duration,
     },
-    /// No collection in it is complete.
-    #[display("nothing in it is complete")]
+    /// No collection in the backup is complete.
+    #[display("no complete collection")]
     Hollow,
-    /// No collection needs it: what it holds is in newer backups.
-    #[display("newer backups have all that it has")]
+    /// The retention policy no longer needs the backup for any collection.
+    #[display("expired, superseded by newer backups")]
     Outlived,
 }
 
 impl DeleteReason {
-    /// What goes first has the lower one.
+    /// The deletion priority. Lower values are deleted first.
     pub(super) fn rank(&self) -> u8 {
         match self {
             Self::Tombstoned => 0,
@@ -101,28 +100,31 @@ impl fmt::Display for KeepReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pinned => f.write_str("pinned"),
-            Self::Restoring => f.write_str("a restore is reading it"),
-            Self::Bare => f.write_str("nothing is in it"),
-            Self::Foreign(why) => write!(f, "not ours: {why}"),
+            Self::Restoring => f.write_str("in use by a restore"),
+            Self::Bare => f.write_str("empty folder"),
+            Self::Foreign(why) => write!(f, "not a valid backup of this cluster: {why}"),
             Self::Unread(why) => write!(f, "cannot be read: {why}"),
-            Self::ByHand => f.write_str("made by hand"),
-            Self::UnderWay => f.write_str("being made"),
+            Self::ByHand => f.write_str("manual backup"),
+            Self::UnderWay => f.write_str("in progress"),
             Self::Unfinished { left } => {
-                write!(f, "unfinished, {} s are left", left.as_secs())
+                write!(f, "unfinished, expires in {} s", left.as_secs())
             }
             Self::Tier(name, tier, begin) => {
-                write!(f, "{name}: newest of the {tier} {begin}")
+                write!(f, "{name}: newest in the {tier} from {begin}")
             }
             Self::Suspect(name, tier, begin) => {
-                write!(f, "{name}: bad, would be the newest of the {tier} {begin}")
+                write!(
+                    f,
+                    "{name}: failed verification, but newest in the {tier} from {begin}"
+                )
             }
-            Self::Failing(name) => write!(f, "{name}: backups are failing"),
-            Self::LastWhole(name) => write!(f, "{name}: the last complete copy"),
+            Self::Failing(name) => write!(f, "{name}: kept while backups are failing"),
+            Self::LastWhole(name) => write!(f, "{name}: newest complete backup"),
             Self::ProvenCollection(name, level) => {
-                write!(f, "{name}: newest that is verified ({level})")
+                write!(f, "{name}: newest verified backup ({level})")
             }
-            Self::Proven(level) => write!(f, "newest that is verified as a whole ({level})"),
-            Self::Ends => f.write_str("newest of all: it says which collections have ended"),
+            Self::Proven(level) => write!(f, "newest fully verified backup ({level})"),
+            Self::Ends => f.write_str("newest backup, records the deleted collections"),
         }
     }
 }

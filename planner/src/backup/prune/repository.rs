@@ -1,7 +1,7 @@
-//! Decides when data that no backup needs is removed from the backup repository.
+//! Decides when unreferenced data is removed from the restic repository.
 //!
-//! What a backup needs is known by its snapshot in the repository. So nothing is pruned while a
-//! backup that counts has none, or while one could not be read: it may count.
+//! A backup's restic snapshot determines which data it needs. Pruning therefore waits while any valid backup has no
+//! restic snapshot, or while any backup is unreadable and so might be valid.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,31 +14,31 @@ use crate::time::Utc;
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// For so long a prune waits for a moment without a backup. Where backups fill their interval there is none.
-const PUT_OFF: Duration = Duration::from_secs(6 * 3600);
+/// The longest that a prune waits for a gap between backups. There is no gap if backups fill their whole interval.
+const MAX_POSTPONEMENT: Duration = Duration::from_secs(6 * 3600);
 
-/// Whether a prune that has been due for `waited` is put off: somebody has asked for a backup, or the next scheduled
-/// one begins within a quarter of the interval.
+/// Whether to postpone a prune that has been due for `waited`, because a manual backup is requested or the next
+/// scheduled backup starts within a quarter of the interval.
 pub fn is_backup_near(interval: Interval, now: Utc, requested: bool, waited: Duration) -> bool {
     let scheduled = interval.next(now).since(now) < interval.length() / 4;
-    (requested || scheduled) && waited < PUT_OFF
+    (requested || scheduled) && waited < MAX_POSTPONEMENT
 }
 
-/// What comes next.
+/// The next step in pruning the restic repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepositoryStep {
-    /// This backup counts and its snapshot is not there: it is made again.
+    /// Recreate the missing restic snapshot of this backup.
     Keep(BackupId),
-    /// This backup has a snapshot, and was removed by hand long ago.
+    /// Remove the restic snapshot of this backup, whose folder an operator deleted some time ago.
     Forget(BackupId),
-    /// Every backup that counts has its snapshot.
+    /// Prune now: every valid backup has its restic snapshot.
     Prune,
-    /// Nothing; for people.
+    /// Do nothing yet. Holds the reason.
     Wait(String),
 }
 
-/// What may be done, by all backups that there are and the snapshots in the repository.
-/// `missing_for`: how long each backup that has a snapshot has been observed without its folder.
+/// Decides the next step from all backups in the store and the restic snapshots in the repository. `missing_for` is how
+/// long each backup that has a restic snapshot has been observed without its folder.
 pub fn next_repository_step(
     backups: &[KnownBackup],
     snapshots: &BTreeSet<BackupId>,
@@ -50,28 +50,31 @@ pub fn next_repository_step(
                 return RepositoryStep::Wait(format!("backup {}: {why}", backup.id));
             }
             BackupState::Unfinished { .. } if !backup.tombstoned => {
-                return RepositoryStep::Wait(format!("backup {} is being made", backup.id));
+                return RepositoryStep::Wait(format!("backup {} is in progress", backup.id));
             }
-            BackupState::Made(there)
-                if there.repository && !backup.tombstoned && !snapshots.contains(&backup.id) =>
+            BackupState::Made(contents)
+                if contents.repository && !backup.tombstoned && !snapshots.contains(&backup.id) =>
             {
                 return RepositoryStep::Keep(backup.id);
             }
             _ => {}
         }
     }
-    // While no backups are made, nothing goes.
+    // Measure age from the newest backup, so that nothing expires while no backups are taken.
     let newest = backups.iter().map(|backup| backup.id).max();
     let is_old = |id: &BackupId| newest.is_some_and(|newest| newest.time().since(id.time()) > DAY);
-    let is_dead = |id: &&BackupId| !backups.iter().any(|backup| backup.id == **id);
-    // Two listings an hour apart must miss the folder. A day would never pass on a node that is stopped daily,
-    // and the packs stay marked for two more days.
-    let stays_away = |id: &BackupId| missing_for.get(id).is_some_and(|time| *time >= HOUR);
-    // What is older than every folder may be of folders that somebody has moved away to keep them.
-    let is_among = |id: &&BackupId| backups.iter().any(|backup| backup.id < **id);
-    let mut dead = snapshots.iter().filter(is_dead).filter(is_among);
-    match dead.find(|id| is_old(id) && stays_away(id)) {
-        Some(dead) => RepositoryStep::Forget(*dead),
+    let has_no_folder = |id: &&BackupId| !backups.iter().any(|backup| backup.id == **id);
+    // The folder must be missing from two listings an hour apart. A node that is stopped daily would never reach a full
+    // day, and marked packs are kept for two more days anyway.
+    let stays_missing = |id: &BackupId| missing_for.get(id).is_some_and(|time| *time >= HOUR);
+    // Keep restic snapshots that are older than every folder: an operator may have moved their folders elsewhere.
+    let has_older_folder = |id: &&BackupId| backups.iter().any(|backup| backup.id < **id);
+    let mut orphaned = snapshots
+        .iter()
+        .filter(has_no_folder)
+        .filter(has_older_folder);
+    match orphaned.find(|id| is_old(id) && stays_missing(id)) {
+        Some(orphaned) => RepositoryStep::Forget(*orphaned),
         None => RepositoryStep::Prune,
     }
 }

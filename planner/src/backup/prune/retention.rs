@@ -1,14 +1,13 @@
 //! Decides which backups are kept and which are deleted.
 //!
-//! Every collection keeps its own history, and a backup stays while any collection needs it. A
-//! history is counted in backups and never in time: "24 hourly" is the newest backup of each of the
-//! last 24 hours *that have one*. So nothing is lost because time passes, a service was off, or a
-//! clock was wrong; a backup with a date a year ahead takes one place in each tier, as any other
-//! backup does, and pushes out one hour, one day and one month at most. The number of backups has
-//! the same bound as with clock time.
+//! Each collection has its own history, and a backup is kept while any collection needs it. Retention counts backups,
+//! not elapsed time: "24 hourly" means the newest backup of each of the last 24 hours *that have one*. So no backup
+//! expires just because time passes, the service was stopped, or a clock was wrong. A backup dated a year ahead takes
+//! one place in each tier like any other, and displaces at most one hour, one day and one month. The number of backups
+//! has the same upper bound as with time-based retention.
 //!
-//! What this module must never do: look at a clock, count what is not known as anything, want
-//! anything deleted that people made or that is not ours.
+//! This module must never read a clock, make assumptions about an unreadable backup, or delete a manual backup or one
+//! that belongs to another cluster.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,33 +22,31 @@ use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::BackupId;
 use crate::time::{DAY, Utc};
 
-/// How much history is kept.
+/// The retention policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionSettings {
-    /// From one scheduled backup to the next.
+    /// The interval between scheduled backups.
     pub interval: Interval,
-    /// Of how long every backup is kept, counted in scheduled times that have one.
+    /// The period for which every backup is kept, counting only the intervals that have a backup.
     pub all_for: Duration,
-    /// Of how many hours the newest backup is kept.
+    /// The number of hourly backups to keep.
     pub hourly: u64,
-    /// Of how many days.
+    /// The number of daily backups to keep.
     pub daily: u64,
-    /// Of how many months.
+    /// The number of monthly backups to keep.
     pub monthly: u64,
-    /// While backups fail, so many of the newest good ones of each collection are kept whatever the
-    /// tiers say.
+    /// While backups are failing, this many of each collection's newest good backups are kept regardless of the tiers.
     pub floor: usize,
-    /// So many backups are deleted in one round at most: a wrong setting can be noticed before it
-    /// has cost everything, and a store is not kept busy.
+    /// The maximum number of backups deleted in one pass. This limits the load on the store, and gives an operator time
+    /// to notice a wrong setting before all backups are gone.
     pub per_round: usize,
-    /// A backup without a manifest is deleted when it has been so for this long.
+    /// A backup that still has no manifest after this time is deleted.
     pub unfinished_after: Duration,
 }
 
 impl Default for RetentionSettings {
-    /// All backups of four hours: each one is a whole copy of the data, so every further hour costs
-    /// three copies more than the hourly tier does. A mistake is mostly noticed within hours, and
-    /// there the quarter hour matters; what is older is found well enough by the hour.
+    /// Keeps every backup for four hours. Each further hour costs three more backups than the hourly tier does. Most
+    /// mistakes are noticed within hours, when 15-minute granularity matters; after that, hourly is enough.
     fn default() -> Self {
         Self {
             interval: Interval::default(),
@@ -64,31 +61,31 @@ impl Default for RetentionSettings {
     }
 }
 
-/// What is done with one backup.
+/// Whether a backup is kept or deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RetentionDecision {
-    /// It stays, for these reasons.
+    /// The backup is kept for these reasons.
     Keep(BTreeSet<KeepReason>),
-    /// It goes.
+    /// The backup is deleted.
     Delete {
-        /// Why.
+        /// Why the backup is no longer needed.
         why: DeleteReason,
-        /// In this round. Otherwise in a later one, for there are too many.
+        /// Whether to delete it in this pass. `false` defers the deletion to a later pass.
         now: bool,
     },
 }
 
 impl RetentionDecision {
-    /// It stays.
+    /// Whether the backup is kept.
     pub fn keeps(&self) -> bool {
         matches!(self, Self::Keep(_))
     }
 }
 
-/// What is done with every backup of the store. `failing`: the last scheduled time brought no
-/// complete backup, or the last verification found something wrong.
+/// Decides for every backup in the store whether to keep or delete it. `failing` means that the latest scheduled backup
+/// is incomplete or failed verification.
 ///
-/// `backups` is a whole listing: a caller that could not list everything does not ask.
+/// `backups` must be a complete listing. Do not call this function with a partial one.
 pub fn decide_retention(
     settings: &RetentionSettings,
     backups: &[KnownBackup],
@@ -98,7 +95,7 @@ pub fn decide_retention(
     for backup in backups {
         kept.entry(backup.id)
             .or_default()
-            .extend(by_itself(settings, backup));
+            .extend(own_keep_reasons(settings, backup));
     }
     let mut keep = |backup: BackupId, why: KeepReason| {
         kept.entry(backup).or_default().insert(why);
@@ -110,7 +107,8 @@ pub fn decide_retention(
         .collect();
     history.sort_unstable_by_key(|(id, _)| core::cmp::Reverse(*id));
 
-    if let Some((newest, _)) = newest_of_all(backups).filter(|(_, there)| !there.deleted.is_empty())
+    if let Some((newest, _)) =
+        newest_of_all(backups).filter(|(_, latest)| !latest.deleted.is_empty())
     {
         keep(newest, KeepReason::Ends);
     }
@@ -121,7 +119,7 @@ pub fn decide_retention(
         .collect();
     for name in names {
         let ended = ended.get(name).copied();
-        of_collection(settings, &history, name, ended, failing, &mut keep);
+        keep_for_collection(settings, &history, name, ended, failing, &mut keep);
     }
     for level in VerificationLevel::ALL {
         let verified =
@@ -133,11 +131,12 @@ pub fn decide_retention(
     within_budget(settings, backups, kept)
 }
 
-/// Postpones the deletion of restorable backups while a `doubted` pack is not `checked`: a backup that
-/// needs it counts as good until it is read again, and displaces sound ones. Returns how many wait.
+/// Postpones the deletion of restorable backups while any `doubted` (missing or corrupt) pack is not yet `checked`. A
+/// backup that needs such a pack counts as good until it is verified again, and would displace intact backups. Returns
+/// the number of postponed deletions.
 ///
-/// At most two days' worth of backups wait, the newest. So verification that is off or stuck delays
-/// retention and never stops it, however often the leader changes.
+/// Only the newest two days' worth of expired backups are held back. If verification is disabled or stuck, retention is
+/// therefore delayed but never stopped, however often the leader changes.
 pub fn postpone_for_suspects(
     settings: &RetentionSettings,
     decisions: &mut BTreeMap<BackupId, RetentionDecision>,
@@ -161,8 +160,8 @@ pub fn postpone_for_suspects(
     postponed
 }
 
-/// Why a backup is kept whatever other backups there are.
-fn by_itself(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<KeepReason> {
+/// The reasons to keep a backup that do not depend on other backups.
+fn own_keep_reasons(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<KeepReason> {
     let mut reasons = Vec::new();
     if backup.pinned {
         reasons.push(KeepReason::Pinned);
@@ -174,7 +173,7 @@ fn by_itself(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<KeepReas
         BackupState::Bare => reasons.push(KeepReason::Bare),
         BackupState::Foreign(why) => reasons.push(KeepReason::Foreign(why.clone())),
         BackupState::Unread(why) => reasons.push(KeepReason::Unread(why.clone())),
-        // Whoever wrote the tombstone wants all of the rest gone.
+        // A tombstone means that the rest of the backup must be deleted.
         _ if backup.tombstoned => {}
         BackupState::Unfinished {
             under_way: true, ..
@@ -191,17 +190,17 @@ fn by_itself(settings: &RetentionSettings, backup: &KnownBackup) -> Vec<KeepReas
     reasons
 }
 
-/// The collections whose end is on record, by the first backup after it.
+/// The collections recorded as deleted, each with the first backup taken after its deletion.
 fn ended(backups: &[KnownBackup]) -> BTreeMap<CollectionName, BackupId> {
     let newest = newest_of_all(backups).map(|(_, contents)| contents);
-    let deleted = newest.into_iter().flat_map(|there| &there.deleted);
+    let deleted = newest.into_iter().flat_map(|backup| &backup.deleted);
     deleted
         .map(|(name, backup)| (name.clone(), *backup))
         .collect()
 }
 
-/// What one collection needs. `history` is of all backups that count, the newest first.
-fn of_collection(
+/// Keeps the backups that one collection needs. `history` holds all finished automatic backups, newest first.
+fn keep_for_collection(
     settings: &RetentionSettings,
     history: &[(BackupId, &BackupContents)],
     name: &CollectionName,
@@ -209,25 +208,27 @@ fn of_collection(
     failing: bool,
     keep: &mut impl FnMut(BackupId, KeepReason),
 ) {
-    let standings: Vec<(BackupId, Option<BackedUpCollection>)> = history
+    let statuses: Vec<(BackupId, Option<BackedUpCollection>)> = history
         .iter()
         .filter_map(|(backup, contents)| {
-            let there = contents
+            let collection = contents
                 .collections
                 .get(name)
-                .filter(|there| there.complete);
-            // After its end the backups of the others go on counting, or what it left would stay
-            // for ever.
+                .filter(|collection| collection.complete);
+            // After a collection is deleted, later backups still advance its history. Otherwise its last backups would
+            // be kept forever.
             let passes = ended.is_some_and(|ended| *backup >= ended) && contents.has_complete();
-            (there.is_some() || passes).then_some((*backup, there.copied()))
+            (collection.is_some() || passes).then_some((*backup, collection.copied()))
         })
         .collect();
-    let good = |there: Option<BackedUpCollection>| there.is_some_and(|there| there.is_good());
+    let good = |collection: Option<BackedUpCollection>| {
+        collection.is_some_and(|collection| collection.is_good())
+    };
 
     for tier in Tier::ALL {
         let count = tier.count(settings);
-        // What was found to be bad takes no place from what is good, …
-        let trusted = standings.iter().filter(|(_, s)| s.is_none() || good(*s));
+        // A backup that failed verification does not take a tier's place from a good one.
+        let trusted = statuses.iter().filter(|(_, s)| s.is_none() || good(*s));
         newest_of_each(
             settings,
             tier,
@@ -237,16 +238,16 @@ fn of_collection(
                 keep(backup, KeepReason::Tier(name.clone(), tier, begin));
             },
         );
-        // … and is kept for as long as if it were good: a verification that errs destroys nothing.
-        let all = standings.iter().copied();
-        newest_of_each(settings, tier, count, all, |backup, begin, standing| {
-            if standing.failed {
+        // It is still kept as long as a good one would be, so that a false verification failure destroys nothing.
+        let all = statuses.iter().copied();
+        newest_of_each(settings, tier, count, all, |backup, begin, status| {
+            if status.failed {
                 keep(backup, KeepReason::Suspect(name.clone(), tier, begin));
             }
         });
     }
 
-    let mut newest = standings.iter().filter(|(_, s)| good(*s));
+    let mut newest = statuses.iter().filter(|(_, s)| good(*s));
     let floor = if failing { settings.floor } else { 0 };
     for (backup, _) in newest.clone().take(floor) {
         keep(*backup, KeepReason::Failing(name.clone()));
@@ -261,14 +262,14 @@ fn of_collection(
         let verified = |s: Option<BackedUpCollection>| {
             s.is_some_and(|s| s.is_good() && s.verified >= Some(level))
         };
-        if let Some((backup, _)) = standings.iter().find(|(_, s)| verified(*s)) {
+        if let Some((backup, _)) = statuses.iter().find(|(_, s)| verified(*s)) {
             keep(*backup, KeepReason::ProvenCollection(name.clone(), level));
         }
     }
 }
 
-/// Calls back for the newest backup of each of the last `count` buckets that have a backup. A
-/// backup without a standing opens its bucket and is not itself wanted.
+/// Calls `found` for the newest backup in each of the last `count` buckets that have a backup. A backup that does not
+/// contain the collection makes its bucket count, but is not passed to `found`.
 fn newest_of_each(
     settings: &RetentionSettings,
     tier: Tier,
@@ -277,7 +278,7 @@ fn newest_of_each(
     mut found: impl FnMut(BackupId, Utc, BackedUpCollection),
 ) {
     let (mut open, mut served, mut rank) = (None, None, 0);
-    for (backup, standing) in newest_first {
+    for (backup, status) in newest_first {
         let begin = tier.begin(settings.interval, backup.time());
         if open != Some(begin) {
             open = Some(begin);
@@ -286,11 +287,11 @@ fn newest_of_each(
         if rank > count {
             return;
         }
-        if let Some(standing) = standing
+        if let Some(status) = status
             && served != Some(begin)
         {
             served = Some(begin);
-            found(backup, begin, standing);
+            found(backup, begin, status);
         }
     }
 }
@@ -306,29 +307,29 @@ fn within_budget(
         BackupState::Made(contents) if !contents.has_complete() => DeleteReason::Hollow,
         _ => DeleteReason::Outlived,
     };
-    let doomed = backups
+    let expired = backups
         .iter()
         .filter(|backup| kept.get(&backup.id).is_some_and(BTreeSet::is_empty));
-    // What was begun is ended, then what can serve nobody, then the oldest.
-    let mut order: Vec<_> = doomed.map(|backup| (why(backup), backup.id)).collect();
+    // Finish interrupted deletions first, then delete unusable backups, then the oldest.
+    let mut order: Vec<_> = expired.map(|backup| (why(backup), backup.id)).collect();
     order.sort_by_key(|(why, id)| (why.rank(), *id));
     order.dedup_by_key(|(_, id)| *id);
     let keeps = kept.into_iter().filter(|(_, reasons)| !reasons.is_empty());
-    let mut verdicts: BTreeMap<_, _> = keeps
+    let mut decisions: BTreeMap<_, _> = keeps
         .map(|(id, r)| (id, RetentionDecision::Keep(r)))
         .collect();
     let mut begun = 0;
     for (why, id) in order {
-        // What has its tombstone is half gone already, and takes no place from what has not.
+        // A backup with a tombstone is already partly deleted, and does not count towards the limit per pass.
         let now = why == DeleteReason::Tombstoned || begun < settings.per_round;
         begun += usize::from(why != DeleteReason::Tombstoned);
-        verdicts.insert(id, RetentionDecision::Delete { why, now });
+        decisions.insert(id, RetentionDecision::Delete { why, now });
     }
-    verdicts
+    decisions
 }
 
 impl Tier {
-    /// All of them, the finest first.
+    /// All tiers, from the shortest period to the longest.
     pub const ALL: [Self; 4] = [Self::Slot, Self::Hour, Self::Day, Self::Month];
 
     /// How many buckets of this tier are kept.
@@ -344,7 +345,7 @@ impl Tier {
         }
     }
 
-    /// When the bucket began in which this moment is.
+    /// The start of the bucket that contains `at`.
     pub fn begin(self, interval: Interval, at: Utc) -> Utc {
         let of = |seconds| at.minus(Duration::from_secs(at.unix() % seconds));
         match self {

@@ -1,5 +1,4 @@
-//! Chooses the file that must be restored for a test before everything is restored from a backup of
-//! a newer Qdrant.
+//! Chooses the next file to test-restore before disaster recovery uses a backup from a newer Qdrant version.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +6,8 @@ use crate::backup::verify::plan::{VerifiableBackup, VerifiableFile, Verification
 use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::BackupId;
 
-/// The first file of `backup` that `running` has not restored yet. `room` is the largest that
-/// anybody would restore, `tried` what could not be done lately.
+/// The first file of `backup` that Qdrant version `running` has not test-restored yet. `room` is the largest file size
+/// that any task can restore, and `tried` holds recent attempts that ended without a result.
 pub fn test_due(
     backups: &[VerifiableBackup],
     backup: BackupId,
@@ -16,15 +15,15 @@ pub fn test_due(
     room: u64,
     tried: &BTreeSet<Verification>,
 ) -> Option<Verification> {
-    let there = backups.iter().find(|there| there.backup == backup)?;
+    let target = backups.iter().find(|target| target.backup == backup)?;
     let tested = |file: &VerifiableFile| {
-        let mut found = there.findings(file);
+        let mut found = target.findings(file);
         found.any(|(verification, _)| {
             verification.level == VerificationLevel::L2 && verification.qdrant == running
         })
     };
-    let left = there.files.iter();
-    let left = left.filter(|file| file.bytes <= room && !tested(file));
-    let mut works = left.map(|file| there.restore_of(file));
-    works.find(|work| !tried.contains(work))
+    let untested = target.files.iter();
+    let untested = untested.filter(|file| file.bytes <= room && !tested(file));
+    let mut candidates = untested.map(|file| target.restore_of(file));
+    candidates.find(|work| !tried.contains(work))
 }

@@ -1,8 +1,8 @@
-//! Decides what the verification records of one file add up to.
+//! Combines the verification records of one file into a result.
 //!
-//! A backup in the repository can be repaired: a lost pack is put back, or a later backup writes its
-//! chunks again. So there a later read overrules a failure at `l0`. No other failure is overruled: an
-//! archive file is never written again, and `l1` and `l2` only fail on bytes whose hashes are right.
+//! A backup in the restic repository can be repaired, by putting a lost pack back or by a later backup that writes the
+//! same chunks. So in the repository a later successful read overrides a failure at `l0`. Other failures are permanent:
+//! an archive file is never rewritten, and `l1` and `l2` only fail on data whose hashes are correct.
 
 use core::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::records::backup::ids::CollectionIndex;
 use crate::records::backup::{VerificationLevel, VerificationRecord};
 use crate::time::Utc;
 
-/// The records that name one file, each with whether the file failed in it.
+/// The verification records that cover one file, each with whether the file failed.
 pub(crate) struct Findings<'a>(Vec<(&'a VerificationRecord, bool)>);
 
 impl<'a> Findings<'a> {
@@ -32,8 +32,8 @@ impl<'a> Findings<'a> {
         self.0.into_iter()
     }
 
-    /// Whether the file cannot be restored by Qdrant `running`. That one version could not restore it
-    /// says nothing about another.
+    /// Whether Qdrant version `running` cannot restore the file. A failed test restore applies only to the version that
+    /// ran it.
     pub(crate) fn is_failed(&self, repository: bool, running: &str) -> bool {
         let mut failures = self.0.iter().filter(|(_, failed)| *failed);
         failures.any(|(record, _)| match record.level {
@@ -43,7 +43,7 @@ impl<'a> Findings<'a> {
         })
     }
 
-    /// The times of the failures at `l0` that no good read has followed. In a tie the failure counts.
+    /// The times of the `l0` failures with no later successful read. If the times are equal, the failure counts.
     pub(super) fn standing_failures(&self) -> impl Iterator<Item = Utc> {
         let good = self.last_good_read();
         let failures = self.0.iter().filter(move |(record, failed)| {
@@ -52,8 +52,8 @@ impl<'a> Findings<'a> {
         failures.map(|(record, _)| record.at)
     }
 
-    /// The earliest time at which a read that `failed`, or did not, overrules the present result;
-    /// `None` if they agree.
+    /// The earliest time at which a read with the outcome `failed` overrides the current result, or `None` if the two
+    /// agree.
     pub(super) fn overruled_from(&self, failed: bool) -> Option<Utc> {
         let present = match (self.standing_failures().max(), failed) {
             (Some(failure), false) => Some(failure),

@@ -1,5 +1,4 @@
-//! Verifying backups: what is read or restored for a test next, by whom, and what a comparison
-//! means.
+//! Backup verification: what to read or test-restore next, on which task, and how to interpret the results.
 
 pub mod before_restore;
 pub(crate) mod findings;

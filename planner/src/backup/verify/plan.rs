@@ -1,10 +1,10 @@
 //! Decides which backup is verified next, and which task does it.
 //!
-//! Backups that may need a lost pack are read first. Then the newest backup is read (one read verifies
-//! `l0` and `l1`), older ones that were never read, and corrupt ones that may have been repaired. Then
-//! single shards are restored, those first whose restore was verified longest ago. At last all backups
-//! are read again: what is kept for a year must be readable in a year. At most one
-//! verification runs at a time. It deletes nothing; what it finds is recorded beside the backup.
+//! Backups that may need a lost pack are read first. Next come backups that were never read, newest first (one read
+//! covers `l0` and `l1`), and corrupt backups that may have been repaired. Then single shards are test-restored, least
+//! recently verified first. Finally all backups are read again periodically, because a backup kept for a year must
+//! still be readable then. Only one verification runs at a time. It deletes nothing, and its result is stored in the
+//! backup's folder.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,22 +26,22 @@ use crate::time::Utc;
 /// Test restores read about this much in each [`VerificationPace::restored_again`].
 const RESTORE_BUDGET: u64 = 25 << 30;
 
-/// How often is verified.
+/// How often backups are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationPace {
-    /// Between the end of one verification and the next.
+    /// The pause between the end of one verification and the start of the next.
     pub between: Duration,
-    /// A shard is restored again after this at the earliest.
+    /// The minimum time between two test restores of a shard.
     pub restored_again: Duration,
-    /// A backup is read again after this.
+    /// The time after which a backup is read again.
     pub read_again: Duration,
-    /// What could not be looked at is tried again after this.
+    /// The retry delay for a verification that ended without a result.
     pub tried_again: Duration,
 }
 
 impl VerificationPace {
-    /// By the pause alone: with a minute each shard is restored every six hours, and each backup
-    /// read again after thirty days.
+    /// Derives all intervals from the pause between verifications. With a pause of one minute, each shard is
+    /// test-restored every six hours and each backup is read again after 30 days.
     pub fn of(between: Duration) -> Self {
         Self {
             between,
@@ -51,8 +51,8 @@ impl VerificationPace {
         }
     }
 
-    /// The time between two test restores of a shard. It grows with the size of the newest backup, whose
-    /// `files` these are, because each test restore reads its whole shard.
+    /// The time between two test restores of a shard. It grows with the total size of `files`, the files of the newest
+    /// backup, because each test restore reads a whole shard.
     pub fn restore_interval(&self, files: &[VerifiableFile]) -> Duration {
         let bytes = files.iter().map(|file| file.bytes);
         let factor = bytes.fold(0, u64::saturating_add).div_ceil(RESTORE_BUDGET);
@@ -61,38 +61,38 @@ impl VerificationPace {
         interval.min(self.read_again)
     }
 
-    /// Backups in the repository share most of their chunks. A task reads each of those again after this.
+    /// How long a task may skip a chunk that it has verified. Backups in the repository share most of their chunks.
     pub fn chunk_again(&self) -> Duration {
         self.read_again / 2
     }
 }
 
-/// One verification.
+/// One verification job.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verification {
-    /// All files of a backup are read: hashes, archives, configuration.
+    /// Read all files of a backup and check their hashes, archive structure and collection configuration.
     #[display("reading backup {backup}")]
     Read {
-        /// The backup.
+        /// The backup to read.
         #[serde(rename = "set")]
         backup: BackupId,
     },
-    /// One file is restored into a scratch Qdrant and compared.
-    #[display("restoring shard {shard} of {index} of backup {backup}")]
+    /// Restore one shard into a temporary (scratch) Qdrant and compare it with the sampled points.
+    #[display("test restore of shard {shard} of collection {index} from backup {backup}")]
     Restore {
-        /// The backup.
+        /// The backup to restore from.
         #[serde(rename = "set")]
         backup: BackupId,
-        /// The collection's folder.
+        /// The collection's index within the backup.
         index: CollectionIndex,
-        /// The shard.
+        /// The shard to restore.
         shard: ShardId,
     },
 }
 
 impl Verification {
-    /// Of which backup.
+    /// The backup that this job verifies.
     pub fn backup(&self) -> BackupId {
         match self {
             Self::Read { backup } | Self::Restore { backup, .. } => *backup,
@@ -100,86 +100,86 @@ impl Verification {
     }
 }
 
-/// A verification, who is to do it, and since when: the word of whoever leads, in its node report.
+/// Assigns a verification job to a task. The leader publishes it in its node report.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VerificationOrder {
-    /// What.
+    /// The job to run.
     pub work: Verification,
-    /// Whose Qdrant's task.
+    /// The peer whose task runs the job.
     pub peer: PeerId,
-    /// When it was given, by the clock of who gave it: tells one order from the next.
+    /// When the order was issued, by the leader's clock. Distinguishes repeated orders for the same job.
     pub at: Utc,
 }
 
-/// What a task says of the order that it has heard.
+/// A task's response to a verification order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VerificationAnswer {
-    /// Which.
+    /// The order that this response refers to.
     pub order: VerificationOrder,
-    /// How far it is.
+    /// The progress of the job.
     pub stands: VerificationProgress,
 }
 
-/// How far a verification is.
+/// The progress of a verification job.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VerificationProgress {
-    /// It is being done.
+    /// The job is running.
     Working,
-    /// What it found is on record.
+    /// The job has finished, and its result is in the store.
     Recorded,
-    /// Something could not be looked at, which is no finding; for people.
+    /// The job could not check everything, which does not mean that the backup is corrupt. Holds the reason.
     Nothing(String),
 }
 
-/// What a task says about verifications in its node report.
+/// The verification section of a task's node report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VerificationReport {
-    /// The largest file that it would restore into a scratch Qdrant now; zero: none.
+    /// The size in bytes of the largest file that the task can test-restore now. Zero if it cannot restore any.
     #[serde(default)]
     pub room: u64,
-    /// Its Qdrant leads, and this is to be done.
+    /// The current verification order. Only the leader sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<VerificationOrder>,
-    /// What it makes of the last order that it has heard.
+    /// The task's response to the last order that it received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answer: Option<VerificationAnswer>,
 }
 
-/// A backup with a manifest and without a tombstone, as far as verifications go.
+/// The files and verification records of a backup that has a manifest and no tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiableBackup {
-    /// Which.
+    /// The backup ID.
     pub backup: BackupId,
-    /// Its files are in the backup repository.
+    /// Whether the files are in the restic repository.
     pub repository: bool,
-    /// Its files.
+    /// The shard files listed in the manifest.
     pub files: Vec<VerifiableFile>,
-    /// What was found so far.
+    /// The verification results recorded so far.
     pub verifications: Vec<VerificationRecord>,
 }
 
-/// A file of a backup.
+/// One shard file of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiableFile {
-    /// The collection's folder.
+    /// The collection's index within the backup.
     pub index: CollectionIndex,
-    /// The collection.
+    /// The collection's name.
     pub name: CollectionName,
-    /// The shard.
+    /// The shard that the file holds.
     pub shard: ShardId,
-    /// Its size.
+    /// The file size.
     pub bytes: u64,
 }
 
 impl VerifiableBackup {
-    /// What a manifest lists.
+    /// Combines the files of a manifest with their verification records.
     pub fn of(manifest: &BackupManifest, verifications: Vec<VerificationRecord>) -> Self {
         let mut files = Vec::new();
-        for there in &manifest.collections {
-            files.extend(there.files.iter().map(|file| VerifiableFile {
-                index: there.index,
-                name: there.name.clone(),
+        for collection in &manifest.collections {
+            files.extend(collection.files.iter().map(|file| VerifiableFile {
+                index: collection.index,
+                name: collection.name.clone(),
                 shard: file.shard,
                 bytes: file.bytes,
             }));
@@ -200,7 +200,7 @@ impl VerifiableBackup {
         }
     }
 
-    /// What was found of one file: each record with whether something is wrong.
+    /// The verification records of one file, each with whether the file failed.
     pub(super) fn findings(
         &self,
         file: &VerifiableFile,
@@ -208,27 +208,27 @@ impl VerifiableBackup {
         Findings::of(&self.verifications, file.index, file.shard).all()
     }
 
-    /// The times at which a file in the repository has failed a read since its last good one.
+    /// The times at which a file in the repository has failed a read since its last successful one.
     fn read_failures(&self, index: CollectionIndex, shard: ShardId) -> Vec<Utc> {
         let findings = Findings::of(&self.verifications, index, shard);
         let failures = findings.standing_failures();
         failures.filter(|_| self.repository).collect()
     }
 
-    /// When a file in the repository last failed a read, unless a good one has followed.
+    /// When a file in the repository last failed a read, unless a later read succeeded.
     pub fn last_failed_read(&self, index: CollectionIndex, shard: ShardId) -> Option<Utc> {
         self.read_failures(index, shard).into_iter().max()
     }
 
-    /// Since when data that it needs is missing from the repository or corrupt there.
+    /// Since when data of this backup has been known to be missing or corrupt in the repository.
     pub(super) fn corrupt_since(&self) -> Option<Utc> {
         let files = self.files.iter();
         let failures = files.flat_map(|file| self.read_failures(file.index, file.shard));
         failures.min()
     }
 
-    /// The time for a new record: `now`, or just after the records that it overrules. Those may be from
-    /// a task whose clock is ahead.
+    /// The timestamp for a new record: `now`, or just after the records that it overrides if those are later. They may
+    /// come from a task whose clock is ahead.
     pub fn time_for(&self, record: &VerificationRecord, now: Utc) -> Utc {
         if !self.repository || record.level == VerificationLevel::L2 {
             return now;
@@ -240,7 +240,7 @@ impl VerifiableBackup {
         earliest.fold(now, Utc::max)
     }
 
-    /// When all of it was last looked at; `None` while a file never was.
+    /// When the least recently verified file was last checked, or `None` if any file has never been checked.
     fn read_at(&self) -> Option<Utc> {
         let last = |file: &VerifiableFile| {
             self.findings(file)
@@ -251,7 +251,7 @@ impl VerifiableBackup {
         all?.into_iter().min()
     }
 
-    /// A file that was read and found to be good, and that nothing speaks against where `running` runs.
+    /// Whether the file has passed a verification and has no failure that applies to Qdrant version `running`.
     fn is_trusted(&self, file: &VerifiableFile, running: &str) -> bool {
         self.findings(file).any(|(_, wrong)| !wrong) && !self.is_failed(file, running)
     }
@@ -261,15 +261,15 @@ impl VerifiableBackup {
             .is_failed(self.repository, running)
     }
 
-    /// Something was found to be wrong with it where `running` runs.
+    /// Whether any file has a verification failure that applies to Qdrant version `running`.
     pub fn is_bad(&self, running: &str) -> bool {
         self.files.iter().any(|file| self.is_failed(file, running))
     }
 }
 
-/// The verification that is due; `None`: none is. `room` is the largest file that anybody would
-/// restore, `tried` what could not be done lately, `suspects` the backups that may need a pack that
-/// was lost or put back since they were read.
+/// The next verification that is due, if any. `room` is the largest file size that any task can restore, and `tried`
+/// holds recent attempts that ended without a result. `suspects` are the backups that may need a pack that was lost or
+/// put back since they were last read.
 pub fn due_verification(
     pace: &VerificationPace,
     backups: &[VerifiableBackup],
@@ -287,17 +287,17 @@ pub fn due_verification(
     let read = |backup: &VerifiableBackup| Verification::Read {
         backup: backup.backup,
     };
-    let free = |work: &Verification| !tried.contains(work);
+    let not_tried = |work: &Verification| !tried.contains(work);
     let suspect = newest_first
         .iter()
         .filter(|backup| suspects.contains(&backup.backup));
-    if let Some(work) = suspect.map(|backup| read(backup)).find(free) {
+    if let Some(work) = suspect.map(|backup| read(backup)).find(not_tried) {
         return Some(work);
     }
     let never = newest_first
         .iter()
         .filter(|backup| backup.read_at().is_none());
-    if let Some(work) = never.map(|backup| read(backup)).find(free) {
+    if let Some(work) = never.map(|backup| read(backup)).find(not_tried) {
         return Some(work);
     }
     let old = newest_first.iter().filter_map(|backup| {
@@ -312,14 +312,14 @@ pub fn due_verification(
         (now.since(at) >= again).then_some((corrupt.is_none(), at, read(backup)))
     });
     let restore = || restore_due(pace, &newest_first, running, now, room, tried);
-    match old.filter(|(_, _, work)| free(work)).min() {
+    match old.filter(|(_, _, work)| not_tried(work)).min() {
         Some((false, _, corrupt)) => Some(corrupt),
         sound => restore().or(sound.map(|(_, _, work)| work)),
     }
 }
 
-/// Of each shard of the newest backup the newest file that is trusted; of those the one whose shard
-/// was verified longest ago, when that is long enough.
+/// The next test restore that is due. For each shard of the newest backup, the candidate is its newest file that passed
+/// verification. The shard with the oldest test restore wins.
 fn restore_due(
     pace: &VerificationPace,
     newest_first: &[&VerifiableBackup],
@@ -339,7 +339,7 @@ fn restore_due(
             .filter_map(|backup| Some((*backup, backup.files.iter().find(same)?)));
         let of_shard: Vec<_> = of_shard.collect();
         let verified = of_shard.iter().flat_map(|(backup, file)| {
-            let good = backup.findings(file).filter(|(_, wrong)| !wrong);
+            let good = backup.findings(file).filter(|(_, has_failed)| !has_failed);
             good.map(|(verification, _)| verification)
         });
         let verified = verified.filter(|verification| {
@@ -355,24 +355,24 @@ fn restore_due(
         let restored = |verification: &VerificationRecord| {
             verification.level == VerificationLevel::L2 && verification.qdrant == running
         };
-        let which = |found: &dyn Fn(&VerificationRecord, bool) -> bool| {
+        let newest_where = |found: &dyn Fn(&VerificationRecord, bool) -> bool| {
             let mut newest_first = of_shard.iter();
             let found = newest_first.find(|(backup, file)| {
                 backup
                     .findings(file)
-                    .any(|(verification, wrong)| found(verification, wrong))
+                    .any(|(verification, has_failed)| found(verification, has_failed))
             });
             found.map(|(backup, _)| backup.backup)
         };
-        // After a file that failed the next one is not trusted on its word, newer or older.
-        let good = which(&|verification, wrong| !wrong && restored(verification));
-        let failed = which(&|_, wrong| wrong) > good;
-        let itself = backup
+        // After a file fails, test-restore the file that replaces it without waiting, whether it is newer or older.
+        let good = newest_where(&|verification, has_failed| !has_failed && restored(verification));
+        let failed = newest_where(&|_, has_failed| has_failed) > good;
+        let already_restored = backup
             .findings(file)
-            .any(|(verification, wrong)| !wrong && restored(verification));
+            .any(|(verification, has_failed)| !has_failed && restored(verification));
         let due = last.is_none_or(|last| now.since(last) >= interval);
         let work = backup.restore_of(file);
-        if !(due || (failed && !itself)) || tried.contains(&work) {
+        if !(due || (failed && !already_restored)) || tried.contains(&work) {
             continue;
         }
         if best.as_ref().is_none_or(|(at, _)| last < *at) {
@@ -385,7 +385,7 @@ fn restore_due(
 /// Decides when reads move to another task, which then has to read every chunk again.
 #[derive(Debug, Default)]
 pub struct ReadFailures {
-    /// The peer whose read was the last one, if that had no result, and whether reads leave it.
+    /// The peer whose last read ended without a result, and whether the next read should avoid that peer.
     last: Option<(PeerId, bool)>,
 }
 
@@ -402,18 +402,19 @@ impl ReadFailures {
     }
 }
 
-/// Why nobody verifies anything now; for people.
+/// The reason why no task can run a verification now.
 pub type NoVerifier = String;
 
-/// Who does a verification of a file of so many bytes (none: it only reads): a task that does not
-/// lead, is not being stopped or emptied, and whose copies are calm. A cluster of one has nobody else.
-/// What is found counts where `running` runs, so that is what its task must run, as far as it says.
+/// Chooses the task for a verification. `bytes` is the file size for a test restore, or `None` for a read. The task
+/// must not be the leader (unless it is the only one), must not be stopping or draining, and must have only Active
+/// replicas and no transfers. If it reports a Qdrant version, that must be `running`, because results apply per
+/// version.
 ///
-/// Test restores rotate. Reads stay with the task that read last, because only that one can skip the
-/// chunks that it has verified, unless it has `failed` (see [`ReadFailures`]).
+/// Test restores rotate between tasks. Reads stay with the task that read last, because only that task can skip the
+/// chunks it has already verified, unless it has `failed` (see [`ReadFailures`]).
 ///
 /// # Errors
-/// Why there is nobody now.
+/// Returns the reason if no task is eligible.
 pub fn choose_verifier(
     view: &ClusterView,
     bytes: Option<u64>,
@@ -422,7 +423,7 @@ pub fn choose_verifier(
     failed: Option<PeerId>,
 ) -> Result<PeerId, NoVerifier> {
     if let Some((_, why)) = view.unknown() {
-        return Err(format!("the copies cannot be read: {why}"));
+        return Err(format!("cannot read the replica states: {why}"));
     }
     let working = |peer: &Peer| {
         let answer = peer.details.verification.answer.as_ref();
@@ -432,14 +433,16 @@ pub fn choose_verifier(
     if let Some((id, _)) =
         others.find(|(_, peer)| peer.liveness == Liveness::Alive && working(peer))
     {
-        return Err(format!("peer {id} is still at an earlier one"));
+        return Err(format!(
+            "peer {id} is still running an earlier verification"
+        ));
     }
     let alone = view.peers.len() == 1;
-    let able = view.peers.iter().filter(|(id, peer)| {
+    let eligible = view.peers.iter().filter(|(id, peer)| {
         (alone || **id != view.us)
             && peer.stays()
-            && !is_emptied(view, **id)
-            && is_calm(view, **id)
+            && !is_draining(view, **id)
+            && is_stable(view, **id)
             && bytes.is_none_or(|bytes| bytes <= peer.details.verification.room)
             && peer
                 .details
@@ -447,44 +450,47 @@ pub fn choose_verifier(
                 .as_ref()
                 .is_none_or(|runs| runs == running)
     });
-    let able = able.filter_map(|(id, peer)| Some((last.get(peer.task.as_ref()?), *id)));
+    let eligible = eligible.filter_map(|(id, peer)| Some((last.get(peer.task.as_ref()?), *id)));
     let chosen = match bytes {
-        Some(_) => able.min(),
-        None => able.min_by_key(|(at, id)| (failed == Some(*id), core::cmp::Reverse(*at), *id)),
+        Some(_) => eligible.min(),
+        None => eligible.min_by_key(|(at, id)| (failed == Some(*id), core::cmp::Reverse(*at), *id)),
     };
     let chosen = chosen.map(|(_, id)| id);
-    chosen.ok_or_else(|| "no task has the time and the room for it".to_owned())
+    chosen.ok_or_else(|| "no eligible task is idle and has enough free disk and memory".to_owned())
 }
 
-fn is_emptied(view: &ClusterView, peer: PeerId) -> bool {
+fn is_draining(view: &ClusterView, peer: PeerId) -> bool {
     let leaving = view.service.orders.leaving.as_ref();
     leaving.is_some_and(|leaving| leaving.peer == peer)
 }
 
-/// Its copies are Active, and nothing is moved to it or from it.
-fn is_calm(view: &ClusterView, peer: PeerId) -> bool {
-    view.known().all(|(_, there)| {
-        let moved = there
+/// Whether all of the peer's replicas are Active and it takes part in no transfer.
+fn is_stable(view: &ClusterView, peer: PeerId) -> bool {
+    view.known().all(|(_, collection)| {
+        let moved = collection
             .transfers
             .iter()
             .any(|t| t.from == peer || t.to == peer);
-        let mut copies = there.shards.values().filter_map(|s| s.copies.get(&peer));
+        let mut copies = collection
+            .shards
+            .values()
+            .filter_map(|s| s.copies.get(&peer));
         !moved && copies.all(|copy| copy.is_active())
     })
 }
 
-/// How old the verifications are: what a person and a meter look at.
+/// How recently backups were verified, for the status output and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerificationAges {
-    /// For each level the newest backup of which every file was found to be good at it.
+    /// For each level, the newest backup whose files all passed it.
     pub newest: BTreeMap<VerificationLevel, BackupId>,
-    /// For each level when it last found anything good.
+    /// For each level, when a file last passed it.
     pub last: BTreeMap<VerificationLevel, Utc>,
-    /// The backups of which a file was found to be bad.
+    /// The backups with a file that failed verification.
     pub bad: BTreeSet<BackupId>,
 }
 
-/// What the verifications in the store come to, where `running` runs.
+/// Summarises the verification records in the store for Qdrant version `running`.
 pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> VerificationAges {
     let mut ages = VerificationAges::default();
     for backup in backups.iter().filter(|backup| !backup.files.is_empty()) {
@@ -516,7 +522,7 @@ pub fn verification_ages(backups: &[VerifiableBackup], running: &str) -> Verific
     ages
 }
 
-/// When each task last did a verification of the same kind as `work`.
+/// When each task last ran a verification of the same kind (read or test restore) as `work`.
 pub fn last_by(backups: &[VerifiableBackup], work: &Verification) -> BTreeMap<TaskId, Utc> {
     let restores = matches!(work, Verification::Restore { .. });
     let all = backups.iter().flat_map(|backup| &backup.verifications);

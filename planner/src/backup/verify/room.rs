@@ -1,12 +1,13 @@
 //! Decides how large a shard may be for a test restore.
 //!
-//! The scratch Qdrant leaves vectors, payloads and immutable indexes on disk. What it still keeps in
-//! memory (point ids, the indexes of appendable segments) does not follow from the size of the file, so
-//! memory is limited while it runs instead of estimated before.
+//! The scratch Qdrant leaves vectors, payloads and immutable indexes on disk. Its remaining memory use (point ids, the
+//! indexes of appendable segments) cannot be derived from the file size, so memory is limited at run time instead of
+//! estimated in advance.
 
-/// What a scratch Qdrant needs of disk and of memory whatever it holds.
+/// The disk space, and also the memory, that a scratch Qdrant needs regardless of the shard's size.
 const BASE: u64 = 256 << 20;
-/// The file is on disk packed and unpacked, and its Qdrant may write as much again.
+/// Disk usage as a multiple of the file size: the archive, its unpacked contents, and as much again for Qdrant's
+/// writes.
 const TIMES_ON_DISK: u64 = 3;
 
 /// The heap that a scratch Qdrant may use: half of the free memory.
@@ -14,8 +15,8 @@ pub fn memory_limit(free: u64) -> u64 {
     free / 2
 }
 
-/// The largest file that a task restores with this much free disk and memory. Half of both is left
-/// alone.
+/// The size of the largest file that a task can test-restore with this much free disk and memory. Half of each is kept
+/// in reserve.
 pub fn room(disk: u64, memory: u64) -> u64 {
     if memory_limit(memory) < BASE {
         return 0;

@@ -1,10 +1,9 @@
-//! Compares a restored shard with the points that were noted when it was copied.
+//! Compares a restored shard with the points that were sampled during its backup.
 //!
-//! Writers go on while a file is made, so a point is noted only when it was the same just before
-//! and just after, its version too: Qdrant raises that with every change of the point, so it did
-//! not go away and come back in between. The file holds the shard as it was at a moment between the
-//! two, and so holds these points as they are noted. A count verifies less: a writer may add and
-//! delete.
+//! Clients keep writing during a backup, so a point is kept as a sample only if its contents and version are the same
+//! just before and just after the upload. Qdrant increases the version with every change, so the point cannot have
+//! changed and changed back. The file captures the shard at some moment between the two reads, and must therefore
+//! contain the samples exactly. The point count is weaker evidence, because clients may add and delete points.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +14,13 @@ use crate::records::backup::ids::Sha256;
 
 pub use crate::records::backup::samples::{FoundPoint, Sample, SampleId, Samples, Score, Search};
 
-/// So many points of a shard are noted at most.
+/// The maximum number of points sampled per shard.
 pub const POINTS: usize = 16;
-/// So many of its vectors are searched at most.
+/// The maximum number of sample searches per shard.
 pub const SEARCHES: usize = 4;
 
 impl Score {
-    /// The same but for the arithmetic of another processor.
+    /// Whether two scores are equal, allowing for floating-point differences between processors.
     fn is_near(self, other: Self) -> bool {
         let (a, b) = (self.0, other.0);
         let large = a.abs().max(b.abs()).max(1.0);
@@ -29,31 +28,31 @@ impl Score {
     }
 }
 
-/// What one look found of some points.
+/// The result of reading the sample points of a shard once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SampledPoints {
-    /// The points that are there.
+    /// The sample points that exist.
     pub points: BTreeMap<SampleId, Point>,
-    /// The searches among them.
+    /// The results of searches restricted to those points.
     pub searches: Vec<Search>,
 }
 
-/// A point as one look found it.
+/// The state of one sample point at the time it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Point {
-    /// What its payload hashes to.
+    /// The hash of the point's payload.
     pub payload: Sha256,
-    /// What its vectors hash to.
+    /// The hash of the point's vectors.
     pub vectors: Sha256,
-    /// Its version, where a search has told it.
+    /// The point's version, if a search returned it.
     pub version: Option<u64>,
 }
 
-/// What is the same in both looks, and so cannot have been changed in between.
+/// The points and search results that are identical in both reads, and so did not change in between.
 pub fn unchanged(before: &SampledPoints, after: &SampledPoints) -> (Vec<Sample>, Vec<Search>) {
     let same = |(id, was): (&SampleId, &Point)| {
         let is = after.points.get(id)?;
-        // Without a version it may have been changed and changed back.
+        // Without a version, the point may have been changed and changed back.
         (was.version.is_some() && was == is).then(|| Sample {
             id: id.clone(),
             payload: was.payload,
@@ -89,32 +88,34 @@ impl Search {
     }
 }
 
-/// How a restored shard is not what was noted.
+/// A difference between a restored shard and its samples.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum Deviation {
-    /// A point is not there.
-    #[display("point {_0} is not there")]
+    /// A sampled point is missing.
+    #[display("point {_0} is missing")]
     Absent(SampleId),
-    /// It has another payload.
-    #[display("point {_0} has another payload")]
+    /// A sampled point has a different payload.
+    #[display("point {_0} has a different payload")]
     Payload(SampleId),
-    /// It has other vectors.
-    #[display("point {_0} has other vectors")]
+    /// A sampled point has different vectors.
+    #[display("point {_0} has different vectors")]
     Vectors(SampleId),
-    /// A search finds it elsewhere, or not at all.
-    #[display("a search by point {by} does not find point {id} where it was")]
+    /// A search returns a sampled point with a different score, or does not return it.
+    #[display(
+        "a search with the vector of point {by} does not return point {id} with its original score"
+    )]
     Search {
         /// The point that should be found.
         id: SampleId,
-        /// By the vector of this one.
+        /// The point whose vector is the query.
         by: SampleId,
     },
 }
 
-/// Compares what a restored shard holds with what was noted.
-pub fn compare(noted: &Samples, restored: &SampledPoints) -> Vec<Deviation> {
+/// Compares the points of a restored shard with the samples taken during the backup.
+pub fn compare(samples: &Samples, restored: &SampledPoints) -> Vec<Deviation> {
     let mut deviations = Vec::new();
-    for sample in &noted.points {
+    for sample in &samples.points {
         let id = || sample.id.clone();
         match restored.points.get(&sample.id) {
             None => deviations.push(Deviation::Absent(id())),
@@ -123,8 +124,8 @@ pub fn compare(noted: &Samples, restored: &SampledPoints) -> Vec<Deviation> {
             Some(_) => {}
         }
     }
-    for was in &noted.searches {
-        // One that could not be done says nothing.
+    for was in &samples.searches {
+        // A search that could not be repeated is not evidence of corruption.
         let Some(is) = restored.searches.iter().find(|is| is.is_like(was)) else {
             continue;
         };
@@ -141,47 +142,52 @@ pub fn compare(noted: &Samples, restored: &SampledPoints) -> Vec<Deviation> {
     deviations
 }
 
-/// What a comparison says of the file.
+/// The result of comparing a restored shard with its samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// It is what it should be.
+    /// The restored shard matches.
     Good,
-    /// It is not; for people.
+    /// The restored shard differs. Holds a description of the difference.
     Bad(String),
-    /// What was seen can be read either way: no finding. For people.
+    /// The comparison is inconclusive, so no result is recorded. Holds the reason.
     Unclear(String),
 }
 
-/// Judges a file by the points that were restored from it. `noted` is `None` when nothing was, `same` says
-/// that the Qdrant which ran is of the version that made the file.
+/// Evaluates a test restore. `points` is the restored point count. `samples` pairs the recorded samples with the
+/// restored points, and is `None` if none were recorded. `same_version` is whether the Qdrant version that restored the
+/// file also created it.
 pub fn judge(
     file: &FileEntry,
     points: u64,
-    noted: Option<(&Samples, &SampledPoints)>,
-    same: bool,
+    samples: Option<(&Samples, &SampledPoints)>,
+    same_version: bool,
 ) -> Comparison {
-    let deviations = noted.map_or_else(Vec::new, |(noted, look)| compare(noted, look));
+    let deviations =
+        samples.map_or_else(Vec::new, |(samples, restored)| compare(samples, restored));
     let absent = |deviation: &&Deviation| matches!(deviation, Deviation::Absent(_));
-    // Another version may print what it holds in another form; that it is there it says in any.
-    let first = match same {
+    // Another Qdrant version may serialise points differently, so only a missing point is conclusive there.
+    let first = match same_version {
         true => deviations.first(),
         false => deviations.iter().find(absent),
     };
     if let Some(first) = first {
         let all = deviations.len();
-        return Comparison::Bad(format!("{first} ({all} deviations in all)"));
+        return Comparison::Bad(format!("{first} (differences in total: {all})"));
     }
     if let Some(first) = deviations.first() {
-        return Comparison::Unclear(format!("{first}, by another version than made the file"));
+        return Comparison::Unclear(format!(
+            "inconclusive: {first}, but a different Qdrant version created the backup"
+        ));
     }
     let (before, after) = (file.before.points, file.after.points);
     let between = (before.min(after)..=before.max(after)).contains(&points);
-    let compared = noted.map_or(0, |(noted, _)| noted.points.len());
+    let compared = samples.map_or(0, |(samples, _)| samples.points.len());
     match (between, compared) {
         (false, 0) => Comparison::Unclear(format!(
-            "it holds {points} points, {before} and then {after} were counted, and no point was noted"
+            "inconclusive: the restored shard has {points} points, the source had {before} before and {after} after \
+             the backup, and there are no sample points to compare"
         )),
-        // A writer may have deleted, or it is an estimate.
+        // A count outside the range is tolerated: clients may have deleted points, or the count may be an estimate.
         _ => Comparison::Good,
     }
 }

@@ -1,56 +1,55 @@
-//! Decides whether the folder of a scratch Qdrant may be removed. No other local files are deleted
-//! for a verification.
+//! Decides whether the folder of a scratch Qdrant may be removed. Verification deletes no other local files.
 //!
-//! It is told by its place and its mark, so that a folder that somebody else made there, or a link to
-//! somewhere else, is never emptied.
+//! The folder is identified by its location and a marker file, so that a folder created by another program, or a
+//! symlink to somewhere else, is never emptied.
 
 use derive_more::Display;
 
-/// The name of the folder in which a scratch Qdrant lives, in its place beside the storage.
+/// The name of the scratch Qdrant's folder. Its parent directory is next to Qdrant's storage directory.
 pub const FOLDER: &str = "scratch";
-/// The file in it that says whose it is: made first, removed last.
+/// The marker file that identifies the folder as the entrypoint's. It is created first and removed last.
 pub const MARK: &str = ".entrypoint-scratch";
-/// What the mark says.
+/// The exact contents of the marker file.
 pub const SAYS: &str = "a scratch Qdrant of the entrypoint; may be removed at any time\n";
 
-/// What was seen at the place just now.
+/// The current state of the scratch folder's path on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ObservedFolder {
-    /// It is a folder, and no link to one.
+    /// Whether the path is a directory and not a symlink.
     pub is_folder: bool,
-    /// The place around it is a folder, and no link to one.
+    /// Whether the parent is a directory and not a symlink.
     pub place_is_folder: bool,
-    /// It is on the file system of the place around it: nothing is mounted there.
+    /// Whether the folder is on the same file system as its parent, that is, not a mount point.
     pub same_device: bool,
-    /// Qdrant's storage is in it, or it is in Qdrant's storage, as both are really called.
+    /// Whether the folder contains Qdrant's storage or is inside it, after resolving symlinks.
     pub meets_storage: bool,
-    /// What its mark says is what we write there.
+    /// Whether the marker file exists and has the expected contents.
     pub marked: bool,
-    /// Nothing is in it.
+    /// Whether the folder is empty.
     pub empty: bool,
 }
 
-/// Why it is left alone.
+/// Why a folder must not be removed as a scratch folder.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum NotScratch {
-    /// A link, or a file.
-    #[display("it is no folder, or a link leads there")]
+    /// The path or its parent is a symlink or a file.
+    #[display("it or its parent is a symlink or not a directory")]
     Folder,
-    /// Something is mounted there.
-    #[display("something is mounted there")]
+    /// The folder is a mount point.
+    #[display("it is a mount point")]
     Mounted,
-    /// It and the storage are not apart.
-    #[display("it and Qdrant's storage are not apart")]
+    /// The folder overlaps with Qdrant's storage directory.
+    #[display("it overlaps with Qdrant's storage directory")]
     Storage,
-    /// Somebody else's.
-    #[display("it is not ours")]
+    /// The folder has files but no valid marker file.
+    #[display("it was not created by the entrypoint")]
     Unmarked,
 }
 
-/// Whether all of it may be removed.
+/// Checks whether the folder may be removed with all its contents.
 ///
 /// # Errors
-/// Why not.
+/// Returns the reason why the folder must be left alone.
 pub fn may_remove(seen: ObservedFolder) -> Result<(), NotScratch> {
     let ObservedFolder {
         is_folder,
@@ -69,7 +68,7 @@ pub fn may_remove(seen: ObservedFolder) -> Result<(), NotScratch> {
     if meets_storage {
         return Err(NotScratch::Storage);
     }
-    // An empty one is what is left when we died between making it and marking it, or at its end.
+    // A crash before the marker is written, or after it is removed, leaves an empty folder.
     match marked || empty {
         true => Ok(()),
         false => Err(NotScratch::Unmarked),

@@ -1,9 +1,9 @@
 //! Tracks which backups must be read again because packs of the repository were lost or put back.
 //!
-//! Only a read tells which backups need a pack, so a newly doubted pack makes all of them suspect. A
-//! suspect is cleared by records that it did not have before, so no clocks are compared. Nothing is
-//! stored: a new leader cannot tell whether its predecessor finished, so it reads all backups again, but
-//! raises the alarm only if one is corrupt.
+//! Only a read reveals which backups need a pack, so a pack that is newly listed as missing or corrupt ("doubted")
+//! makes all backups suspect. A suspect is cleared by verification records that it did not have before, so no clocks
+//! are compared. This state is not stored. A new leader cannot tell whether its predecessor finished, so it reads all
+//! backups again, but raises the alarm only if one is corrupt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ const CORRUPT: &str = "backups cannot be restored because data of the backup rep
     lists back into restic/data/ from a copy of the store and delete their files in restic/doubted/, or \
     delete those backups' folders in sets/";
 
-/// The records of a backup, by what names them in the store.
+/// The verification records of a backup, identified by the level and time in their file names.
 type RecordNames = BTreeSet<(VerificationLevel, Utc)>;
 
 /// What the leader remembers between two listings of `restic/doubted/`.
@@ -29,13 +29,13 @@ pub struct Suspects {
     doubted: BTreeSet<String>,
     /// The packs that have been doubted since before this leader's first listing.
     inherited: Option<BTreeSet<String>>,
-    /// The records that each suspect had when it became one; `None` until they can be read.
+    /// The records that each backup had when it became suspect; `None` until they can be read.
     earlier: BTreeMap<BackupId, Option<RecordNames>>,
 }
 
 impl Suspects {
-    /// Takes a listing of the doubted packs, made while no verification runs. `listed` are all
-    /// backups in the store, `backups` those that could be read.
+    /// Updates the suspects from a listing of the doubted packs, made while no verification is running. `listed` holds
+    /// all backups in the store, and `backups` those that could be read.
     pub fn observe(
         &mut self,
         doubted: BTreeSet<String>,
@@ -60,7 +60,7 @@ impl Suspects {
         }
     }
 
-    /// The suspects that have a file which was not read since.
+    /// The suspects with a file that has not been read since they became suspect.
     pub fn unread(&self, backups: &[VerifiableBackup]) -> BTreeSet<BackupId> {
         let is_unread = |backup: &&VerifiableBackup| {
             let Some(Some(earlier)) = self.earlier.get(&backup.backup) else {
@@ -75,7 +75,7 @@ impl Suspects {
         in_repository.filter(is_unread).map(|b| b.backup).collect()
     }
 
-    /// The doubted packs for which the records show which backups need them.
+    /// The doubted packs whose effect on the backups is known: all of them once every suspect has been read, else none.
     pub fn checked_packs(&self, backups: &[VerifiableBackup]) -> BTreeSet<String> {
         match self.unread(backups).is_empty() {
             true => self.doubted.clone(),
@@ -83,7 +83,7 @@ impl Suspects {
         }
     }
 
-    /// The text of the alarm while backups lack data of the repository, or may.
+    /// The alarm text while data of any backup is, or may be, missing or corrupt in the repository.
     pub fn alarm(&self, backups: &[VerifiableBackup]) -> Option<&'static str> {
         if backups.iter().any(|b| b.corrupt_since().is_some()) {
             return Some(CORRUPT);

@@ -1,6 +1,6 @@
 //! Tracks the test restores of each shard during a leader's term: which must wait, and which are overdue.
 //!
-//! The records in the store are not enough for that. A test restore without a result leaves none, and
+//! The records in the store are not sufficient for this: a test restore without a result writes no record, and
 //! retention deletes most records with their backups within hours.
 
 use core::time::Duration;
@@ -14,32 +14,32 @@ use crate::names::{CollectionName, ShardId};
 use crate::records::backup::{VerificationLevel, VerificationRecord};
 use crate::time::{DAY, Utc};
 
-/// No shard is overdue sooner after its last good test restore, or after its first backup.
+/// The minimum time after a shard's last successful test restore, or its first backup, before it is overdue.
 const OVERDUE: Duration = Duration::from_secs(DAY);
-/// A shard must fit nowhere for this long before the alarm: a new task reports no room until it has
-/// measured it, and transfers and optimizations use disk for a while.
+/// How long a shard must be too large for every task before the alarm fires. A new task reports no capacity until it
+/// has measured it, and transfers and optimizations use disk space temporarily.
 const OVERSIZED: Duration = Duration::from_secs(3600);
-/// The alarm needs this many attempts without a result, or this many intervals without a good one.
+/// The alarm fires after this many attempts without a result, or this many intervals without a successful one.
 const MISSED: u32 = 3;
 /// The alarm names at most this many shards.
 const NAMED: usize = 10;
 
-/// What the leader remembers of each shard of the newest backup.
+/// The leader's in-memory test restore history for each shard of the newest backup.
 #[derive(Debug, Default)]
 pub struct TestRestores(BTreeMap<(CollectionName, ShardId), ShardHistory>);
 
 #[derive(Debug)]
 struct ShardHistory {
     first_seen: Utc,
-    /// The last good test restore by the running Qdrant.
+    /// The last successful test restore with the running Qdrant version.
     restored: Option<Utc>,
-    /// The attempts without a result since then, and when the last one ended.
+    /// The number of attempts without a result since the last success, and when the last one ended.
     failures: Option<(u32, Utc)>,
     oversized_since: Option<Utc>,
 }
 
 impl TestRestores {
-    /// Takes the records in the store. `room` is the largest file that any task restores.
+    /// Updates the history from the records in the store. `room` is the largest file size that any task can restore.
     pub fn observe(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
         let mut earlier = core::mem::take(&mut self.0);
         for file in newest_files(backups) {
@@ -59,7 +59,7 @@ impl TestRestores {
         }
     }
 
-    /// Counts `work` against its shard if it is a test restore. It has ended without a record.
+    /// Records that `work` ended without a result. Does nothing unless it is a test restore.
     pub fn failed(&mut self, backups: &[VerifiableBackup], work: &Verification, now: Utc) {
         let file = all_files(backups).find(|(backup, file)| backup.restore_of(file) == *work);
         if let Some(shard) = file.and_then(|(_, file)| self.0.get_mut(&key(file))) {
@@ -68,8 +68,8 @@ impl TestRestores {
         }
     }
 
-    /// The test restores that must wait, in every backup: their shard is in backoff, or passed within
-    /// the interval in a backup that has been deleted since.
+    /// The test restores that must wait, across all backups: their shard is in backoff, or it passed within the
+    /// interval in a backup that has since been deleted.
     pub fn waiting(
         &self,
         pace: &VerificationPace,
@@ -100,9 +100,9 @@ impl TestRestores {
             .collect()
     }
 
-    /// The text of the alarm for shards that have had no good test restore for a day. The records alone
-    /// would raise it after every long shutdown, so this leader must also have seen the shard fit
-    /// nowhere, fail repeatedly, or miss several intervals.
+    /// The alarm text for shards with no successful test restore for a day. The records alone would raise the alarm
+    /// after every long shutdown, so this leader must also have seen the shard be too large for every task, fail
+    /// repeatedly, or miss several intervals.
     pub fn alarm(
         &self,
         pace: &VerificationPace,
@@ -175,7 +175,7 @@ fn findings<'a>(
     of_shard(backups, like).flat_map(|(backup, file)| backup.findings(file))
 }
 
-/// The shard's last good test restore on record, by this version of Qdrant or by any.
+/// The shard's last recorded successful test restore with Qdrant version `qdrant`, or with any version if `None`.
 fn last_restore(
     backups: &[VerifiableBackup],
     like: &VerifiableFile,
