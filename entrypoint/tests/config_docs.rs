@@ -1,4 +1,4 @@
-//! `docs/configuration.md` says what the code says.
+//! Checks that `docs/configuration.md` is up to date.
 
 #[test]
 fn the_committed_page_is_the_generated_one() {

@@ -1,4 +1,4 @@
-//! What the environment is read as, and what is refused with which line.
+//! Tests how environment variables are parsed, and the error messages for invalid ones.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
@@ -28,7 +28,7 @@ fn read(entries: &[(&str, &str)]) -> Config {
     Config::from_env(&map(entries)).unwrap_or_else(|errors| panic!("{entries:?}: {errors:?}"))
 }
 
-/// The error lines for these entries.
+/// Returns the error messages for an environment that must be rejected.
 fn errors(entries: &[(&str, &str)]) -> Vec<String> {
     match Config::from_env(&map(entries)) {
         Ok(_) => panic!("{entries:?} was accepted"),
@@ -36,7 +36,7 @@ fn errors(entries: &[(&str, &str)]) -> Vec<String> {
     }
 }
 
-/// The only error line for these entries.
+/// Like [`errors`], but expects exactly one error.
 fn error(entries: &[(&str, &str)]) -> String {
     let lines = errors(entries);
     assert_eq!(lines.len(), 1, "{lines:#?}");
@@ -99,19 +99,19 @@ fn all_mistakes_are_reported_at_once() {
         [
             "ENTRYPOINT_CLUSTERSIZE: no such variable; did you mean ENTRYPOINT_CLUSTER_SIZE? \
              Correct the name or remove it",
-            "ENTRYPOINT_DNS_TYPE=\"\": the value is empty; give a or srv",
-            "ENTRYPOINT_HEARTBEAT=\"5 parsecs\": not a duration; give a duration with its unit, such as \
+            "ENTRYPOINT_DNS_TYPE=\"\": the value is empty; expected a or srv",
+            "ENTRYPOINT_HEARTBEAT=\"5 parsecs\": not a duration; expected a duration with its unit, such as \
              250ms, 5s or 4m, at most 24h",
-            "ENTRYPOINT_CONTROL_PORT=\"6333\": the same port as QDRANT__SERVICE__HTTP_PORT; give \
-             each its own port",
-            "QDRANT__CLUSTER__ENABLED=\"false\": the entrypoint orders a cluster, and one node is a \
-             cluster of one; remove it; it is set to true",
+            "ENTRYPOINT_CONTROL_PORT=\"6333\": the same port as QDRANT__SERVICE__HTTP_PORT; use \
+             a different port for each",
+            "QDRANT__CLUSTER__ENABLED=\"false\": the entrypoint requires distributed mode, even for a \
+             single node; remove the variable",
         ]
     );
 }
 
 #[test]
-fn a_value_that_cannot_be_read_breaks_no_rule_besides() {
+fn an_invalid_value_causes_no_follow_on_errors() {
     let line = error(&[
         ("ENTRYPOINT_CLUSTER_SIZE", "six"),
         ("ENTRYPOINT_READY_PEERS", "4"),
@@ -167,7 +167,7 @@ fn rules_between_variables() {
         ),
         (
             &[("ENTRYPOINT_REPAIR", "maybe")],
-            "ENTRYPOINT_REPAIR=\"maybe\": not one of the known words; give act or dry-run",
+            "ENTRYPOINT_REPAIR=\"maybe\": unknown value; expected act or dry-run",
         ),
         (
             &[("QDRANT__STORAGE__SNAPSHOTS_PATH", "./storage/snapshots")],
@@ -195,7 +195,7 @@ fn rules_between_variables() {
         ),
         (
             &[("ENTRYPOINT_STORE", "s3://b/p")],
-            "ENTRYPOINT_STORE=\"s3://b/p\": names no bucket",
+            "ENTRYPOINT_STORE=\"s3://b/p\": invalid bucket name",
         ),
         (
             &[
@@ -220,7 +220,7 @@ fn rules_between_variables() {
                 ("AWS_REGION", "eu-central-1"),
                 ("AWS_ACCESS_KEY_ID", "x"),
             ],
-            "AWS_SECRET_ACCESS_KEY is not set: one half",
+            "AWS_SECRET_ACCESS_KEY is not set: the static AWS credentials are incomplete",
         ),
         (
             &[
@@ -239,7 +239,7 @@ fn rules_between_variables() {
                 ("QDRANT__SERVICE__ENABLE_TLS", "on"),
                 ("QDRANT__TLS__CERT", "c"),
             ],
-            "QDRANT__TLS__KEY is not set: QDRANT__TLS__CERT is, and",
+            "QDRANT__TLS__KEY is not set: QDRANT__TLS__CERT is set, and",
         ),
         (
             &[
@@ -247,7 +247,7 @@ fn rules_between_variables() {
                 ("QDRANT__TLS__CERT", "c"),
                 ("QDRANT__TLS__KEY", "k"),
             ],
-            "QDRANT__TLS__CA_CERT is not set: QDRANT__TLS__CERT is, and",
+            "QDRANT__TLS__CA_CERT is not set: QDRANT__TLS__CERT is set, and",
         ),
         (
             &[(
@@ -268,7 +268,7 @@ fn rules_between_variables() {
                 ("QDRANT__STORAGE__STORAGE_PATH", "/d"),
                 ("ENTRYPOINT_STORE", "file:///d/s"),
             ],
-            "ENTRYPOINT_STORE=\"file:///d/s\": inside Qdrant's own data",
+            "ENTRYPOINT_STORE=\"file:///d/s\": inside Qdrant's storage directory",
         ),
         (
             &[(
@@ -286,7 +286,7 @@ fn rules_between_variables() {
              QDRANT__STORAGE__SNAPSHOTS_PATH (/qdrant/snapshots), which tasks may share",
         ),
         (
-            // Where Qdrant's snapshots are when nobody says it.
+            // Qdrant's default snapshots directory.
             &[("QDRANT__STORAGE__TEMP_PATH", "./snapshots")],
             "QDRANT__STORAGE__TEMP_PATH=\"./snapshots\": inside QDRANT__STORAGE__SNAPSHOTS_PATH",
         ),
@@ -324,7 +324,7 @@ fn rules_between_variables() {
 }
 
 #[test]
-fn neighbours_of_the_rules_are_accepted() {
+fn values_just_within_the_rules_are_accepted() {
     read(&[(
         "QDRANT__STORAGE__STORAGE_PATH",
         "/qdrant/snapshots/.cluster2",
@@ -337,7 +337,7 @@ fn neighbours_of_the_rules_are_accepted() {
 }
 
 #[test]
-fn a_temporary_directory_far_from_the_data_is_a_warning() {
+fn a_temporary_directory_outside_the_storage_is_a_warning() {
     let config = read(&[("QDRANT__STORAGE__TEMP_PATH", "/scratch")]);
     assert_eq!(config.warnings.len(), 1, "{:?}", config.warnings);
     let expected =
@@ -351,7 +351,7 @@ fn a_temporary_directory_far_from_the_data_is_a_warning() {
 }
 
 #[test]
-fn doubtful_values_are_warnings() {
+fn questionable_values_are_warnings() {
     let config = read(&[
         ("ENTRYPOINT_LOSS_TIMEOUT", "3m"),
         ("ENTRYPOINT_STOP_TIMEOUT", "121s"),
@@ -388,13 +388,13 @@ fn the_check_shows_values_with_their_source() {
 }
 
 #[test]
-fn what_is_not_text_is_an_error() {
+fn invalid_utf8_is_an_error() {
     let bad = OsString::from_vec(vec![b'6', 0xff]);
     let value = BTreeMap::from([(OsString::from("ENTRYPOINT_CLUSTER_SIZE"), bad.clone())]);
     let lines = Config::from_env(&value).unwrap_err();
     assert_eq!(
         lines[0].to_string(),
-        "ENTRYPOINT_CLUSTER_SIZE: the value is not UTF-8 text; give it as plain text"
+        "ENTRYPOINT_CLUSTER_SIZE: the value is not valid UTF-8"
     );
     let name = OsString::from_vec(b"ENTRYPOINT_HEARTBEAT\xff".to_vec());
     let lines = Config::from_env(&BTreeMap::from([(name, bad.clone())])).unwrap_err();
@@ -405,7 +405,7 @@ fn what_is_not_text_is_an_error() {
             ..
         }
     ));
-    // What is not ours may hold anything.
+    // Unrelated variables may contain anything.
     Config::from_env(&BTreeMap::from([(OsString::from("OTHER"), bad)])).unwrap();
 }
 
@@ -440,7 +440,7 @@ fn every_spelling_that_qdrant_reads_is_read() {
 }
 
 #[test]
-fn names_that_qdrant_would_overlook_are_refused() {
+fn misspelled_qdrant_variables_are_rejected() {
     for name in [
         "QDRANT__SERVICE__APIKEY",
         "QDRANT_SERVICE_API_KEY",
@@ -460,7 +460,7 @@ fn names_that_qdrant_would_overlook_are_refused() {
 }
 
 #[test]
-fn one_key_of_any_kind_is_enough_but_not_one_that_only_reads() {
+fn either_api_key_is_enough_but_a_read_only_key_is_not() {
     let second = read(&[("QDRANT__SERVICE__ALT_API_KEY", "k")]);
     assert!(second.qdrant.api_key.is_some_and(|key| key.matches(b"k")));
     let reads = ("QDRANT__SERVICE__READ_ONLY_API_KEY", "r");
@@ -486,10 +486,10 @@ fn a_key_in_quotation_marks_is_accepted_with_and_without_them() {
     assert!(!config.warnings[0].contains("secret"));
 }
 
-/// An environment beside the files of a Qdrant.
-struct Beside(Map, PathBuf);
+/// An environment combined with a directory of Qdrant configuration files.
+struct EnvWithFiles(Map, PathBuf);
 
-impl Env for Beside {
+impl Env for EnvWithFiles {
     fn entries(&self) -> BTreeMap<OsString, OsString> {
         self.0.entries()
     }
@@ -505,7 +505,7 @@ fn qdrants_files_are_read_in_its_order() {
         std::fs::create_dir_all(dir.path().join("config")).unwrap();
         std::fs::write(dir.path().join("config").join(name), text).unwrap();
     };
-    // As the image has it: nobody's wish.
+    // The stock values in the image, which must not override our defaults.
     write(
         "config.yaml",
         "cluster:\n  enabled: false\nstorage:\n  temp_path: null\n  collection:\n    replication_factor: 1\n",
@@ -517,7 +517,7 @@ fn qdrants_files_are_read_in_its_order() {
     let read = |pairs: &[(&str, &str)]| {
         let mut env = map(pairs);
         env.insert("RUN_MODE".to_owned(), "production".to_owned());
-        Config::from_env(&Beside(env, dir.path().to_owned())).unwrap()
+        Config::from_env(&EnvWithFiles(env, dir.path().to_owned())).unwrap()
     };
     let config = read(&[]);
     assert_eq!(config.qdrant.http_port, 7333);
@@ -530,7 +530,7 @@ fn qdrants_files_are_read_in_its_order() {
     ] {
         assert!(set.contains(&(name, value.to_owned())), "{name}: {set:?}");
     }
-    // What ran while these files were not read goes on, and is told.
+    // Older images ignored these files and accepted this snapshots path, so it is only a warning.
     assert!(
         config.warnings[0].contains("production.yaml"),
         "{:?}",
@@ -551,18 +551,18 @@ fn qdrants_files_are_read_in_its_order() {
 }
 
 #[test]
-fn where_there_is_only_ipv6_both_programs_listen_there() {
+fn both_programs_listen_on_ipv6_in_an_ipv6_only_network() {
     let six = "fd00::5".parse().unwrap();
     let at = |pairs: &[(&str, &str)], address| {
         let config = read(pairs).at(address);
-        let told = config.qdrant_env_overrides().iter();
-        let told = told
+        let overrides = config.qdrant_env_overrides().iter();
+        let host_overrides = overrides
             .filter(|(name, _)| *name == "QDRANT__SERVICE__HOST")
             .count();
         (
             config.bind.to_string(),
             config.qdrant.local_address().to_string(),
-            told,
+            host_overrides,
         )
     };
     assert_eq!(at(&[], six), ("::".to_owned(), "::1".to_owned(), 1));
@@ -576,7 +576,7 @@ fn where_there_is_only_ipv6_both_programs_listen_there() {
 }
 
 #[test]
-fn what_can_mean_only_one_thing_works() {
+fn unambiguous_spellings_are_accepted() {
     let config = read(&[
         ("ENTRYPOINT_CLUSTER_SIZE", " 6 "),
         ("ENTRYPOINT_DNS_NAME", "\"qdrant.internal\""),
@@ -592,7 +592,7 @@ fn what_can_mean_only_one_thing_works() {
     ]);
     assert_eq!((config.cluster_size, config.ready_peers), (6, 5));
     assert_eq!(config.aws.region.as_ref().unwrap().as_str(), "eu-central-1");
-    // Qdrant itself would not understand it.
+    // Qdrant cannot parse the quoted value, so it receives the normalized one.
     let set = config.qdrant_env_overrides();
     assert!(
         set.contains(&("QDRANT__SERVICE__HTTP_PORT", "7000".to_owned())),
@@ -628,7 +628,7 @@ fn secrets_are_never_printed() {
 }
 
 #[test]
-fn an_empty_key_is_no_key() {
+fn an_empty_key_counts_as_unset() {
     let config = read(&[("QDRANT__SERVICE__API_KEY", "")]);
     assert_eq!(config.qdrant.api_key, None);
     assert!(config.warnings[0].starts_with("QDRANT__SERVICE__API_KEY is set but empty"));
@@ -640,7 +640,7 @@ fn an_empty_key_is_no_key() {
     );
 }
 
-/// The variables that are set for Qdrant, by their names without what all have in common.
+/// Returns the overrides for Qdrant, keyed by name without the `QDRANT__` prefix.
 fn given(pairs: &[(&str, &str)]) -> std::collections::BTreeMap<&'static str, String> {
     let config = read(pairs);
     let given = config.qdrant_env_overrides().iter();
@@ -650,7 +650,7 @@ fn given(pairs: &[(&str, &str)]) -> std::collections::BTreeMap<&'static str, Str
 }
 
 #[test]
-fn qdrant_is_given_what_the_user_has_not_set() {
+fn qdrant_defaults_apply_only_to_unset_variables() {
     let names = |pairs| given(pairs).into_keys().collect::<Vec<_>>();
     const COLLECTION: [&str; 3] = [
         "STORAGE__COLLECTION__REPLICATION_FACTOR",
@@ -693,7 +693,7 @@ fn qdrant_is_given_what_the_user_has_not_set() {
             ("QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", "1"),
             ("QDRANT__STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR", "1"),
             ("QDRANT__LOG_LEVEL", "INFO"),
-            // Qdrant would prefer the number of shards to this one.
+            // Our default for SHARD_NUMBER would take precedence over this, so it must be omitted.
             ("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE", "1"),
             ("QDRANT__STORAGE__TEMP_PATH", "./storage/mine"),
         ]),
@@ -702,7 +702,7 @@ fn qdrant_is_given_what_the_user_has_not_set() {
 }
 
 #[test]
-fn temporary_files_are_beside_the_data() {
+fn temporary_files_are_in_the_storage_directory() {
     let at = |pairs| given(pairs)["STORAGE__TEMP_PATH"].clone();
     assert_eq!(at(&[]), "./storage/tmp");
     let elsewhere = &[("QDRANT__STORAGE__STORAGE_PATH", "/data/qdrant")];
@@ -710,7 +710,7 @@ fn temporary_files_are_beside_the_data() {
 }
 
 #[test]
-fn new_collections_get_what_the_cluster_can_hold_and_writes_outlive_a_copy() {
+fn collection_defaults_follow_the_cluster_size() {
     let collection = |pairs: &[(&str, &str)]| {
         let mut all = vec![("ENTRYPOINT_DNS_NAME", "qdrant.internal")];
         all.extend(pairs);
@@ -750,14 +750,14 @@ fn new_collections_get_what_the_cluster_can_hold_and_writes_outlive_a_copy() {
 }
 
 #[test]
-fn the_wanted_copies_are_those_of_new_collections_unless_said() {
+fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     let factor = |n| ("QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", n);
     let wanted = |pairs: &[(&str, &str)]| read(pairs).copies.wanted();
     assert_eq!(wanted(&[]), Some(3));
     assert_eq!(wanted(&[factor("2")]), Some(2));
     assert_eq!(wanted(&[factor("2"), ("ENTRYPOINT_COPIES", "off")]), None);
     assert_eq!(wanted(&[factor("2"), ("ENTRYPOINT_COPIES", "4")]), Some(4));
-    // One acknowledgement for two copies of the user's.
+    // A user-set replication factor of 2 gives a write consistency factor of 1.
     let given = given(&[factor("2")]);
     assert_eq!(given["STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR"], "1");
     let shown = render_check(&read(&[factor("2")]));
@@ -775,7 +775,10 @@ fn the_wanted_copies_are_those_of_new_collections_unless_said() {
         ("ENTRYPOINT_DNS_NAME", "qdrant.internal"),
     ]);
     assert!(
-        warned.warnings.iter().any(|w| w.contains("too few copies")),
+        warned
+            .warnings
+            .iter()
+            .any(|w| w.contains("too few replicas")),
         "{:?}",
         warned.warnings
     );
@@ -783,7 +786,7 @@ fn the_wanted_copies_are_those_of_new_collections_unless_said() {
 }
 
 #[test]
-fn names_of_the_first_release_go_on_working() {
+fn old_variable_names_still_work() {
     let values = [
         "1h", "8h", "5", "6", "7", "2m", "3s", "dry-run", "wait", "30s",
     ];
@@ -834,7 +837,7 @@ fn backups_are_on_where_the_store_is_shared() {
 }
 
 #[test]
-fn a_task_definition_of_the_first_release_keeps_backups_that_it_reads() {
+fn a_task_definition_of_the_first_release_defaults_to_archives() {
     let old = ("ENTRYPOINT_SETS", "1h");
     assert!(!read(&[old]).uses_repository());
     assert!(read(&[old, ("ENTRYPOINT_BACKUP_FORMAT", "restic")]).uses_repository());

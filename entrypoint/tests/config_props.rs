@@ -1,4 +1,4 @@
-//! Properties of reading the environment: nothing makes it panic, and what it prints reads back.
+//! Property tests of configuration parsing: no input causes a panic, and printed values parse back unchanged.
 #![allow(
     clippy::expect_used,
     reason = "helpers of tests may fail as loudly as tests"
@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, ffi::OsString, os::unix::ffi::OsStringExt};
 use entrypoint::config::{Config, Source, render_check};
 use proptest::{collection::btree_map, prelude::*};
 
-/// Names that matter to us, so that arbitrary values reach the parsers.
+/// The declared variable names, so that random values reach the parsers.
 fn known_names() -> Vec<String> {
     let none = BTreeMap::<String, String>::new();
     let config = Config::from_env(&none).expect("defaults are valid");
@@ -24,7 +24,7 @@ fn any_bytes() -> impl Strategy<Value = OsString> {
     prop_oneof![
         any::<Vec<u8>>().prop_map(OsString::from_vec),
         any::<String>().prop_map(OsString::from),
-        // Things that look almost right.
+        // Nearly valid values.
         "[0-9a-z:/.+ -]{0,24}".prop_map(OsString::from),
         "[0-9]{1,25}(ns|ms|s|m|h|d|y)?".prop_map(OsString::from),
     ]
@@ -40,7 +40,7 @@ fn any_name() -> impl Strategy<Value = OsString> {
 }
 
 prop_compose! {
-    /// A map that obeys every rule.
+    /// Generates an environment that passes all validation rules.
     fn valid()(
         size in 1_u32..200,
         ready in 1_u32..200,

@@ -1,4 +1,4 @@
-//! What is done about backups where nobody says, and a password from a file.
+//! Defaults of the backup settings that depend on other variables, and loading of the password file.
 
 use std::path::Path;
 
@@ -8,10 +8,10 @@ use super::reader::Reader;
 use super::{BackupFormat, BackupInterval, Config, Secret, StoreUrl, vars};
 use anyhow::{Result, anyhow, bail};
 
-/// File systems that outlive this machine.
+/// Network file systems, whose contents outlive this task.
 const NETWORK: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "lustre"];
 
-/// Completes the settings of backups, once all variables are read.
+/// Derives the backup defaults. Must run after all variables have been read.
 pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
     let shared = match &config.store {
         StoreUrl::Bucket { .. } => true,
@@ -28,7 +28,7 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
                 variable: vars::BACKUP_PASSWORD_FILE.name,
                 value: Printable::quoted(&path.to_string_lossy()),
                 problem: problem.to_string(),
-                advice: "give either the password or a file that holds it".to_owned(),
+                advice: "set either the password or the path of a file that contains it".to_owned(),
             }),
         }
     }
@@ -43,7 +43,7 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
             advice: "set the new password, or remove the previous one".into(),
         });
     }
-    // A task definition of the first release may go back to it, and that reads archives alone.
+    // A task definition written for the first release may be rolled back to it, and that release reads only archives.
     if reader.holds(SETS)
         && !reader.holds(vars::BACKUP_FORMAT.name)
         && config.backup_password.is_none()
@@ -57,7 +57,7 @@ pub(super) fn settle(config: &mut Config, reader: &mut Reader, mounts: &str) {
     }
 }
 
-/// As restic reads such a file: without a byte order mark, and without space at either end.
+/// Reads the password as restic does: strips a byte order mark and surrounding whitespace.
 fn password_in(path: &Path, twice: bool) -> Result<Secret> {
     if twice {
         bail!("{} is set as well", vars::BACKUP_PASSWORD.name);
@@ -69,7 +69,7 @@ fn password_in(path: &Path, twice: bool) -> Result<Secret> {
     }
 }
 
-/// By the table of mounts: the path itself is not touched, for its server may hang.
+/// Consults only the mount table, because accessing the path could hang on an unresponsive file server.
 fn is_on_network(path: &Path, mounts: &str) -> bool {
     let above = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ');

@@ -1,12 +1,11 @@
-//! What `check-config` prints. Owns the layout; secrets are hidden before they get here.
+//! Formats the output of `check-config`. Secrets are already hidden in its input.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::{Config, Source, vars::ALL};
 
-/// The configuration in effect as lines of text: each variable, its value and where it comes from;
-/// then what is set for Qdrant, then the warnings.
+/// Renders each variable with its effective value and source, followed by the overrides for Qdrant and the warnings.
 pub fn render_check(config: &Config) -> String {
     let width = ALL
         .iter()
@@ -14,7 +13,7 @@ pub fn render_check(config: &Config) -> String {
         .max()
         .unwrap_or_default();
     let mut text = String::new();
-    // Writing to a String cannot fail; the results are of no use.
+    // Writing to a String cannot fail, so the results are ignored.
     for effective in &config.effective {
         let derived = || {
             ALL.iter()
@@ -43,7 +42,7 @@ pub fn render_check(config: &Config) -> String {
     text
 }
 
-/// The same for programs.
+/// The JSON form of [`render_check`].
 pub(crate) fn check_as_json(config: &Config) -> serde_json::Value {
     serde_json::json!({
         "variables": config.effective,

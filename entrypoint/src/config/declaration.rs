@@ -1,26 +1,26 @@
-//! What is declared of one variable.
+//! The types and constructors used to declare a variable.
 
 use super::parse::Value;
 use super::types::Secret;
 
-/// What begins the name of every variable of ours.
+/// The prefix of the entrypoint's variables.
 pub(super) const PREFIX: &str = "ENTRYPOINT_";
 
-/// What begins the name of every variable of Qdrant.
+/// The prefix of Qdrant's variables.
 pub(super) const QDRANT_PREFIX: &str = "QDRANT__";
 
-/// Where a variable stands in the documentation.
+/// The section of the documentation that lists a variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Group {
-    /// What most people need.
+    /// Needed by most deployments.
     First,
-    /// What somebody may have a reason to set.
+    /// Optional settings that operators commonly tune.
     Usual,
-    /// What ECS tells or fixes, for running elsewhere.
+    /// Needed only outside ECS, which otherwise supplies or fixes these values.
     Elsewhere,
-    /// What only tests and unusual networks need: named, and explained here alone.
+    /// Needed only by tests and unusual networks. The documentation lists them without a description.
     Seldom,
-    /// What ECS sets, or an operator for AWS.
+    /// The standard ECS and AWS SDK variables.
     Ecs,
     Qdrant,
 }
@@ -31,23 +31,23 @@ pub(super) struct Var<T: 'static> {
     pub(super) group: Group,
     /// The value when the variable is not set.
     pub(super) default: fn() -> T,
-    /// How the value follows from others when the variable is not set, in words.
+    /// Describes, for the documentation, how the default is derived from other values.
     pub(super) derived: Option<&'static str>,
-    /// Qdrant 1.19 takes an empty key for none (its `src/settings.rs:352`). Anywhere else an empty
-    /// value is a mistake: a template parameter that resolved to nothing must not become a default.
+    /// Qdrant 1.19 treats an empty API key as unset (its `src/settings.rs:352`). Elsewhere an empty value is an
+    /// error, so that a template parameter that resolved to nothing does not silently select the default.
     pub(super) empty_is_unset: bool,
-    /// One sentence.
+    /// The description shown in the documentation.
     pub(super) doc: &'static str,
 }
 
-/// What is common to variables of all types.
+/// A type-erased view of a [`Var`].
 pub(super) trait Declared: Sync {
     fn name(&self) -> &'static str;
     fn group(&self) -> Group;
     fn doc(&self) -> &'static str;
-    /// The kind of value in a word or two.
+    /// A short name of the value's type, for the documentation.
     fn kind(&self) -> &'static str;
-    /// The default as one would write it; `None` when there is none.
+    /// The default as a user would write it, or `None` if there is no fixed default.
     fn default_text(&self) -> Option<String>;
     fn derived(&self) -> Option<&'static str>;
 }
@@ -98,17 +98,17 @@ pub(super) const fn derived<T>(
     settled(name, group, || None, how, doc)
 }
 
-/// A variable whose default `Config::from_env` works out from other variables; `until` holds before that.
+/// Declares a variable whose default `Config::from_env` computes from other variables, replacing `initial`.
 pub(super) const fn settled<T>(
     name: &'static str,
     group: Group,
-    until: fn() -> T,
+    initial: fn() -> T,
     how: &'static str,
     doc: &'static str,
 ) -> Var<T> {
     Var {
         derived: Some(how),
-        ..var(name, group, until, doc)
+        ..var(name, group, initial, doc)
     }
 }
 
@@ -123,7 +123,7 @@ pub(super) const fn key(name: &'static str, doc: &'static str) -> Var<Option<Sec
     }
 }
 
-/// What ECS or an operator sets for AWS; templates leave some of them empty.
+/// Declares a standard AWS variable. An empty value counts as unset, because templates leave some of them empty.
 pub(super) const fn aws<T>(name: &'static str, doc: &'static str) -> Var<Option<T>> {
     Var {
         name,

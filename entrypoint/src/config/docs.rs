@@ -1,4 +1,4 @@
-//! `docs/configuration.md`, made from the declarations. Owns the words around the tables.
+//! Generates `docs/configuration.md` from the variable declarations and the prose in this file.
 
 use super::{
     declaration::{Declared, Group},
@@ -9,62 +9,68 @@ use super::{
 const HEAD: &str = "\
 # Configuration
 
-<!-- Made from entrypoint/src/config: UPDATE_DOCS=1 cargo test -p entrypoint --test config_docs -->
+<!-- Generated from entrypoint/src/config: UPDATE_DOCS=1 cargo test -p entrypoint --test config_docs -->
 
-Everything is set by environment variables. `entrypoint check-config` prints the values in effect. A value that is
-wrong or empty, a contradiction or a misspelt name ends the program with exit code 64, and one line says what to give
-instead. Durations have a unit: `250ms`, `5s`, `4m`, at most `24h`.
+The entrypoint is configured with environment variables. To print the effective values, run:
 
-## The five that most people need
+```sh
+entrypoint check-config
+```
+
+If a value is invalid or empty, two values conflict or a name is misspelled, the entrypoint prints one line per error
+and exits with code 64. Durations need a unit (`250ms`, `5s`, `4m`) and are limited to `24h`.
+
+## Essential settings
 
 ";
 
 const API_KEY: &str = "\
-| `QDRANT__SERVICE__API_KEY` | none | secret | The key for Qdrant, between tasks, and for `/v1/*`. |
+| `QDRANT__SERVICE__API_KEY` | none | secret | The API key for Qdrant, for requests between tasks, and for `/v1/*`. |
 ";
 
 const ELSEWHERE: &str = "
-## Other networks, and outside ECS
+## Custom networks and running outside ECS
 
-On ECS task metadata tells who a task is, and its address must be one of this machine. These variables win over it.
+On ECS a task reads its identity from the task metadata, and the address given there must be a local one. These variables override the metadata.
 
 ";
 
 const SELDOM: &str = "
-## Seldom needed
+## Advanced settings
 
-Tests and unusual networks change these. [`vars.rs`](../entrypoint/src/config/vars.rs) explains each.
+Only tests and unusual networks need these. [`vars.rs`](../entrypoint/src/config/vars.rs) describes each one.
 
 ";
 
 const AWS: &str = "
 
-ECS sets these, except the endpoints, and keys where there is no task role:
+ECS sets the following variables. You only set the endpoint overrides, and static credentials if there is no task role:
 
 ";
 
 const QDRANT: &str = "
 
-## Qdrant's own variables
+## Qdrant's variables
 
-Every `QDRANT__` variable goes to Qdrant. The entrypoint reads them as Qdrant does, after the files
-`config/config.yaml`, `config/$RUN_MODE.yaml` (`production` in the image) and `config/local.yaml`. A name that is
-nearly one of Qdrant's is refused; an unknown one is a warning.
+All `QDRANT__` variables are passed to Qdrant. The entrypoint reads them as Qdrant does: they override the files
+`config/config.yaml`, `config/$RUN_MODE.yaml` (`production` in the image) and `config/local.yaml`. A likely misspelling
+of a Qdrant setting is an error; any other unknown name is a warning.
 
-| Variable | What to know |
+| Variable | Notes |
 |---|---|
-| `QDRANT__SERVICE__ALT_API_KEY` | A second key, for [changing the key](runbook.md#change-the-api-key). An empty key is no key. |
-| `QDRANT__SERVICE__READ_ONLY_API_KEY` | It opens the status page and `/metrics` as well. It needs a key that may write beside it. |
-| `QDRANT__SERVICE__HOST` | `::` on a network of IPv6 alone. |
-| `QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY` | A restore needs it. Tasks that begin with one switch it on until they are replaced. |
-| `QDRANT__STORAGE__*_PATH` | Storage and temporary files are each task's own, and neither they nor its snapshots lie in the store. Qdrant empties `tmp` in all three at its start. |
-| `QDRANT_FRESH_READS` | With [our patches](../patches/README.md) and `true`, a read waits until Raft confirms that the node is up to date; so does a write that no other node has confirmed. That takes a round trip to a majority. Without one both get 503 after 10 s. |
-| `QDRANT_WRITE_ORDERING` | With [our patches](../patches/README.md), the `ordering` of a write that names none: `medium` (default) applies writes in the same order on all replicas, `weak` is Qdrant's own default. |
-| `QDRANT_URI`, `QDRANT_BOOTSTRAP` | With them the entrypoint [only supervises Qdrant](architecture.md#pass-through). |
-| `HTTP_PROXY` and the like | Private addresses and the task's own network are reached without the proxy. |
+| `QDRANT__SERVICE__ALT_API_KEY` | An alternate key, for [key rotation](runbook.md#change-the-api-key). An empty key counts as unset. |
+| `QDRANT__SERVICE__READ_ONLY_API_KEY` | Also grants access to the status page and `/metrics`. Requires a read-write key as well. |
+| `QDRANT__SERVICE__HOST` | Use `::` on an IPv6-only network. |
+| `QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY` | Required for restores. Tasks that start with a restore enable it until they are replaced. |
+| `QDRANT__STORAGE__*_PATH` | The storage and temporary directories must be private to the task. Neither they nor the snapshots directory may be inside the store. Qdrant empties `tmp` in all three at startup. |
+| `QDRANT_FRESH_READS` | With [our patches](../patches/README.md), `true` makes a read wait until Raft confirms that the node is up to date. The same applies to a write that no other node has confirmed. This costs a round trip to a majority; without a quorum, both return 503 after 10 s. |
+| `QDRANT_WRITE_ORDERING` | With [our patches](../patches/README.md), the default `ordering` of writes. `medium` (default) applies writes in the same order on all replicas; `weak` is upstream Qdrant's default. |
+| `QDRANT_URI`, `QDRANT_BOOTSTRAP` | If either is set, the entrypoint [only supervises Qdrant](architecture.md#pass-through). |
+| `HTTP_PROXY` and related variables | Requests to private addresses and to the task's own network bypass the proxy. |
 
-The entrypoint sets the following unless you do; [`qdrant.rs`](../entrypoint/src/config/qdrant.rs) says why. A changed
-value in Qdrant's files wins too, but not for `QDRANT__CLUSTER__ENABLED`, which must be true, and the temporary path.
+The entrypoint sets the following defaults; [`qdrant.rs`](../entrypoint/src/config/qdrant.rs) gives the reasons. Override
+them in the environment or in Qdrant's configuration files. The files cannot override the temporary path, and
+`QDRANT__CLUSTER__ENABLED` must be true.
 
 | Variable | Value |
 |---|---|
@@ -73,28 +79,35 @@ value in Qdrant's files wins too, but not for `QDRANT__CLUSTER__ENABLED`, which 
 const TLS: &str = "
 ## TLS
 
-`QDRANT__SERVICE__ENABLE_TLS` encrypts what is asked of Qdrant (ports 6333 and 6334) and of the entrypoint (6336,
-which answers plain HTTP as well, for health checks). `QDRANT__CLUSTER__P2P__ENABLE_TLS` encrypts what the peers
-tell each other. Who has to encrypt everything in transit sets both.
+| Variable | Encrypts |
+|---|---|
+| `QDRANT__SERVICE__ENABLE_TLS` | Requests to Qdrant (ports 6333 and 6334) and to the entrypoint (port 6336, which still accepts plain HTTP for health checks). |
+| `QDRANT__CLUSTER__P2P__ENABLE_TLS` | Traffic between peers. |
 
-**Without certificates of yours** each task makes its own when it starts: for its address, for `localhost` and for
-`ENTRYPOINT_DNS_NAME`, signed by an authority that all tasks share through the store. A load balancer does not look
-at it; clients that reach the tasks themselves trust the field `certificate` of `authority.secret` in the store.
-The key beside it lets its reader pass for a task, as the snapshots there let him read the data. These certificates
-do not expire.
+Set both to encrypt all traffic.
 
-**With certificates of yours** each must name the address of its task, serve as that of a server and of a client,
-and be signed by `QDRANT__TLS__CA_CERT`, for the tasks call each other by address; another one is refused at the
-start. Qdrant reads them again for REST alone: replace the tasks before they expire.
+**Generated certificates** are the default. At startup each task generates a certificate for its address, `localhost` and
+`ENTRYPOINT_DNS_NAME`, signed by a CA that all tasks share through the store. These certificates do not expire. A load
+balancer does not verify them; clients that connect to the tasks directly should trust the `certificate` field of
+`authority.secret` in the store. That file also holds the CA's private key, so read access to the store allows
+impersonating a task, as well as reading the backups.
 
-**To switch it on or off in a running cluster** takes three rollouts, each to its end, and [patch](../patches/README.md) `0013`:
+**Your own certificates** must be signed by `QDRANT__TLS__CA_CERT` and be valid for both server and client authentication.
+Each must include its task's address, because tasks connect to each other by address. Any other certificate is rejected at
+startup. Qdrant reloads certificates only for REST, so replace the tasks before the certificates expire.
 
-1. Set `ENTRYPOINT_MIXED_TLS=true`, and your certificates if you bring any. Tasks then try TLS first and go on without where it is not spoken, which Qdrant logs.
-2. Change the two variables. Until the end clients must try both, which a load balancer cannot: it reaches only one kind.
-3. Remove `ENTRYPOINT_MIXED_TLS`, so that nobody is asked without TLS any more. When switching off, your certificates go only now.
+**Turning TLS on or off in a running cluster** requires [patch](../patches/README.md) `0013` and three rolling updates. Let each finish before you start the next:
 
-A new task whose peers would not understand it does not join. Nodes that are all stopped on kept disks cannot be switched. Between peers at
-IPv6 addresses Qdrant 1.19 has no TLS. While the store does not answer, no new task can make its certificate and start.
+1. Set `ENTRYPOINT_MIXED_TLS=true`, and add your own certificates if you use any. Tasks now try TLS first and fall back to plaintext; Qdrant logs each fallback.
+2. Change the two TLS variables. During this update clients must try both protocols. A load balancer cannot, so it reaches only some of the tasks.
+3. Remove `ENTRYPOINT_MIXED_TLS` to disable the fallback. If you are turning TLS off, keep your certificates until this step.
+
+Limits:
+
+* A new task does not join if its TLS settings are incompatible with those of its peers.
+* You cannot change the TLS settings while all nodes are stopped with their disks retained.
+* Qdrant 1.19 does not support TLS between peers with IPv6 addresses.
+* While the store is unavailable, a new task cannot generate its certificate and does not start.
 ";
 
 /// The text of `docs/configuration.md`.
@@ -103,7 +116,7 @@ pub fn render_markdown() -> String {
         HEAD,
         &table(Group::First),
         API_KEY,
-        "\n## More\n\n",
+        "\n## Optional settings\n\n",
         &table(Group::Usual),
         ELSEWHERE,
         &table(Group::Elsewhere),
@@ -123,7 +136,7 @@ fn of(group: Group) -> impl Iterator<Item = &'static dyn Declared> {
 }
 
 fn table(group: Group) -> String {
-    let mut text = "| Variable | Default | Value | Meaning |\n|---|---|---|---|\n".to_owned();
+    let mut text = "| Variable | Default | Value | Description |\n|---|---|---|---|\n".to_owned();
     text.extend(of(group).map(|var| {
         let default = default(var).unwrap_or_else(|| "none".to_owned());
         let (name, kind, doc) = (var.name(), var.kind(), var.doc());
@@ -144,8 +157,8 @@ fn settings() -> String {
     let rows = SETTINGS.iter().map(|setting| {
         let when = match setting.when {
             When::Always => String::new(),
-            When::WithApiKey => ", with an API key".to_owned(),
-            When::Without(other) => format!(". Not beside `{other}`"),
+            When::WithApiKey => ", if an API key is set".to_owned(),
+            When::Without(other) => format!(". Not applied if `{other}` is set"),
         };
         let value = match setting.value {
             Value::Text(text) => format!("`{text}`"),

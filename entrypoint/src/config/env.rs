@@ -1,5 +1,4 @@
-//! Where the variables come from. Owns the one place that reads the process environment; everything
-//! else, tests first of all, gets a map.
+//! Abstracts the environment, so that tests can pass a map. Only this module reads the process environment.
 
 use std::{
     collections::BTreeMap,
@@ -9,16 +8,15 @@ use std::{
 
 /// A set of environment variables, read once.
 pub trait Env {
-    /// Every variable with its value. Names and values are whatever the operating system holds:
-    /// not necessarily UTF-8.
+    /// Returns all variables. Names and values are not necessarily UTF-8.
     fn entries(&self) -> BTreeMap<OsString, OsString>;
 
-    /// The directory in which Qdrant runs, and looks for its files in `config/`; `None`: there are none.
+    /// Qdrant's working directory, which contains `config/`. With `None`, no configuration files are read.
     fn directory(&self) -> Option<PathBuf> {
         None
     }
 
-    /// The table of mounts, as in `/proc/mounts`; empty where there is none.
+    /// The mount table in the format of `/proc/mounts`, or an empty string if it is unavailable.
     fn mounts(&self) -> String {
         String::new()
     }

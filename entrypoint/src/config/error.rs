@@ -1,82 +1,79 @@
-//! What is wrong with a configuration, as one line a person can act on. Owns the wording and the
-//! escaping; must never hold the value of a secret.
+//! Configuration errors, each rendered as one actionable line. An error never contains the value of a secret.
 
 use std::fmt;
 
-/// Longest part of a name or value that an error line repeats, in characters.
+/// Names and values in error messages are truncated to this many characters.
 const SHOWN: usize = 120;
 
-/// One mistake in the environment: which variable, its value, what is wrong, what to do.
+/// A configuration error. Its message names the variable, the problem and the fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// An `ENTRYPOINT_…` variable that does not exist, or one that was meant for Qdrant and that it overlooks.
+    /// An unknown `ENTRYPOINT_…` variable, or a misspelled Qdrant variable that Qdrant would ignore.
     #[error("{variable}: no such variable; did you mean {nearest}? Correct the name or remove it")]
     Unknown {
         /// The name as it was given.
         variable: Printable,
-        /// The known name that is spelt most like it.
+        /// The known name with the most similar spelling.
         nearest: &'static str,
     },
-    /// Two spellings of one setting of Qdrant's, which does not tell capital letters from small ones.
+    /// A Qdrant setting is set twice, under names that differ only in case. Qdrant ignores case.
     #[error(
-        "{variable} is set twice, in capital and in small letters, to different values: Qdrant takes either; remove one"
+        "{variable} is set twice, in upper and lower case, to different values; Qdrant may use either, so remove one"
     )]
     Twice {
-        /// The name in capital letters.
+        /// The name in upper case.
         variable: Printable,
     },
-    /// A variable is set by today's name and by that of the first release.
+    /// A variable is set to different values under its current name and its old name.
     #[error(
         "{old} is the old name of {variable}, and they are set to different values; remove {old}"
     )]
     OldName {
-        /// Today's name.
+        /// The current name.
         variable: &'static str,
-        /// The old one.
+        /// The name in an earlier release.
         old: &'static str,
     },
-    /// One of Qdrant's configuration files is none.
-    #[error(
-        "{file}: Qdrant cannot read its configuration ({problem}); correct the file or remove it"
-    )]
+    /// One of Qdrant's configuration files cannot be read or parsed.
+    #[error("{file}: invalid Qdrant configuration file ({problem}); correct or remove it")]
     File {
-        /// Which.
+        /// The path of the file.
         file: Printable,
-        /// What is wrong with it.
+        /// The parser's error message.
         problem: Printable,
     },
     /// The value is not UTF-8 text.
-    #[error("{variable}: the value is not UTF-8 text; give it as plain text")]
+    #[error("{variable}: the value is not valid UTF-8")]
     NotText {
         /// The name of the variable.
         variable: Printable,
     },
-    /// The value cannot be read, or contradicts another one.
+    /// The value is malformed, or conflicts with another variable.
     #[error("{variable}={value}: {problem}; {advice}")]
     Invalid {
         /// The name of the variable.
         variable: &'static str,
-        /// The value as it was given or as it follows from others; never a secret.
+        /// The given or derived value. Secrets are hidden.
         value: Printable,
-        /// What is wrong.
+        /// Why the value is rejected.
         problem: String,
-        /// What to do about it.
+        /// How to fix it.
         advice: String,
     },
-    /// A variable without a default that is needed.
+    /// A required variable is not set.
     #[error("{variable} is not set: {problem}; {advice}")]
     Missing {
         /// The name of the variable.
         variable: &'static str,
-        /// Why it is needed.
+        /// Why the variable is required.
         problem: String,
-        /// What to do about it.
+        /// How to fix it.
         advice: String,
     },
 }
 
 impl ConfigError {
-    /// The name of the variable that is to be changed.
+    /// The name of the variable that the user must change.
     pub fn variable(&self) -> &str {
         match self {
             Self::Unknown { variable, .. }
@@ -89,12 +86,12 @@ impl ConfigError {
     }
 }
 
-/// Text from outside, made safe for one line of a log: control characters escaped, length bounded.
+/// Untrusted text made safe for a log line: control characters are escaped and the length is limited.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Printable(String);
 
 impl Printable {
-    /// Escapes and bounds `text`.
+    /// Escapes and truncates `text`.
     pub(crate) fn new(text: &str) -> Self {
         let mut shown: String = text.chars().take(SHOWN).flat_map(escape).collect();
         if text.chars().nth(SHOWN).is_some() {
@@ -103,17 +100,17 @@ impl Printable {
         Self(shown)
     }
 
-    /// The same in quotation marks, for values.
+    /// Like [`Self::new`], but wraps the text in quotes.
     pub(super) fn quoted(text: &str) -> Self {
         Self(format!("\"{}\"", Self::new(text).0))
     }
 
-    /// What stands in for the value of a secret.
+    /// The placeholder for the value of a secret.
     pub(super) fn hidden() -> Self {
         Self("(hidden)".to_owned())
     }
 
-    /// The text that may be printed.
+    /// The escaped text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -125,7 +122,7 @@ impl fmt::Display for Printable {
     }
 }
 
-/// Quotation marks and ordinary letters stay readable; whatever could break or forge a line does not.
+/// Escapes only characters that could break or forge a log line, so that quotes and letters stay readable.
 fn escape(c: char) -> Vec<char> {
     // U+2028 and U+2029 break lines in some viewers although they are not control characters.
     if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') {
@@ -140,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_from_outside_cannot_break_the_line() {
+    fn untrusted_text_is_escaped_and_truncated() {
         assert_eq!(
             Printable::new("a\nb\u{1b}[31m\u{2028}").as_str(),
             "a\\nb\\u{1b}[31m\\u{2028}"

@@ -1,5 +1,5 @@
-//! Qdrant's own configuration files, found and merged as Qdrant does it: by the same library, under the same
-//! names, in the same order (1.19, `src/settings.rs`, `Settings::new`). Knows no variable and no rule.
+//! Loads and merges Qdrant's configuration files with the same library, file names and order as Qdrant (1.19,
+//! `src/settings.rs`, `Settings::new`).
 
 use std::path::Path;
 
@@ -7,21 +7,21 @@ use ::config::{Config, File, Value, ValueKind};
 
 use super::error::{ConfigError, Printable};
 
-/// What the files say; nothing where there are none.
+/// The merged contents of Qdrant's configuration files.
 #[derive(Debug, Default)]
 pub(super) struct Files(Option<Value>);
 
-/// One setting of theirs.
+/// A setting found in Qdrant's configuration files.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Found {
-    /// Its value as text, as Qdrant would read it from the environment.
+    /// The value as it would be written in an environment variable.
     pub(super) text: String,
-    /// The file that said it last.
+    /// The last file that sets it.
     pub(super) file: String,
 }
 
 impl Files {
-    /// Reads the files below `config/` in the directory in which Qdrant runs. `mode` is `RUN_MODE`.
+    /// Reads the files in `config/` under Qdrant's working directory. `mode` is the value of `RUN_MODE`.
     pub(super) fn read(directory: &Path, mode: &str) -> Result<Self, ConfigError> {
         let folder = directory.join("config");
         let mut all = Config::builder();
@@ -42,7 +42,7 @@ impl Files {
         })
     }
 
-    /// What they say of `section__name`. An empty entry says nothing.
+    /// Looks up a setting such as `SECTION__NAME`. A null value counts as unset.
     pub(super) fn get(&self, setting: &str) -> Option<Found> {
         let mut value = self.0.as_ref()?;
         for part in setting.split("__") {
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_later_file_wins_and_what_is_empty_says_nothing() {
+    fn the_later_file_wins_and_null_counts_as_unset() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
             std::fs::create_dir_all(dir.path().join("config")).unwrap();

@@ -1,20 +1,20 @@
-//! The settings that Qdrant has, so that one which it would overlook is not overlooked by everybody. Owns the
-//! list (1.19: `src/settings.rs` and what it is made of) and when a name is a misspelt one of them.
+//! Lists the settings of Qdrant 1.19 (`src/settings.rs` and the types that it uses), to detect misspelled variables
+//! that Qdrant would silently ignore.
 
 use super::nearest::nearest;
 
-/// So many typing mistakes make a name a misspelt one, and not one of another Qdrant.
+/// Up to this edit distance a name counts as a typo, rather than as a setting of another Qdrant version.
 const MISTAKES: usize = 2;
-/// Names that end in a shorter word differ from one another by as little.
+/// Typo detection skips settings whose last word is shorter than this, because valid short names are too similar.
 const SHORTEST: usize = 5;
-/// What everybody calls the key in a client's environment.
-const OF_CLIENTS: &str = "QDRANT_API_KEY";
-/// Set in every container beside a service called qdrant by Kubernetes, which means something else.
-const OF_OTHERS: &[&str] = &["QDRANT_SERVICE_HOST"];
+/// The conventional name of the API key in a client's environment.
+const CLIENT_API_KEY: &str = "QDRANT_API_KEY";
+/// Kubernetes sets these in every container if a service is named `qdrant`. They are not meant as Qdrant settings.
+const SET_BY_KUBERNETES: &[&str] = &["QDRANT_SERVICE_HOST"];
 
 macro_rules! settings {
     ($($name:ident)+) => {
-        /// Every setting that stands for one value.
+        /// All scalar settings.
         static KNOWN: &[&str] = &[$(concat!("QDRANT__", stringify!($name))),+];
     };
 }
@@ -73,7 +73,7 @@ settings! {
     STORAGE__COLLECTION__VECTORS__ON_DISK STORAGE__COLLECTION__VECTORS__MEMORY
 }
 
-/// Parts whose settings are many, or named by the user.
+/// Sections whose settings are not checked, because they are numerous or have user-defined names.
 static OPEN: &[&str] = &[
     "QDRANT__AUDIT__",
     "QDRANT__DEBUGGER__",
@@ -85,39 +85,39 @@ static OPEN: &[&str] = &[
     "QDRANT__STORAGE__OPTIMIZERS_OVERWRITE__",
 ];
 
-/// The setting of this name, when Qdrant has it and it stands for one value.
+/// Returns the name with a static lifetime if it is a known scalar setting.
 pub(super) fn setting(name: &str) -> Option<&'static str> {
     KNOWN.iter().copied().find(|known| *known == name)
 }
 
-/// What a name that begins like Qdrant's is.
+/// The classification of a variable whose name starts with `QDRANT_`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// A setting of Qdrant's, or nobody's business.
+    /// A valid Qdrant setting, or a variable that is meant for another program.
     Fine,
-    /// Qdrant overlooks it, and must have been meant to read this one.
+    /// A misspelling of this setting, which Qdrant would ignore.
     Misspelt(&'static str),
-    /// Qdrant 1.19 overlooks it.
-    Unheard,
+    /// Not a setting of Qdrant 1.19, and not similar to one.
+    Unknown,
 }
 
-/// What `name` is, in capital letters; `has_key` says whether any key is set for Qdrant.
+/// Classifies an upper-case variable name. `has_key` is whether any API key is configured for Qdrant.
 pub(super) fn meaning(name: &str, has_key: bool) -> Meaning {
     let setting = name.starts_with("QDRANT__");
     if setting && (KNOWN.contains(&name) || OPEN.iter().any(|part| name.starts_with(part))) {
         return Meaning::Fine;
     }
-    if name == OF_CLIENTS && !has_key {
+    if name == CLIENT_API_KEY && !has_key {
         return Meaning::Misspelt("QDRANT__SERVICE__API_KEY");
     }
     let letters = |name: &str| name.replace(['_', '-', '.'], "");
     let same = KNOWN.iter().find(|known| letters(known) == letters(name));
     match (same, setting) {
-        (Some(known), _) if !OF_OTHERS.contains(&name) => Meaning::Misspelt(known),
+        (Some(known), _) if !SET_BY_KUBERNETES.contains(&name) => Meaning::Misspelt(known),
         (_, false) => Meaning::Fine,
         (_, true) => match nearest(name, KNOWN.iter().copied()) {
             Some(known) if is_misspelt(name, known) => Meaning::Misspelt(known),
-            _ => Meaning::Unheard,
+            _ => Meaning::Unknown,
         },
     }
 }
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_qdrant_would_overlook_is_found() {
+    fn misspelled_settings_are_detected() {
         for (name, meant) in [
             ("QDRANT__SERVICE__APIKEY", "QDRANT__SERVICE__API_KEY"),
             ("QDRANT_SERVICE_API_KEY", "QDRANT__SERVICE__API_KEY"),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_set_and_what_qdrant_reads_stays() {
+    fn valid_and_unrelated_variables_are_accepted() {
         for name in [
             "QDRANT__SERVICE__API_KEY",
             "QDRANT__FEATURE_FLAGS__ALL",
@@ -168,7 +168,7 @@ mod tests {
             "QDRANT__STORAGE__HNSW_INDEX__M0",
             "QDRANT__SERVICE__OF_A_LATER_QDRANT",
         ] {
-            assert_eq!(meaning(name, false), Meaning::Unheard, "{name}");
+            assert_eq!(meaning(name, false), Meaning::Unknown, "{name}");
         }
     }
 }

@@ -1,8 +1,8 @@
-//! The configuration: what the environment says, typed and checked before anything else happens.
+//! Reads, validates, prints and documents the configuration. Validation runs before anything else at startup.
 //!
-//! Owns reading, checking, printing and documenting. Opens Qdrant's own configuration and a password file, no socket,
-//! and never looks at the process environment except through [`ProcessEnv`]. Every variable is declared once, in `vars`;
-//! rules between variables stand in `rules`. All mistakes are reported at once, one line each.
+//! This module reads Qdrant's configuration files and the password file, opens no sockets, and accesses the process
+//! environment only through [`ProcessEnv`]. Variables are declared in `vars`; cross-variable checks are in `rules`.
+//! All errors are reported together, one per line.
 
 mod backups;
 mod check;
@@ -42,16 +42,16 @@ pub use self::types::{
 };
 pub use self::vars::{Aws, Certificates, Config, QdrantSettings};
 
-/// One variable with the value that is in effect.
+/// A variable and its effective value.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Effective {
     /// Name of the variable.
     pub name: &'static str,
-    /// The value in its normal form; `(hidden)` for a secret, `None` when there is none (yet).
+    /// The normalized value: `(hidden)` for a secret, `None` if it is unset or only determined later.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// Whether the value was set explicitly or is a default.
     pub source: Source,
-    /// The file of Qdrant's that says it, where it is one.
+    /// The Qdrant configuration file that sets the value, if any.
     pub file: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub enum Source {
     Set,
     /// One of Qdrant's configuration files.
     File,
-    /// The default, or what follows from other values.
+    /// A fixed default, or one derived from other values.
     Default,
 }
 
@@ -74,7 +74,7 @@ impl Config {
         self.backup_format == BackupFormat::Restic
     }
 
-    /// Reads and checks the configuration. Gives every mistake there is, never only the first.
+    /// Reads and validates the configuration. Returns all errors, not only the first.
     pub fn from_env(env: &impl Env) -> Result<Self, Vec<ConfigError>> {
         let mut reader = reader::Reader::new(env, &vars::ALL);
         let mut config = Self::read(&mut reader);
@@ -82,8 +82,8 @@ impl Config {
         reader.derive(&vars::READY_PEERS, &mut config.ready_peers, cluster_size);
         let linger = Duration::from_secs(if cluster_size == 1 { 0 } else { 5 });
         reader.derive(&vars::STOP_LINGER, &mut config.stop_linger, linger);
-        let quotes = config.qdrant.settle_keys();
-        reader.correct_the_rest();
+        let quotes = config.qdrant.normalize_keys();
+        reader.unquote_other_settings();
         backups::settle(&mut config, &mut reader, &env.mounts());
         let copies = config
             .qdrant
@@ -116,7 +116,7 @@ impl Config {
         ] {
             if reader.is_empty(key.name) {
                 config.warnings.push(format!(
-                    "{} is set but empty, which means no key; remove it, or give the key",
+                    "{} is set but empty, so it is ignored; set a key or remove the variable",
                     key.name
                 ));
             }
@@ -129,8 +129,8 @@ impl Config {
         }
     }
 
-    /// The same for a task at this address. Where there is only IPv6 nobody reaches who listens on IPv4, so both programs
-    /// listen on `::`, which takes either, unless a variable says otherwise.
+    /// Adapts the listen addresses to the task's address. An IPv4 listener is unreachable on an IPv6-only network, so
+    /// there the entrypoint and Qdrant default to `::`, which accepts both families.
     #[must_use]
     pub fn at(mut self, address: IpAddr) -> Self {
         let everywhere = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -154,7 +154,7 @@ impl Config {
         self
     }
 
-    /// The variables to set for Qdrant beside those it inherits: only ones that the user has not set.
+    /// Variables to add to the environment that Qdrant inherits: our defaults, and normalized user values.
     pub fn qdrant_env_overrides(&self) -> &[(&'static str, String)] {
         &self.qdrant.overrides
     }

@@ -1,11 +1,10 @@
-//! The known name that somebody probably meant. Owns only the comparison of names.
+//! Finds the known name closest to a misspelled one, for "did you mean" hints.
 
-/// Characters of an unknown name that are compared. Longer than any name we know; bounds the work on
-/// a name that somebody made huge.
+/// Only this many characters are compared, which bounds the work on a huge name. All known names are shorter.
 const COMPARED: usize = 80;
 
-/// The candidate with the fewest typing mistakes (insertions, deletions, replacements, swaps) between
-/// it and `name`, regardless of case; the first of equals. `None` only when there is no candidate.
+/// Returns the candidate with the smallest case-insensitive Damerau-Levenshtein distance to `name`; the first one wins
+/// a tie. Returns `None` only if there are no candidates.
 pub(super) fn nearest(
     name: &str,
     candidates: impl IntoIterator<Item = &'static str>,
@@ -45,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_name_is_compared_by_its_beginning() {
+    fn a_huge_name_is_compared_by_its_prefix() {
         let huge = format!("ENTRYPOINT_CLUSTER_SIZE{}", "S".repeat(1_000_000));
         assert_eq!(nearest(&huge, KNOWN), Some("ENTRYPOINT_CLUSTER_SIZE"));
     }

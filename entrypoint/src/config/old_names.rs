@@ -1,9 +1,9 @@
-//! What the first release called some variables. Those names go on working.
+//! Variable names of earlier releases, which remain valid as aliases.
 
 /// The old name of `ENTRYPOINT_BACKUP_INTERVAL`.
 pub(super) const SETS: &str = "ENTRYPOINT_SETS";
 
-/// Each old name with today's.
+/// Pairs of an old variable name and its current name.
 pub const OLD_NAMES: &[(&str, &str)] = &[
     (SETS, "ENTRYPOINT_BACKUP_INTERVAL"),
     ("ENTRYPOINT_KEEP_ALL", "ENTRYPOINT_BACKUP_KEEP_ALL"),
@@ -17,7 +17,7 @@ pub const OLD_NAMES: &[(&str, &str)] = &[
     ("ENTRYPOINT_GONE_TIMEOUT", "ENTRYPOINT_DEAD_TIMEOUT"),
 ];
 
-pub(super) fn todays_name(name: &'static str) -> &'static str {
+pub(super) fn current_name(name: &'static str) -> &'static str {
     let renamed = OLD_NAMES.iter().find(|(old, _)| *old == name);
     renamed.map_or(name, |(_, new)| new)
 }

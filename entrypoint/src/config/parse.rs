@@ -1,6 +1,6 @@
-//! How each type of value is read from text and written back. Owns the forms; knows no variable.
+//! Parses and formats each type of configuration value.
 //!
-//! What has only one meaning is read, however it is written: `OFF`, `6.0`, `15M`, an ARN for a bucket.
+//! Parsing accepts any unambiguous spelling, such as `OFF`, `6.0`, `15M` or an ARN for a bucket.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -17,36 +17,34 @@ use super::types::{
     Name, Period, QuorumRecoveryMode, RepairMode, RestoreMode, Secret, StoreUrl, Word,
 };
 
-/// Longest duration that is accepted. Longer ones are mistakes, and would overflow when added to
-/// a point in time.
+/// The maximum accepted duration. Longer ones are almost certainly mistakes, and could overflow an `Instant`.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A type that a variable can have. `parse` and `show` are inverse to each other.
+/// The type of a variable's value. `parse` and `show` are inverses of each other.
 pub(super) trait Value: Sized {
-    /// The kind of value in a word or two, for tables.
+    /// A short name of the type, for the documentation.
     const KIND: &'static str;
-    /// What to write, in words that follow "give".
+    /// Describes valid values. Error messages print it after "expected".
     const FORM: &'static str;
     /// Whether values are never printed.
     const SECRET: bool = false;
-    /// Whether quotation marks around a value may be part of it. Tools that read env files differ in whether
-    /// they take them away.
+    /// Whether surrounding quotes may be part of the value. Some env-file tools strip them and others do not.
     const QUOTES_COUNT: bool = false;
 
-    /// Reads the value, or says what is wrong with it (without repeating it).
+    /// Parses the value. The error must not repeat the text, which may be a secret.
     fn parse(text: &str) -> Result<Self>;
 
     /// The text that `parse` would read back; `None` for a value that is not set.
     fn show(&self) -> Option<String>;
 }
 
-/// The text without the quotation marks around it; the text itself where there are none.
+/// Strips one pair of surrounding quotes, if present.
 pub(super) fn unquoted(text: &str) -> &str {
     let between = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
     between('"').or_else(|| between('\'')).unwrap_or(text)
 }
 
-/// Reads the value as it is written, else as it must be meant: without quotation marks and spaces around it.
+/// Parses the value as written and, if that fails, retries without surrounding quotes and whitespace.
 pub(super) fn read<T: Value>(text: &str) -> Result<T> {
     let written = match T::QUOTES_COUNT {
         true => text,
@@ -59,8 +57,8 @@ pub(super) fn read<T: Value>(text: &str) -> Result<T> {
     })
 }
 
-/// Whether a word says no. `0` does not where a number is expected.
-fn says_off(text: &str) -> bool {
+/// Whether the text is a spelling of `false`. `0` is excluded, because these variables also accept numbers.
+fn is_off(text: &str) -> bool {
     text != "0" && matches!(bool::parse(text), Ok(false))
 }
 
@@ -81,7 +79,7 @@ impl<T: Value> Value for Option<T> {
 
 impl Value for u32 {
     const KIND: &'static str = "number";
-    const FORM: &'static str = "a whole number from 1";
+    const FORM: &'static str = "a positive whole number";
 
     fn parse(text: &str) -> Result<Self> {
         match digits(text)?.parse() {
@@ -98,11 +96,11 @@ impl Value for u32 {
 
 impl Value for Copies {
     const KIND: &'static str = "number or `off`";
-    const FORM: &'static str = "a whole number from 1, or off";
+    const FORM: &'static str = "a positive whole number, or off";
 
     fn parse(text: &str) -> Result<Self> {
         match text {
-            off if says_off(off) => Ok(Self::Off),
+            off if is_off(off) => Ok(Self::Off),
             number => u32::parse(number).map(Self::Wanted),
         }
     }
@@ -117,10 +115,11 @@ impl Value for Copies {
 
 impl Value for BackupInterval {
     const KIND: &'static str = "duration or `off`";
-    const FORM: &'static str = "whole seconds that divide a day, such as 15m or 1h, or off";
+    const FORM: &'static str =
+        "a whole number of seconds that divides 24h evenly, such as 15m or 1h, or off";
 
     fn parse(text: &str) -> Result<Self> {
-        if says_off(text) {
+        if is_off(text) {
             return Ok(Self::Off);
         }
         let interval = Interval::new(Duration::parse(text)?);
@@ -136,12 +135,12 @@ impl Value for BackupInterval {
 }
 
 impl Value for Period {
-    const KIND: &'static str = "pause or `off`";
-    const FORM: &'static str = "a duration from 1s, such as 1m, or off";
+    const KIND: &'static str = "duration or `off`";
+    const FORM: &'static str = "a duration of at least 1s, such as 1m, or off";
 
     fn parse(text: &str) -> Result<Self> {
         match text {
-            off if says_off(off) => Ok(Self::Off),
+            off if is_off(off) => Ok(Self::Off),
             text => match Duration::parse(text)? {
                 pause if pause < Duration::from_secs(1) => Err(anyhow!("shorter than 1s")),
                 pause => Ok(Self::Every(pause)),
@@ -173,8 +172,8 @@ impl Value for u16 {
     }
 }
 
-/// The standard parser also takes a leading `+`, which nobody means. Templates that know only one kind of
-/// number write 6.0.
+/// Returns the digits of a whole number. Rejects the leading `+` that the standard parser accepts, and accepts `6.0`,
+/// which template engines without an integer type produce.
 fn digits(text: &str) -> Result<&str> {
     let text = match text.split_once('.') {
         Some((complete, zeros)) if !zeros.is_empty() && zeros.bytes().all(|b| b == b'0') => {
@@ -190,10 +189,10 @@ fn digits(text: &str) -> Result<&str> {
 }
 
 impl Value for bool {
-    const KIND: &'static str = "switch";
+    const KIND: &'static str = "boolean";
     const FORM: &'static str = "true or false";
 
-    /// The words that Qdrant's own reader takes, in any case (crate `config` 0.15, value.rs:238-240).
+    /// Accepts the same case-insensitive spellings as Qdrant (crate `config` 0.15, value.rs:238-240).
     fn parse(text: &str) -> Result<Self> {
         match text.to_ascii_lowercase().as_str() {
             "1" | "true" | "on" | "yes" => Ok(true),
@@ -218,7 +217,7 @@ impl Value for Duration {
             Ok(duration) => Ok(duration),
             Err(_) => Err(anyhow!("not a duration")),
         };
-        // `M` is months, of which none is short enough.
+        // humantime reads `M` as months, which always exceeds the limit, so retry it as minutes.
         read(text).or_else(|problem| read(&text.to_ascii_lowercase()).map_err(|_| problem))
     }
 
@@ -241,7 +240,7 @@ impl Value for IpAddr {
         };
         match between(text) {
             Some(in_brackets) => in_brackets.map(Self::V6),
-            // Qdrant would end itself on any name (1.19, tonic/mod.rs:121). This one has one meaning.
+            // Qdrant exits if it is given a host name (1.19, tonic/mod.rs:121), so translate this unambiguous one.
             None if text.eq_ignore_ascii_case("localhost") => Ok(Ipv4Addr::LOCALHOST.into()),
             None => text.parse(),
         }
@@ -282,16 +281,16 @@ impl Value for PathBuf {
     }
 }
 
-/// Paths are printed as they are, and one with a line break or the like is a mistake.
+/// Rejects control characters: paths are logged unescaped, and a line break in one is a mistake.
 fn printable(text: &str) -> Result<&str> {
     if text.chars().any(char::is_control) {
-        bail!("holds a control character (a line break at its end?)");
+        bail!("contains a control character (a trailing newline?)");
     }
     Ok(text)
 }
 
 impl Value for StoreUrl {
-    const KIND: &'static str = "URL of a store";
+    const KIND: &'static str = "path or URL";
     const FORM: &'static str =
         "a directory as file:///absolute/path, or a bucket as s3://name/prefix";
 
@@ -304,19 +303,16 @@ impl Value for StoreUrl {
             url => after("file://", url).context("neither a file:// nor an s3:// URL")?,
         };
         if path.contains(['%', '?', '#']) {
-            bail!(
-                "holds one of the characters % ? #, whose meaning in a URL is not the one \
-                        in a path"
-            );
+            bail!("contains %, ? or #, which have a special meaning in a URL");
         }
         let path = Path::new(path);
         if !path.is_absolute() {
-            bail!("the path is not absolute (three slashes after file:)");
+            bail!("the path is not absolute (file: needs three slashes)");
         }
         if path.components().any(|part| part == Component::ParentDir) {
-            bail!("the path holds '..'");
+            bail!("the path contains '..'");
         }
-        // The root of a file system is never a directory of ours alone.
+        // The store needs a dedicated directory, which the file system root never is.
         if path.parent().is_none() {
             bail!("the path is the root directory");
         }
@@ -332,24 +328,23 @@ impl Value for StoreUrl {
     }
 }
 
-/// What follows this beginning of a URL, whose scheme may be in any case.
+/// Strips a URL scheme prefix, ignoring case.
 fn after<'a>(beginning: &str, text: &'a str) -> Option<&'a str> {
     let (scheme, rest) = text.split_at_checked(beginning.len())?;
     scheme.eq_ignore_ascii_case(beginning).then_some(rest)
 }
 
-/// The bucket, and the prefix after it, of `arn:PARTITION:s3:::bucket/prefix`.
+/// Returns `bucket/prefix` from `arn:PARTITION:s3:::bucket/prefix`.
 fn bucket_of_arn(text: &str) -> Option<&str> {
     let rest = text.strip_prefix("arn:")?;
     let (_partition, rest) = rest.split_once(':')?;
     rest.strip_prefix("s3:::")
 }
 
-/// What follows `s3://`.
+/// Parses the part of the URL after `s3://`.
 fn bucket(rest: &str) -> Result<StoreUrl> {
     let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-    // The form that all buckets of today have (S3 User Guide, "General purpose bucket naming
-    // rules").
+    // Follows "General purpose bucket naming rules" in the S3 User Guide.
     let letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let inner = |byte: u8| letter(byte) || byte == b'-' || byte == b'.';
     let ends = [name.bytes().next(), name.bytes().last()];
@@ -357,7 +352,7 @@ fn bucket(rest: &str) -> Result<StoreUrl> {
         || !name.bytes().all(inner)
         || !ends.into_iter().flatten().all(letter)
     {
-        bail!("names no bucket (3 to 63 of a-z 0-9 - .)");
+        bail!("invalid bucket name (must be 3 to 63 characters from a-z 0-9 - .)");
     }
     let prefix = match prefix.strip_suffix('/').unwrap_or(prefix) {
         "" => Prefix::root(),
@@ -369,7 +364,7 @@ fn bucket(rest: &str) -> Result<StoreUrl> {
 
 impl Value for url::Url {
     const KIND: &'static str = "`http://` URL";
-    const FORM: &'static str = "the http:// URL that ECS gives";
+    const FORM: &'static str = "the http:// URL that ECS provides";
 
     fn parse(text: &str) -> Result<Self> {
         match Self::parse(text) {
@@ -385,19 +380,19 @@ impl Value for url::Url {
 
 impl Value for Secret {
     const KIND: &'static str = "secret";
-    const FORM: &'static str = "visible ASCII characters";
+    const FORM: &'static str = "printable ASCII characters";
     const SECRET: bool = true;
     const QUOTES_COUNT: bool = true;
 
-    /// Both we and Qdrant's peers send keys as a header, so one that is no header value could be
-    /// configured but never used. A line break at its end is the usual case.
+    /// The entrypoint and Qdrant's peers send keys in an HTTP header, so a key must be a valid header value. The
+    /// usual mistake is a trailing newline.
     fn parse(text: &str) -> Result<Self> {
         if text.bytes().all(|b| b.is_ascii_graphic() || b == b' ') && text.trim() == text {
             Ok(Self::new(text))
         } else {
             Err(anyhow!(
-                "holds a character that cannot be sent as an HTTP header (a line break or space \
-                 at an end?)"
+                "contains a character that is not valid in an HTTP header (a trailing newline, or a \
+                 leading or trailing space?)"
             ))
         }
     }
@@ -412,7 +407,7 @@ impl Value for Name {
     const FORM: &'static str = Name::FORM;
 
     fn parse(text: &str) -> Result<Self> {
-        Self::new(text).context("not a name")
+        Self::new(text).context("not a valid name")
     }
 
     fn show(&self) -> Option<String> {
@@ -421,13 +416,13 @@ impl Value for Name {
 }
 
 impl Value for Word {
-    const KIND: &'static str = "word";
-    const FORM: &'static str = "1 to 1024 visible ASCII characters without spaces";
-    // A stack is known by its name in the store, quotation marks and all.
+    const KIND: &'static str = "string";
+    const FORM: &'static str = "1 to 1024 printable ASCII characters without spaces";
+    // The store records the stack ID verbatim, so stripping quotes would make it look like another stack.
     const QUOTES_COUNT: bool = true;
 
     fn parse(text: &str) -> Result<Self> {
-        Self::new(text).context("not one word")
+        Self::new(text).context("too long, or contains a space or a non-ASCII character")
     }
 
     fn show(&self) -> Option<String> {
@@ -448,7 +443,7 @@ impl Value for DnsName {
     }
 }
 
-/// A closed set of words, in any case; each with others that mean the same.
+/// Implements [`Value`] for an enum of case-insensitive keywords, each with optional synonyms.
 macro_rules! words {
     ($type:ty, $kind:literal, $form:literal, $($word:literal $(| $other:literal)* => $value:path),+) => {
         impl Value for $type {
@@ -458,7 +453,7 @@ macro_rules! words {
             fn parse(text: &str) -> Result<Self> {
                 match text.to_ascii_lowercase().replace('_', "-").as_str() {
                     $($word $(| $other)* => Ok($value),)+
-                    _ => Err(anyhow!("not one of the known words")),
+                    _ => Err(anyhow!("unknown value")),
                 }
             }
 

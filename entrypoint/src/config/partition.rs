@@ -1,7 +1,6 @@
-//! The domain of AWS in a region. Each AWS partition has its own (`partitions.json` of the AWS
-//! SDKs).
+//! Maps a region to the DNS suffix of its AWS partition (`partitions.json` in the AWS SDKs).
 
-/// Beginnings of regions outside the ordinary partition, and their domains.
+/// Region prefixes and DNS suffixes of the partitions that do not use `amazonaws.com`.
 const ELSEWHERE: [(&str, &str); 6] = [
     ("cn-", "amazonaws.com.cn"),
     ("eusc-", "amazonaws.eu"),
@@ -11,7 +10,7 @@ const ELSEWHERE: [(&str, &str); 6] = [
     ("us-isof-", "csp.hci.ic.gov"),
 ];
 
-/// The domain of the services of this region, when it is not `amazonaws.com`.
+/// Returns the region's DNS suffix, or `None` if it is `amazonaws.com`.
 pub(crate) fn domain_of(region: &str) -> Option<&'static str> {
     let found = ELSEWHERE
         .iter()

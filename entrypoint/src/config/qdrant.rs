@@ -1,5 +1,4 @@
-//! The part of Qdrant's configuration that we read, and the variables that we set for it when the
-//! user has not. Owns which ones and why; Qdrant reads everything else itself.
+//! Helpers for the Qdrant settings that the entrypoint reads, and the defaults that it sets for Qdrant.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -9,7 +8,7 @@ use std::{
 use super::{QdrantSettings, parse::unquoted, types::Secret};
 
 impl QdrantSettings {
-    /// The address at which this machine reaches its own Qdrant.
+    /// The address at which the entrypoint connects to the local Qdrant.
     pub fn local_address(&self) -> IpAddr {
         match self.host {
             IpAddr::V4(host) if host.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -18,9 +17,9 @@ impl QdrantSettings {
         }
     }
 
-    /// Whichever key is set alone is the key. One with the quotation marks of an env file around it is accepted
-    /// without them as well: some clients have it from the same file, through a tool that takes them away.
-    pub(super) fn settle_keys(&mut self) -> Option<String> {
+    /// Promotes the alternate API key if it is the only one. A quoted key is also accepted without its quotes, because
+    /// some clients load the same env file with a tool that strips them. Returns a warning if the key is quoted.
+    pub(super) fn normalize_keys(&mut self) -> Option<String> {
         if self.api_key.is_none() {
             self.api_key = self.alt_api_key.take();
         }
@@ -30,59 +29,59 @@ impl QdrantSettings {
             return None;
         }
         let second = match &self.alt_api_key {
-            Some(_) => "is accepted only with them, since a second key is set",
+            Some(_) => "is accepted only with them, because an alternate key is set",
             None => "is accepted with and without them",
         };
         let meant = Secret::new(meant);
         self.alt_api_key.get_or_insert(meant);
         Some(format!(
-            "the API key has quotation marks around it, as an env file leaves them, and {second}; \
-             remove them there"
+            "the API key is enclosed in quotation marks, probably from an env file, and {second}; \
+             remove the quotation marks",
         ))
     }
 }
 
-/// When a variable is set for Qdrant.
+/// The condition under which a default is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum When {
     Always,
-    /// Outgoing calls between peers carry `api_key` and never the second key, so enforcing it
-    /// without that one would lock the peers out from each other.
+    /// Peers authenticate with `api_key`, never with the alternate key, so enforcing internal authentication without
+    /// it would lock the peers out.
     WithApiKey,
-    /// Qdrant prefers the variable that we would set to this one of the user's.
+    /// Only if the user has not set this other variable, which our default would take precedence over.
     Without(&'static str),
 }
 
-/// What a variable is set to.
 #[derive(Clone, Copy)]
 pub(super) enum Value {
     Text(&'static str),
-    /// A number that follows from the configuration, and how in words.
+    /// A number computed from the configuration, with a description for the documentation.
     Number(&'static str, fn(&Basis) -> u32),
     /// A directory below the data directory.
     InStorage(&'static str),
 }
 
-/// What the numbers follow from.
+/// The inputs of the computed defaults.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Basis {
     pub(super) has_api_key: bool,
     pub(super) cluster_size: u32,
-    /// Wanted copies, whatever the cluster's size.
+    /// The desired replication factor, before it is capped at the cluster size.
     pub(super) copies: u32,
-    /// The user's own factor for new collections.
+    /// The default replication factor that the user configured in Qdrant, if any.
     pub(super) factor: Option<u32>,
 }
 
 impl Basis {
-    /// More copies than tasks cannot be made, and Qdrant would never add the missing ones.
+    /// Capped at the cluster size: a shard cannot have more replicas than there are tasks, and Qdrant never adds
+    /// the missing ones later.
     fn factor(&self) -> u32 {
         self.factor
             .unwrap_or_else(|| self.copies.min(self.cluster_size))
     }
 
-    /// One fewer than there are copies, so that one dead copy never stops a write until it is
-    /// dropped; two say that what is acknowledged outlives any one task.
+    /// One less than the replication factor, so that a dead replica does not block writes. Two are enough for an
+    /// acknowledged write to survive the loss of any one task.
     fn acknowledgements(&self) -> u32 {
         self.factor().saturating_sub(1).clamp(1, 2)
     }
@@ -92,79 +91,77 @@ impl Basis {
     }
 }
 
-/// One variable that we set for Qdrant.
+/// A default that the entrypoint sets in Qdrant's environment.
 pub(super) struct Setting {
     pub(super) name: &'static str,
     pub(super) value: Value,
     pub(super) when: When,
-    /// What Qdrant's own files say of it, or would. Another value in them is a user's and wins over ours; with
-    /// `None` ours wins over the files.
+    /// Qdrant's stock value. Any other value in its configuration files is the user's and takes precedence over our
+    /// default. With `None`, our default always overrides the files.
     pub(super) usual: Option<&'static str>,
 }
 
 impl Setting {
-    /// Whether this value in Qdrant's files counts more than ours.
+    /// Whether this value from Qdrant's configuration files takes precedence over our default.
     pub(super) fn yields_to(&self, text: &str) -> bool {
         self.usual.is_some_and(|usual| usual != text)
     }
 }
 
-/// All that we set. Sources: Qdrant 1.19 `src/settings.rs:66-74` (internal authentication),
+/// All our defaults for Qdrant. Sources: Qdrant 1.19 `src/settings.rs:66-74` (internal authentication),
 /// `lib/api/src/grpc/transport_channel_pool.rs:171-182` (one lock held across a connect),
 /// `lib/segment/src/data_types/collection_defaults.rs` (defaults of collections),
 /// `lib/storage/src/content_manager/toc/temp_directories.rs` (temporary files).
 pub(super) static SETTINGS: &[Setting] = &[
-    // Without it Qdrant ignores its cluster arguments; one node is a cluster of one.
+    // Qdrant ignores its cluster arguments without this. A single node also runs in distributed mode.
     Setting {
         name: "QDRANT__CLUSTER__ENABLED",
         value: Value::Text("true"),
         when: When::Always,
         usual: None,
     },
-    // A stopped task answers nothing at all, and while Qdrant tries to reach one, its calls to every other peer wait,
-    // an election's too; its own default is 2 seconds a try.
+    // Connections to a stopped task hang, and while Qdrant waits for one, its calls to all other peers are blocked,
+    // including leader elections. Qdrant's default is 2 seconds per attempt.
     Setting {
         name: "QDRANT__CLUSTER__CONNECTION_TIMEOUT_MS",
         value: Value::Text("200"),
         when: When::Always,
         usual: Some("2000"),
     },
-    // Raft's followers elect another leader when they have not heard theirs for 20 to 40 of these. A write that has
-    // lost a copy waits until the cluster has decided so, which takes a leader; Qdrant's own default is 100.
+    // Raft followers start an election after 20 to 40 ticks without a heartbeat. A write that fails on a replica blocks
+    // until consensus deactivates that replica, which needs a leader. Qdrant's default is 100 ms.
     Setting {
         name: "QDRANT__CLUSTER__CONSENSUS__TICK_PERIOD_MS",
         value: Value::Text("50"),
         when: When::Always,
         usual: Some("100"),
     },
-    // A message of Raft may take a second, as with Qdrant's own defaults.
+    // Keeps Qdrant's default Raft message timeout of one second despite the shorter tick.
     Setting {
         name: "QDRANT__CLUSTER__CONSENSUS__MESSAGE_TIMEOUT_TICKS",
         value: Value::Text("20"),
         when: When::Always,
         usual: Some("10"),
     },
-    // Without it the port between peers takes anybody's requests, also those of a Qdrant of another cluster at a
-    // reused address.
+    // Otherwise the p2p port accepts unauthenticated requests, for example from another cluster's Qdrant after an IP
+    // address is reused.
     Setting {
         name: "QDRANT__SERVICE__ENFORCE_INTERNAL_AUTH",
         value: Value::Text("true"),
         when: When::WithApiKey,
         usual: Some(""),
     },
-    // Without it Qdrant puts shard snapshots, their streams (backups and transfers) and uploads into `tmp` of the
-    // snapshots directory while they are made, and each start of any Qdrant deletes what is in there: with a directory
-    // that all tasks share, also the others'.
+    // Otherwise Qdrant stages shard snapshots, snapshot streams (backups and transfers) and uploads in `tmp` of the
+    // snapshots directory. Qdrant clears that at startup, which would delete other tasks' files if it is shared.
     Setting {
         name: "QDRANT__STORAGE__TEMP_PATH",
-        // Where Qdrant has temporary files of its own anyway, and on the same file system: what is
-        // recovered is moved into its place.
+        // Qdrant already keeps temporary files here. Recovered shards are renamed into place, so this must be on the
+        // same file system as the data.
         value: Value::InStorage("tmp"),
         when: When::Always,
         usual: None,
     },
-    // A new collection that does not say otherwise gets copies enough to outlive a task; Qdrant's own default is one
-    // copy.
+    // New collections get enough replicas to survive the loss of a task. Qdrant's default is one replica.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR",
         value: Value::Number(
@@ -174,26 +171,26 @@ pub(super) static SETTINGS: &[Setting] = &[
         when: When::Always,
         usual: Some("1"),
     },
-    // A write is acknowledged when so many copies have it. With as many as there are copies, one dead task would stop
-    // all writes until its copies are dropped.
+    // The number of replicas that must acknowledge a write. If it equalled the replication factor, one dead task would
+    // block all writes until its replicas are dropped.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__WRITE_CONSISTENCY_FACTOR",
         value: Value::Number(
-            "one fewer than the copies of a new collection, at least 1, at most 2",
+            "the default replication factor minus 1, at least 1 and at most 2",
             Basis::acknowledgements,
         ),
         when: When::Always,
         usual: Some("1"),
     },
-    // Qdrant's own default is the number of peers at that moment, which differs while tasks come and go; two shards in
-    // three copies give each of six tasks one.
+    // Qdrant defaults to the current number of peers, which varies during rolling updates. Two shards with three
+    // replicas each put one replica on each of six tasks.
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__SHARD_NUMBER",
         value: Value::Number("2; 1 when `ENTRYPOINT_CLUSTER_SIZE` is 1", Basis::shards),
         when: When::Without("QDRANT__STORAGE__COLLECTION__SHARD_NUMBER_PER_NODE"),
         usual: Some(""),
     },
-    // Qdrant logs each request otherwise, and most are the tasks' own. `INFO` brings them back.
+    // Silences the access log, which is dominated by the entrypoint's own requests. Set `INFO` to restore it.
     Setting {
         name: "QDRANT__LOG_LEVEL",
         value: Value::Text("INFO,actix_web::middleware::logger=WARN"),
@@ -202,7 +199,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     },
 ];
 
-/// The settings that apply, without those that the user has set to whatever value.
+/// Returns the defaults that apply, omitting every variable that the user has set.
 pub(super) fn overrides(
     basis: &Basis,
     storage: &Path,

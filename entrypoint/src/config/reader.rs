@@ -1,5 +1,5 @@
-//! Takes variables from an environment, and from Qdrant's files, and remembers what was found and what was
-//! wrong. Owns the rules about names (unknown, misspelt, twice, not text); knows no single variable.
+//! Reads variables from an environment and from Qdrant's configuration files, collecting values and errors. Also
+//! rejects unknown, misspelled, duplicate and non-UTF-8 variables.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,30 +14,30 @@ use super::{
     files::{Files, Found},
     known::{self, Meaning},
     nearest::nearest,
-    old_names::{OLD_NAMES, todays_name},
+    old_names::{OLD_NAMES, current_name},
     parse::{Value, read, unquoted},
     qdrant::SETTINGS,
 };
 
 /// Reads from one snapshot of the environment.
 pub(super) struct Reader {
-    /// Names of Qdrant's settings are in capital letters here: it compares them without regard to case
-    /// (crate `config` 0.15, env.rs:269).
+    /// Names of Qdrant settings are upper-cased here, because Qdrant ignores their case (crate `config` 0.15,
+    /// env.rs:269).
     entries: BTreeMap<OsString, OsString>,
     files: Files,
     declared: &'static [&'static dyn Declared],
-    /// What each variable that was read came to.
+    /// The effective value of each variable read so far.
     pub(super) effective: Vec<Effective>,
     pub(super) errors: Vec<ConfigError>,
     pub(super) warnings: Vec<String>,
-    /// Variables whose value could not be read; rules about them would only add noise.
+    /// Variables that failed to parse. Rules that use them are skipped, to avoid follow-on errors.
     pub(super) broken: BTreeSet<&'static str>,
-    /// What Qdrant is to be given in the place of what is written, so that it reads the same as we do.
+    /// Normalized values to pass to Qdrant instead of the originals, so that it reads the same values as we do.
     pub(super) corrected: Vec<(&'static str, String)>,
 }
 
 impl Reader {
-    /// Takes the environment and refuses the names that nobody knows.
+    /// Captures the environment and records an error for each unknown variable name.
     pub(super) fn new(env: &impl Env, declared: &'static [&'static dyn Declared]) -> Self {
         let mut reader = Self {
             entries: BTreeMap::new(),
@@ -74,19 +74,19 @@ impl Reader {
         reader
     }
 
-    /// Whether anybody has set the variable, to any value.
+    /// Whether the variable is set, to any value, in the environment or in Qdrant's configuration files.
     pub(super) fn holds(&self, name: &str) -> bool {
         self.entries.contains_key(OsStr::new(name)) || self.in_files(name).is_some()
     }
 
-    /// Whether the environment holds the variable with an empty value.
+    /// Whether the variable is set to an empty string in the environment.
     pub(super) fn is_empty(&self, name: &str) -> bool {
         self.entries
             .get(OsStr::new(name))
             .is_some_and(|value| value.is_empty())
     }
 
-    /// The value of a variable; its default when it is not set or cannot be read (the error is noted).
+    /// Returns the variable's value, or its default if it is unset or invalid. An invalid value records an error.
     pub(super) fn read<T: Value>(&mut self, var: &'static Var<T>) -> T {
         let (value, file) = match self.parse(var) {
             Ok(Some((value, file))) => (value, file),
@@ -108,7 +108,7 @@ impl Reader {
         value
     }
 
-    /// Gives a variable that is not set the value that follows from others.
+    /// Applies a default that is derived from other variables, unless the variable is set.
     pub(super) fn derive<T: Value>(&mut self, var: &Var<T>, field: &mut T, value: T) {
         if !self.holds(var.name) {
             self.settle(var.name, &value);
@@ -116,7 +116,7 @@ impl Reader {
         }
     }
 
-    /// Notes what a variable that was read comes to, once everything that it follows from was read.
+    /// Updates the reported effective value of a variable whose default depends on other variables.
     pub(super) fn settle(&mut self, name: &str, value: &impl Value) {
         let noted = self.effective.iter_mut().find(|noted| noted.name == name);
         if let Some(noted) = noted {
@@ -124,9 +124,9 @@ impl Reader {
         }
     }
 
-    /// Takes the quotation marks of an env file from those of Qdrant's settings that we do not read. Keys
-    /// and tokens may have some.
-    pub(super) fn correct_the_rest(&mut self) {
+    /// Strips env-file quotes from the Qdrant settings that the entrypoint does not parse itself. Keys and tokens are
+    /// left alone, because quotes may be part of them.
+    pub(super) fn unquote_other_settings(&mut self) {
         for (name, value) in &self.entries {
             let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else {
                 continue;
@@ -141,7 +141,7 @@ impl Reader {
         }
     }
 
-    /// Its old name where only that is set, so that a message names what the user wrote.
+    /// Returns the variable's old name if only that is set, so that errors show the name that the user wrote.
     fn name_in_use<T: Value>(&self, var: &Var<T>) -> Result<&'static str, ConfigError> {
         let meaning = |name: &str| {
             let text = self.entries.get(OsStr::new(name))?.to_string_lossy();
@@ -161,7 +161,7 @@ impl Reader {
         }
     }
 
-    /// The value, and the file that says it where it is one.
+    /// Returns the parsed value and, if it comes from a Qdrant configuration file, that file's name.
     fn parse<T: Value>(
         &mut self,
         var: &Var<T>,
@@ -182,7 +182,7 @@ impl Reader {
         if text.is_empty() && var.empty_is_unset {
             return Ok(None);
         }
-        // What AWS gives has no quotation marks of its own.
+        // Values issued by AWS never contain quotes, so any quotes come from an env file.
         let plain = match var.group {
             Group::Ecs => unquoted(&text),
             _ => &text,
@@ -201,7 +201,7 @@ impl Reader {
                 Some(file) => format!("{problem} (in {file})"),
                 None => problem.to_string(),
             },
-            advice: format!("give {}", T::FORM),
+            advice: format!("expected {}", T::FORM),
         })?;
         if let (Group::Qdrant, false, Some(shown)) = (var.group, T::SECRET, value.show())
             && shown != text
@@ -211,8 +211,8 @@ impl Reader {
         Ok(Some((value, file)))
     }
 
-    /// What Qdrant's files say of a setting. Where we set one, what the files that come with Qdrant say is
-    /// nobody's wish.
+    /// Looks a setting up in Qdrant's configuration files. For settings that the entrypoint overrides, Qdrant's stock
+    /// value is ignored, because the user did not choose it.
     fn in_files(&self, name: &str) -> Option<Found> {
         let found = self.files.get(name.strip_prefix(QDRANT_PREFIX)?)?;
         match SETTINGS.iter().find(|setting| setting.name == name) {
@@ -236,7 +236,7 @@ impl Reader {
         });
     }
 
-    /// Refuses unknown variables of ours, and names that Qdrant overlooks and that were meant for it.
+    /// Rejects unknown `ENTRYPOINT_` variables, and misspelled Qdrant variables that Qdrant would silently ignore.
     fn check_names(&mut self) {
         let keys = ["QDRANT__SERVICE__API_KEY", "QDRANT__SERVICE__ALT_API_KEY"];
         let has_key = keys
@@ -251,15 +251,15 @@ impl Reader {
                 let old = OLD_NAMES.iter().map(|(old, _)| *old);
                 match ours.clone().chain(old.clone()).any(|known| known == name) {
                     true => None,
-                    false => nearest(&name, ours.chain(old)).map(todays_name),
+                    false => nearest(&name, ours.chain(old)).map(current_name),
                 }
             } else if upper.starts_with("QDRANT_") {
                 match known::meaning(&upper, has_key) {
                     Meaning::Fine => None,
                     Meaning::Misspelt(meant) => Some(meant),
-                    Meaning::Unheard => {
+                    Meaning::Unknown => {
                         self.warnings.push(format!(
-                            "{}: Qdrant 1.19 has no such setting and does not read it; correct the name, \
+                            "{}: Qdrant 1.19 has no such setting and ignores it; correct the name \
                              or remove it",
                             Printable::new(&name)
                         ));
@@ -278,7 +278,7 @@ impl Reader {
     }
 }
 
-/// The name in capital letters when it is one of Qdrant's settings.
+/// Upper-cases the name if it is a Qdrant setting.
 pub(crate) fn as_qdrant_reads(name: OsString) -> OsString {
     match name.to_str() {
         Some(text) if text.to_ascii_uppercase().starts_with(QDRANT_PREFIX) => {

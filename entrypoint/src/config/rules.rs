@@ -1,4 +1,4 @@
-//! The rules that span several variables. A rule looks at a configuration whose single values are all well formed.
+//! Cross-variable validation. A rule runs only if all the variables that it uses were parsed successfully.
 
 mod places;
 mod times;
@@ -12,21 +12,19 @@ use super::{
     vars,
 };
 
-/// What the rules found.
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) errors: Vec<ConfigError>,
     pub(super) warnings: Vec<String>,
 }
 
-/// One rule.
 pub(super) struct Rule {
-    /// The variables it looks at. It is left out when one of them could not be read.
+    /// The variables that the rule reads. The rule is skipped if any of them failed to parse.
     uses: &'static [&'static str],
     check: fn(&Config, &mut Findings),
 }
 
-/// Applies every rule whose variables are not among the `broken`.
+/// Applies every rule that uses no variable in `broken`.
 pub(super) fn check(config: &Config, broken: &BTreeSet<&'static str>) -> Findings {
     let mut findings = Findings::default();
     for rule in all().filter(|rule| !rule.uses.iter().any(|name| broken.contains(name))) {
@@ -48,15 +46,15 @@ static RULES: &[Rule] = &[
                 findings.errors.push(ConfigError::Missing {
                     variable: vars::DNS_NAME.name,
                     problem: format!(
-                        "{} tasks can find each other only by a DNS name",
+                        "{} tasks need a DNS name to discover each other",
                         config.cluster_size
                     ),
-                    advice: "give the name under which the service registers its tasks".to_owned(),
+                    advice: "set it to the service's discovery name".to_owned(),
                 });
             }
         },
     },
-    // `ENTRYPOINT_READY_PEERS` is at most `ENTRYPOINT_CLUSTER_SIZE`.
+    // `ENTRYPOINT_READY_PEERS` must not exceed `ENTRYPOINT_CLUSTER_SIZE`.
     Rule {
         uses: &[vars::CLUSTER_SIZE.name, vars::READY_PEERS.name],
         check: |config, findings| {
@@ -65,12 +63,12 @@ static RULES: &[Rule] = &[
                     &vars::READY_PEERS,
                     config,
                     format!("more than the {} tasks of the cluster", config.cluster_size),
-                    format!("give 1 to {}", config.cluster_size),
+                    format!("use a value from 1 to {}", config.cluster_size),
                 );
             }
         },
     },
-    // `ENTRYPOINT_CONTROL_PORT` and Qdrant's HTTP, gRPC and p2p ports all differ.
+    // `ENTRYPOINT_CONTROL_PORT` and Qdrant's HTTP, gRPC and p2p ports must all differ.
     Rule {
         uses: &[
             vars::CONTROL_PORT.name,
@@ -88,13 +86,13 @@ static RULES: &[Rule] = &[
             ] {
                 if let Some((other, _)) = earlier.iter().find(|(_, taken)| *taken == port) {
                     let problem = format!("the same port as {}", other.name);
-                    findings.reject(var, config, problem, "give each its own port");
+                    findings.reject(var, config, problem, "use a different port for each");
                 }
                 earlier.push((var, port));
             }
         },
     },
-    // `ENTRYPOINT_ADDRESS` is the address of one machine: neither unspecified (`0.0.0.0`, `::`) nor multicast.
+    // `ENTRYPOINT_ADDRESS` must be a unicast address: neither unspecified (`0.0.0.0`, `::`) nor multicast.
     Rule {
         uses: &[vars::ADDRESS.name],
         check: |config, findings| {
@@ -105,14 +103,14 @@ static RULES: &[Rule] = &[
                 findings.reject(
                     &vars::ADDRESS,
                     config,
-                    "other tasks cannot reach this one there",
-                    "give the address of this task's network interface",
+                    "other tasks cannot connect to this address",
+                    "use the address of this task's network interface",
                 );
             }
         },
     },
-    // `ENTRYPOINT_COPIES` above `QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR` is a warning: every new collection
-    // is created with fewer copies and raised afterwards.
+    // Warn if `ENTRYPOINT_COPIES` exceeds `QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR`: every new collection
+    // would start under-replicated until the controller raises its factor.
     Rule {
         uses: &[vars::COPIES.name, vars::QDRANT_REPLICATION_FACTOR.name],
         check: |config, findings| {
@@ -120,15 +118,15 @@ static RULES: &[Rule] = &[
                 && factor < wanted.min(config.cluster_size)
             {
                 findings.warnings.push(format!(
-                    "{}={factor} is below {} ({wanted}): new collections begin with too few copies \
-                     and are raised afterwards",
+                    "{}={factor} is below {} ({wanted}): new collections start with too few replicas \
+                     until the controller adds more",
                     vars::QDRANT_REPLICATION_FACTOR.name,
                     vars::COPIES.name,
                 ));
             }
         },
     },
-    // `QDRANT__CLUSTER__ENABLED` is not false.
+    // `QDRANT__CLUSTER__ENABLED` must not be false.
     Rule {
         uses: &[vars::QDRANT_CLUSTER_ENABLED.name],
         check: |config, findings| {
@@ -136,13 +134,13 @@ static RULES: &[Rule] = &[
                 findings.reject(
                     &vars::QDRANT_CLUSTER_ENABLED,
                     config,
-                    "the entrypoint orders a cluster, and one node is a cluster of one",
-                    "remove it; it is set to true",
+                    "the entrypoint requires distributed mode, even for a single node",
+                    "remove the variable",
                 );
             }
         },
     },
-    // `QDRANT__SERVICE__READ_ONLY_API_KEY` needs `QDRANT__SERVICE__API_KEY` beside it.
+    // `QDRANT__SERVICE__READ_ONLY_API_KEY` requires `QDRANT__SERVICE__API_KEY`.
     Rule {
         uses: &[
             vars::QDRANT_API_KEY.name,
@@ -154,15 +152,15 @@ static RULES: &[Rule] = &[
                 findings.errors.push(ConfigError::Missing {
                     variable: vars::QDRANT_API_KEY.name,
                     problem: format!(
-                        "with {} alone nobody may write, not even to form the cluster",
+                        "with only {} all writes are rejected and the cluster cannot form",
                         vars::QDRANT_READ_ONLY_KEY.name
                     ),
-                    advice: "give a key that may write as well".to_owned(),
+                    advice: "set a read-write key as well".to_owned(),
                 });
             }
         },
     },
-    // With TLS, `QDRANT__TLS__CERT`, `QDRANT__TLS__KEY` and `QDRANT__TLS__CA_CERT` are given together or not at all.
+    // With TLS, either all or none of `QDRANT__TLS__CERT`, `QDRANT__TLS__KEY` and `QDRANT__TLS__CA_CERT` must be set.
     Rule {
         uses: &[
             vars::QDRANT_ENABLE_TLS.name,
@@ -178,14 +176,14 @@ static RULES: &[Rule] = &[
                 (&vars::QDRANT_TLS_KEY, &files.key),
                 (&vars::QDRANT_TLS_CA, &files.ca),
             ];
-            let speaks = config.qdrant.tls || config.qdrant.p2p_tls || config.mixed_tls;
+            let uses_tls = config.qdrant.tls || config.qdrant.p2p_tls || config.mixed_tls;
             let given = files.iter().find(|(_, file)| file.is_some());
             let missing = files.iter().find(|(_, file)| file.is_none());
-            if let (true, Some((given, _)), Some((missing, _))) = (speaks, given, missing) {
+            if let (true, Some((given, _)), Some((missing, _))) = (uses_tls, given, missing) {
                 findings.errors.push(ConfigError::Missing {
                     variable: missing.name,
-                    problem: format!("{} is, and TLS needs all three files", given.name),
-                    advice: "give it, or none of them and each task makes its own".to_owned(),
+                    problem: format!("{} is set, and TLS needs all three files", given.name),
+                    advice: "set all three, or none to use generated certificates".to_owned(),
                 });
             }
         },
@@ -193,7 +191,7 @@ static RULES: &[Rule] = &[
 ];
 
 impl Findings {
-    /// Notes an error about the effective value of `var`.
+    /// Records an error about the effective value of `var`.
     fn reject(
         &mut self,
         var: &'static dyn Declared,
@@ -219,7 +217,7 @@ impl Findings {
             },
             advice: advice.into(),
         };
-        // Images that did not read Qdrant's files have run with it.
+        // Older images ignored Qdrant's configuration files and accepted this setting, so an upgrade must not fail.
         match file.is_some() && var.name() == vars::QDRANT_SNAPSHOTS_PATH.name {
             true => self.warnings.push(error.to_string()),
             false => self.errors.push(error),

@@ -1,40 +1,39 @@
-//! Names in the store. Owns the rule what a name may look like, so that no record, however it was
-//! read or built, can point outside the store; does no I/O.
+//! Validated store keys. Validation guarantees that no key, whatever its origin, points outside the store.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Longest whole key in bytes.
+/// The maximum key length in bytes.
 const MAX_KEY: usize = 512;
-/// Longest segment in bytes; EFS allows 255 and temporary names must fit as well.
+/// The maximum segment length in bytes. EFS allows 255, and temporary file names must fit as well.
 const MAX_SEGMENT: usize = 128;
-/// How names end whose value is for the user alone who wrote it.
+/// The suffix of keys whose files must be readable only by their owner.
 const SECRET: &str = ".secret";
-/// Most segments; bounds the depth of a walk.
+/// The maximum number of segments, which also limits the depth of directory traversal.
 pub(crate) const MAX_DEPTH: usize = 8;
 
-/// A relative name such as `generations/000001/claim.json`: 1 to 8 segments divided by `/`, each
-/// of 1 to 128 characters `A-Z a-z 0-9 . _ -`, none beginning with a dot (those names are the
-/// store's own temporary files), 512 bytes in all.
+/// A relative path such as `generations/000001/claim.json`, of at most 512 bytes. It has 1 to 8 segments separated by
+/// `/`, each of 1 to 128 characters from `A-Z a-z 0-9 . _ -`. A leading dot is reserved for the store's temporary
+/// files.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(String);
 
-/// The folder part of keys: `generations`, or the root that holds everything.
+/// The directory part of a key, such as `generations`, or the store's root.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Prefix(String);
 
-/// A text that is no [`Key`] or [`Prefix`].
+/// The error for an invalid [`Key`] or [`Prefix`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("store key {shown:?} {why}; use up to 8 names of A-Z a-z 0-9 . _ - divided by /")]
+#[error("store key {shown:?} {why}; use up to 8 segments of A-Z a-z 0-9 . _ - separated by /")]
 pub struct BadKey {
     /// The offending text, cut to a length that fits a log line.
     pub shown: String,
-    /// What is wrong with it.
+    /// The rule that the text violates.
     pub why: &'static str,
 }
 
 impl Key {
-    /// Checks `text` and takes it as a key.
+    /// Validates `text` as a key.
     ///
     /// # Errors
     /// [`BadKey`] names the first rule that it breaks.
@@ -56,7 +55,7 @@ impl Key {
         self.split().1
     }
 
-    /// Whether no other user may read the value.
+    /// Whether the file must be readable only by its owner.
     pub fn is_secret(&self) -> bool {
         self.0.ends_with(SECRET)
     }
@@ -79,7 +78,7 @@ impl Prefix {
         Self(String::new())
     }
 
-    /// Checks `text` (no slash at its end) and takes it as a prefix.
+    /// Validates `text`, which must have no trailing slash, as a prefix.
     ///
     /// # Errors
     /// [`BadKey`] names the first rule that it breaks.
@@ -90,7 +89,7 @@ impl Prefix {
     /// The key `rest` below this prefix.
     ///
     /// # Errors
-    /// [`BadKey`] when the whole is no key.
+    /// [`BadKey`] if the result is not a valid key.
     pub fn join(&self, rest: &str) -> Result<Key, BadKey> {
         if self.0.is_empty() {
             return Key::new(rest);
@@ -104,7 +103,7 @@ impl Prefix {
         &self.0
     }
 
-    /// Its segments, none for the root.
+    /// The prefix's segments. The root has none.
     pub fn segments(&self) -> impl Iterator<Item = &str> {
         self.0.split('/').filter(|segment| !segment.is_empty())
     }
@@ -130,7 +129,7 @@ impl FromStr for Key {
     }
 }
 
-/// Whether one directory entry may be a segment of a key; others in the directory are foreign.
+/// Whether a file name is a valid key segment. Files with other names are not store entries.
 pub(crate) fn is_segment(name: &str) -> bool {
     segment_fault(name).is_none()
 }
@@ -180,7 +179,7 @@ mod tests {
     use std::path::{Component, Path};
 
     #[test]
-    fn refuses_each_bad_form_by_name() {
+    fn each_invalid_form_is_rejected_with_its_reason() {
         for (text, why) in [
             ("", "is empty"),
             ("/etc/passwd", "is absolute"),
@@ -208,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_keys_apart_and_together() {
+    fn splits_and_joins_keys() {
         let key = Key::new("generations/000001/claim.json").unwrap();
         assert_eq!(key.name(), "claim.json");
         assert_eq!(key.parent(), Prefix::new("generations/000001").unwrap());
@@ -221,7 +220,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is accepted names something strictly inside the directory it is joined to.
+        /// An accepted key always resolves to a path strictly inside the store's directory.
         #[test]
         fn accepted_keys_stay_inside(text in "\\PC{0,40}|[a.\\-_/ ]{0,12}|([a-z0-9._-]{1,12}/){0,9}[A-Z]") {
             if let Ok(key) = Key::new(&text) {
@@ -234,7 +233,6 @@ mod tests {
             }
         }
 
-        /// Every well-formed name is accepted.
         #[test]
         fn well_formed_keys_are_accepted(
             parts in prop::collection::vec("[A-Za-z0-9_-][A-Za-z0-9._-]{0,40}", 1..=8)

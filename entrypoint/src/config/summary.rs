@@ -1,16 +1,16 @@
-//! Three lines for who has just started a task: what is on, what is off, where to look.
+//! The startup summary: enabled features, disabled features and useful URLs.
 
 use std::net::{IpAddr, SocketAddr};
 
 use super::{BackupInterval, Config, Period};
 
 impl Config {
-    /// The three lines of the task at this address.
+    /// Returns the three lines of the startup summary for a task at this address.
     pub fn summary(&self, address: IpAddr) -> [String; 3] {
         let features = [
             (
                 self.cluster_size > 1,
-                "several nodes (ENTRYPOINT_CLUSTER_SIZE)",
+                "multiple nodes (ENTRYPOINT_CLUSTER_SIZE)",
             ),
             (
                 self.backups != BackupInterval::Off,
@@ -30,7 +30,7 @@ impl Config {
                 .map(|(_, name)| *name)
                 .collect();
             if names.is_empty() {
-                "nothing".to_owned()
+                "none".to_owned()
             } else {
                 names.join(", ")
             }
@@ -38,10 +38,10 @@ impl Config {
         let scheme = if self.qdrant.tls { "https" } else { "http" };
         let url = |port| format!("{scheme}://{}", SocketAddr::new(address, port));
         [
-            format!("on: {}", list(true)),
-            format!("off: {}", list(false)),
+            format!("Enabled features: {}", list(true)),
+            format!("Disabled features: {}", list(false)),
             format!(
-                "dashboard: {}/dashboard, status page: {}/",
+                "Qdrant dashboard: {}/dashboard, status page: {}/",
                 url(self.qdrant.http_port),
                 url(self.control_port)
             ),

@@ -1,5 +1,4 @@
-//! The types of configuration values that the standard library does not have. Owns what a valid value
-//! of each is; how they are read from text is in `parse`.
+//! Validated types for configuration values. Their text forms are in `parse`.
 
 use std::{
     fmt,
@@ -21,13 +20,12 @@ impl Secret {
         Self(text.into())
     }
 
-    /// The credential itself, for the one place that sends it.
+    /// Returns the plain text. Use it only to send the credential, never to log it.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// Whether `candidate` is this credential, in a time that depends on the lengths only, so that an
-    /// answer does not tell how many leading characters were right.
+    /// Compares in constant time for given lengths, so that timing does not reveal how many leading characters match.
     pub fn matches(&self, candidate: &[u8]) -> bool {
         let own = self.0.as_bytes();
         let differing = own
@@ -44,17 +42,17 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A name that is safe as a file name and in a log line: 1 to 255 of `A-Z a-z 0-9 . _ -`, not beginning
-/// with a dot. ECS service names and task ids have this form.
+/// A name that is safe as a file name and in a log line: 1 to 255 of `A-Z a-z 0-9 . _ -`, without a leading dot.
+/// ECS service names and task IDs have this form.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(String);
 
 impl Name {
-    /// The form in words, for messages.
+    /// Describes a valid name, for error messages.
     pub(crate) const FORM: &'static str =
         "a name of 1 to 255 letters, digits, '.', '_' or '-' that does not begin with a dot";
 
-    /// `text` as a name, or `None` when it does not have the form.
+    /// Returns `None` if `text` is not a valid name.
     pub fn new(text: &str) -> Option<Self> {
         let good = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
         let length = (1..=255).contains(&text.len());
@@ -73,12 +71,12 @@ impl fmt::Display for Name {
     }
 }
 
-/// One word: 1 to 1024 visible ASCII characters. Wide enough for an ARN.
+/// 1 to 1024 printable ASCII characters without spaces, which is enough for an ARN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Word(String);
 
 impl Word {
-    /// `text` as a word, or `None` when it does not have the form.
+    /// Returns `None` if `text` is empty, too long, or contains anything but printable ASCII without spaces.
     pub fn new(text: &str) -> Option<Self> {
         ((1..=1024).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic()))
             .then(|| Self(text.to_owned()))
@@ -90,16 +88,16 @@ impl Word {
     }
 }
 
-/// A DNS name: labels of 1 to 63 letters, digits, `-` or `_`, at most 253 characters; a dot at the end
-/// is allowed. An IP address is none.
+/// A DNS name: labels of 1 to 63 letters, digits, `-` or `_`, at most 253 characters in total. A trailing dot is
+/// allowed; an IP address is not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsName(String);
 
 impl DnsName {
-    /// `text` as a DNS name, or what is wrong with it.
+    /// Validates `text` as a DNS name.
     pub fn new(text: &str) -> Result<Self> {
         if text.parse::<std::net::IpAddr>().is_ok() {
-            bail!("an address, not a name");
+            bail!("an IP address, not a DNS name");
         }
         let labels = text.strip_suffix('.').unwrap_or(text);
         let good = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
@@ -120,22 +118,22 @@ impl DnsName {
     }
 }
 
-/// Where the store is.
+/// The location of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreUrl {
-    /// A directory, usually on EFS; the path is absolute and holds no `..`.
+    /// A directory, usually on EFS. The path is absolute and contains no `..`.
     Directory(PathBuf),
     /// A prefix of an S3 bucket.
     Bucket {
         /// The bucket's name.
         name: String,
-        /// The folder in it, or its root.
+        /// The key prefix, which may be the bucket's root.
         prefix: Prefix,
     },
 }
 
 impl StoreUrl {
-    /// The directory of the store, where it is one.
+    /// The store's directory, or `None` for a bucket.
     pub fn directory(&self) -> Option<&Path> {
         match self {
             Self::Directory(path) => Some(path),
@@ -144,37 +142,37 @@ impl StoreUrl {
     }
 }
 
-/// How often backups are made.
+/// The backup schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackupInterval {
-    /// None by the clock.
+    /// No scheduled backups.
     Off,
-    /// One at each scheduled time, so far apart.
+    /// Backups are scheduled at this interval.
     Every(Interval),
 }
 
-/// How the shards of a backup are kept.
+/// How the shards of a backup are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackupFormat {
-    /// Each as a file of its own.
+    /// Each shard is a separate archive file.
     Archives,
-    /// All in one restic repository, where what is there is not written again.
+    /// All shards share one deduplicating restic repository.
     Restic,
 }
 
-/// How often backups are verified.
+/// The interval of a periodic job, such as backup verification or the canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Period {
-    /// Never by schedule.
+    /// The job is not scheduled.
     Off,
-    /// So long after one verification the next may begin.
+    /// The job waits this long between runs.
     Every(std::time::Duration),
 }
 
 /// Which DNS records list the tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DnsType {
-    /// A or AAAA records: addresses; the port is Qdrant's p2p port.
+    /// A or AAAA records, combined with Qdrant's p2p port.
     A,
     /// SRV records: names with ports.
     Srv,
@@ -183,38 +181,38 @@ pub enum DnsType {
 /// What to do with a store that another deployment stack of the same service has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AdoptStore {
-    /// Take it over and begin anew.
+    /// Take over the store and start a new cluster.
     Fresh,
 }
 
-/// What the controller does.
+/// Whether the controller executes its repair plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RepairMode {
-    /// It plans and acts.
+    /// The controller plans and executes repairs.
     Act,
-    /// It plans and says what it would do.
+    /// The controller only reports the repairs that it would make.
     DryRun,
 }
 
-/// What the survivors of a lost majority do.
+/// What the surviving nodes do after quorum loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QuorumRecoveryMode {
-    /// They go on as a new generation with their data.
+    /// The survivors form a new generation and keep their data.
     Auto,
-    /// They wait for a person.
+    /// The survivors wait for an operator.
     Wait,
 }
 
-/// What a new cluster does with the backups of one that was lost.
+/// What new tasks do after the total loss of a cluster that has backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreMode {
-    /// It begins with what they hold.
+    /// They bootstrap a new generation and restore the latest backup.
     Auto,
-    /// Nobody founds; a person is called.
+    /// They raise an alarm and wait for an operator instead of bootstrapping.
     Wait,
 }
 
-/// How many copies every shard should have, however its collection was created.
+/// The minimum replication factor that the controller enforces on all collections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Copies {
     /// Collections keep the factor that they were created with.
@@ -224,12 +222,12 @@ pub enum Copies {
 }
 
 impl Copies {
-    /// What new collections get where nobody has said anything.
+    /// The default replication factor of new collections.
     pub(super) const USUAL: u32 = 3;
-    /// The value when nobody has said anything.
+    /// The value if no variable sets a replication factor.
     pub(super) const DEFAULT: Self = Self::Wanted(Self::USUAL);
 
-    /// The factor below which collections are raised.
+    /// The minimum replication factor, or `None` if none is enforced.
     pub fn wanted(self) -> Option<u32> {
         match self {
             Self::Off => None,
@@ -238,36 +236,36 @@ impl Copies {
     }
 }
 
-/// Whether something is done where the environment allows it.
+/// A switch for a feature that depends on the environment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Auto {
-    /// Where the environment allows it.
+    /// Enabled if the environment supports it.
     Auto,
-    /// Never.
+    /// Disabled.
     Off,
 }
 
-/// The form of log lines.
+/// The log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// For people.
+    /// Human-readable text.
     Text,
 }
 
-/// The least important lines that are logged.
+/// The minimum severity that is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogLevel {
-    /// Only what a person must look at.
+    /// Problems that need an operator.
     Error,
-    /// And what may become that.
+    /// Conditions that may become errors.
     Warn,
-    /// And what happened.
+    /// State changes and actions.
     Info,
-    /// And why.
+    /// The reasons behind decisions.
     Debug,
-    /// And everything.
+    /// The most verbose level.
     Trace,
 }
 
@@ -288,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_hides_itself_and_compares_whole() {
+    fn a_secret_is_hidden_in_debug_and_matches_only_exactly() {
         let secret = Secret::new("wordfish");
         assert_eq!(format!("{secret:?}"), "Secret(hidden)");
         assert!(secret.matches(b"wordfish"));

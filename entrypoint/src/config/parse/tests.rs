@@ -99,10 +99,10 @@ fn buckets() {
     let shown = bucket("bucket", one).show();
     assert_eq!(shown.as_deref(), Some("s3://bucket/clusters/one"));
     for (url, why) in [
-        ("s3://", "no bucket"),
-        ("s3://Bucket/a", "no bucket"),
-        ("s3://a/b", "no bucket"),
-        ("s3://-bucket/b", "no bucket"),
+        ("s3://", "invalid bucket name"),
+        ("s3://Bucket/a", "invalid bucket name"),
+        ("s3://a/b", "invalid bucket name"),
+        ("s3://-bucket/b", "invalid bucket name"),
         ("s3://bucket/a//b", "an empty segment"),
         ("s3://bucket/a//", "an empty segment"),
         ("s3://bucket/.hidden", "begins with a dot"),
@@ -115,7 +115,7 @@ fn buckets() {
 }
 
 #[test]
-fn switches_take_the_words_that_qdrant_takes() {
+fn booleans_accept_the_same_spellings_as_qdrant() {
     for text in ["1", "true", "TRUE", "on", "Yes"] {
         assert!(bool::parse(text).unwrap());
     }
@@ -126,7 +126,7 @@ fn switches_take_the_words_that_qdrant_takes() {
 }
 
 #[test]
-fn words_are_known_in_any_case() {
+fn keywords_are_case_insensitive() {
     reads("TEXT", LogFormat::Text);
     reads("Warning", LogLevel::Warn);
     reads("dry_run", RepairMode::DryRun);
@@ -136,7 +136,7 @@ fn words_are_known_in_any_case() {
 }
 
 #[test]
-fn what_an_env_file_leaves_around_a_value_is_not_part_of_it() {
+fn surrounding_quotes_and_spaces_are_stripped() {
     assert_eq!(read::<u32>(" 6 ").unwrap(), 6);
     assert_eq!(read::<u32>("\"6\"").unwrap(), 6);
     assert_eq!(
@@ -144,7 +144,7 @@ fn what_an_env_file_leaves_around_a_value_is_not_part_of_it() {
         PathBuf::from("./storage")
     );
     assert!(read::<u32>("\"6'").is_err() && read::<u32>("\"\"").is_err());
-    // As it always was, where it may be meant so.
+    // Quotes and spaces are preserved where they may be part of the value.
     assert_eq!(read::<Word>("'a'").unwrap(), Word::new("'a'").unwrap());
     assert_eq!(read::<PathBuf>("/a ").unwrap(), PathBuf::from("/a "));
 }

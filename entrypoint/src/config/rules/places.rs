@@ -4,12 +4,12 @@ use std::path::{Component, Path, PathBuf};
 
 use super::{ConfigError, Declared, Rule, vars};
 
-/// What Qdrant deletes at each start in its directories (1.19, `toc/temp_directories.rs:17`).
+/// The subdirectory that Qdrant deletes from its directories at startup (1.19, `toc/temp_directories.rs:17`).
 const CLEARED: &str = "tmp";
 
 pub(super) static RULES: &[Rule] = &[
-    // Qdrant's storage, snapshots and temporary directories are not inside the store, nor the store or the snapshots
-    // inside its storage (paths as written; links are not followed).
+    // Qdrant's storage, snapshots and temporary directories must be outside the store, and the store and the snapshots
+    // outside Qdrant's storage. Paths are compared as written; symlinks are not resolved.
     Rule {
         uses: &[
             vars::STORE.name,
@@ -26,18 +26,18 @@ pub(super) static RULES: &[Rule] = &[
                 findings.reject(
                     &vars::QDRANT_STORAGE_PATH,
                     config,
-                    "inside the store, which all tasks share and which holds only our records",
-                    "give a directory on the task's own disk",
+                    "inside the store, which is shared by all tasks and reserved for the entrypoint",
+                    "use a directory on the task's own disk",
                 );
             } else if inside(store, storage) {
                 findings.reject(
                     &vars::STORE,
                     config,
                     format!(
-                        "inside Qdrant's own data ({})",
+                        "inside Qdrant's storage directory ({})",
                         vars::QDRANT_STORAGE_PATH.name
                     ),
-                    "give a directory that all tasks share, outside of it",
+                    "use a directory outside it that all tasks share",
                 );
             }
             if inside(&config.qdrant.snapshots_path, storage) {
@@ -45,14 +45,14 @@ pub(super) static RULES: &[Rule] = &[
                     &vars::QDRANT_SNAPSHOTS_PATH,
                     config,
                     format!(
-                        "inside {}, which is freed when a task starts over",
+                        "inside {}, which is cleared when a task is reset",
                         vars::QDRANT_STORAGE_PATH.name
                     ),
-                    "give a directory outside of it",
+                    "use a directory outside it",
                 );
             }
-            const OURS: &str = "inside the store, which holds only our records";
-            const ELSEWHERE: &str = "give another directory";
+            const OURS: &str = "inside the store, which is reserved for the entrypoint";
+            const ELSEWHERE: &str = "use another directory";
             if inside(&config.qdrant.snapshots_path, store) {
                 findings.reject(&vars::QDRANT_SNAPSHOTS_PATH, config, OURS, ELSEWHERE);
             }
@@ -61,8 +61,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
-    // `QDRANT__STORAGE__TEMP_PATH` is not inside `QDRANT__STORAGE__SNAPSHOTS_PATH`, which tasks may share, and outside
-    // of `QDRANT__STORAGE__STORAGE_PATH` it is a warning: each start of a Qdrant deletes what is in there.
+    // Qdrant deletes its temporary files at startup, so `QDRANT__STORAGE__TEMP_PATH` must be outside the snapshots
+    // directory, which tasks may share. Outside the storage directory it may be shared too, which is a warning.
     Rule {
         uses: &[
             vars::STORE.name,
@@ -76,23 +76,23 @@ pub(super) static RULES: &[Rule] = &[
             };
             let store = config.store.directory();
             if store.is_some_and(|store| inside(temp, store)) {
-                // Refused above, in better words.
+                // The previous rule already rejects this, with a more specific message.
             } else if inside(temp, &config.qdrant.snapshots_path) {
                 findings.reject(
                     &vars::QDRANT_TEMP_PATH,
                     config,
                     format!(
-                        "inside {} ({}), which tasks may share, and each start of a Qdrant deletes \
-                         what the others have in there",
+                        "inside {} ({}), which tasks may share, so a starting Qdrant would delete \
+                         the temporary files of other tasks",
                         vars::QDRANT_SNAPSHOTS_PATH.name,
                         config.qdrant.snapshots_path.display(),
                     ),
-                    "remove it; a directory on the task's own disk is set",
+                    "remove the variable to use a directory on the task's own disk",
                 );
             } else if !inside(temp, &config.qdrant.storage_path) {
                 findings.warnings.push(format!(
-                    "{}={} is outside of {}: it must be on this task's own disk, for each start of a \
-                     Qdrant deletes what is in its tmp; without it a directory beside the data is set",
+                    "{}={} is outside of {}: make sure that it is on this task's own disk, because Qdrant deletes \
+                     its tmp subdirectory at startup; remove the variable to use the storage directory",
                     vars::QDRANT_TEMP_PATH.name,
                     temp.display(),
                     vars::QDRANT_STORAGE_PATH.name,
@@ -100,8 +100,8 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
-    // Neither the store nor Qdrant's storage or snapshots are in a `tmp` that Qdrant deletes at each start: that of
-    // its storage, snapshots or temporary directory.
+    // Qdrant deletes `tmp` in its storage, snapshots and temporary directories at startup, so neither the store nor
+    // Qdrant's storage or snapshots may be inside one of those.
     Rule {
         uses: &[
             vars::STORE.name,
@@ -129,14 +129,14 @@ pub(super) static RULES: &[Rule] = &[
                             "inside {}, which Qdrant deletes at each start",
                             cleared.display()
                         ),
-                        "give another directory",
+                        "use another directory",
                     );
                 }
             }
         },
     },
     // A store on S3 needs `AWS_REGION`, and the credentials of a task role (`AWS_CONTAINER_CREDENTIALS_RELATIVE_URI`)
-    // or, where there is none, `AWS_ACCESS_KEY_ID` with `AWS_SECRET_ACCESS_KEY`.
+    // or static credentials (`AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`).
     Rule {
         uses: &[
             vars::STORE.name,
@@ -154,7 +154,7 @@ pub(super) static RULES: &[Rule] = &[
                 findings.errors.push(ConfigError::Missing {
                     variable: vars::AWS_REGION.name,
                     problem: "a store on S3 needs the region of its bucket".to_owned(),
-                    advice: "give it, such as eu-central-1".to_owned(),
+                    advice: "set it, for example to eu-central-1".to_owned(),
                 });
             }
             let keys = [
@@ -169,13 +169,13 @@ pub(super) static RULES: &[Rule] = &[
             let (variable, problem, advice) = match half {
                 true => (
                     missing.name,
-                    "one half of the credentials is there",
-                    "give both, or none and a task role",
+                    "the static AWS credentials are incomplete",
+                    "set both the access key ID and the secret key, or remove both and use a task role",
                 ),
                 false => (
                     vars::AWS_CREDENTIALS_PATH.name,
                     "a store on S3 needs credentials, and this task has no role",
-                    "give the task definition a task role that may use the bucket",
+                    "add a task role with access to the bucket to the task definition",
                 ),
             };
             findings.errors.push(ConfigError::Missing {
@@ -185,7 +185,7 @@ pub(super) static RULES: &[Rule] = &[
             });
         },
     },
-    // `AWS_ENDPOINT_URL_S3` is an `http://` or `https://` URL without a path; `http://` is a warning.
+    // `AWS_ENDPOINT_URL_S3` must be an `http://` or `https://` URL without a path. `http://` produces a warning.
     Rule {
         uses: &[vars::STORE.name, vars::AWS_ENDPOINT_URL_S3.name],
         check: |config, findings| {
@@ -201,37 +201,37 @@ pub(super) static RULES: &[Rule] = &[
             match url.as_ref().map(url::Url::scheme) {
                 Some("https") => {}
                 Some("http") => findings.warnings.push(format!(
-                    "{}={endpoint}: records and snapshots go through the network unencrypted; give \
-                     an https:// URL unless it is this machine or a network of yours alone",
+                    "{}={endpoint}: cluster records and backups are sent without TLS; use an https:// URL \
+                     unless the endpoint is local or on a private network",
                     vars::AWS_ENDPOINT_URL_S3.name
                 )),
                 Some(_) | None => findings.reject(
                     &vars::AWS_ENDPOINT_URL_S3,
                     config,
-                    "not an http:// or https:// URL of a server alone",
-                    "give it without bucket, path and user, or remove it for Amazon's S3",
+                    "not an http:// or https:// URL that consists only of a host and port",
+                    "remove the bucket, path and user name from it, or remove the variable to use Amazon S3",
                 ),
             }
         },
     },
 ];
 
-/// The same of a path that need not be there.
+/// Like [`inside`], for an optional path.
 fn is_in(path: Option<&Path>, directory: &Path) -> bool {
     path.is_some_and(|path| inside(path, directory))
 }
 
-/// Whether `path` is `directory` or below it, by their text. Relative paths start in the working
-/// directory, which is Qdrant's as well.
+/// Whether `path` is `directory` or below it, compared lexically. Relative paths are resolved against the working
+/// directory, which Qdrant inherits.
 fn inside(path: &Path, directory: &Path) -> bool {
     match (std::path::absolute(path), std::path::absolute(directory)) {
         (Ok(path), Ok(directory)) => plain(&path).starts_with(plain(&directory)),
-        // An empty path, which other rules refuse, or no working directory.
+        // The path is empty, which is rejected elsewhere, or the working directory does not exist.
         _ => false,
     }
 }
 
-/// The path without `.` and with each `..` applied to the part before it.
+/// Resolves `.` and `..` lexically.
 fn plain(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
     for part in path.components() {

@@ -1,21 +1,21 @@
-//! Rules between durations.
+//! Validation of timeouts and intervals against each other.
 
 use std::time::Duration;
 
 use super::{Rule, vars};
 
-/// Longest stop time-out on Fargate: `stopTimeout` in the ECS API's ContainerDefinition.
+/// The maximum stop timeout on Fargate: `stopTimeout` in the ECS API's ContainerDefinition.
 const FARGATE_STOP: Duration = Duration::from_secs(120);
 
-/// Three times the 60 seconds after which an NFS request to EFS is sent again.
-const EFS_SILENCE: Duration = Duration::from_secs(180);
+/// How long EFS can stall: three times the NFS retransmission timeout of 60 seconds.
+const EFS_STALL: Duration = Duration::from_secs(180);
 
-/// Longest protection that ECS gives: `UpdateTaskProtection` in its API.
+/// The maximum duration of ECS task protection in minutes (`UpdateTaskProtection`).
 const LONGEST_PROTECTION: u32 = 2_880;
 
 pub(super) static RULES: &[Rule] = &[
-    // Every duration is above zero, except `ENTRYPOINT_STOP_MARGIN`, `ENTRYPOINT_STOP_LINGER` and
-    // `ENTRYPOINT_DNS_SETTLE`.
+    // These durations must be positive. `ENTRYPOINT_STOP_MARGIN`, `ENTRYPOINT_STOP_LINGER` and `ENTRYPOINT_DNS_SETTLE`
+    // may be zero.
     Rule {
         uses: &[],
         check: |config, findings| {
@@ -37,12 +37,12 @@ pub(super) static RULES: &[Rule] = &[
                 (&vars::RESTART_MAX, config.restart_max),
             ] {
                 if duration.is_zero() {
-                    findings.reject(var, config, "must be above zero", "give a longer duration");
+                    findings.reject(var, config, "must be above zero", "increase it");
                 }
             }
         },
     },
-    // `ENTRYPOINT_ROUND` is at most `ENTRYPOINT_HEARTBEAT`.
+    // `ENTRYPOINT_ROUND` must not exceed `ENTRYPOINT_HEARTBEAT`.
     Rule {
         uses: &[vars::ROUND.name, vars::HEARTBEAT.name],
         check: |config, findings| {
@@ -55,12 +55,12 @@ pub(super) static RULES: &[Rule] = &[
                         vars::HEARTBEAT.name,
                         show(config.heartbeat)
                     ),
-                    "shorten it, or lengthen the heartbeat",
+                    "decrease it, or increase the heartbeat interval",
                 );
             }
         },
     },
-    // `ENTRYPOINT_CLAIM_TIMEOUT` and `ENTRYPOINT_LOSS_TIMEOUT` are longer than three times `ENTRYPOINT_HEARTBEAT`.
+    // `ENTRYPOINT_CLAIM_TIMEOUT` and `ENTRYPOINT_LOSS_TIMEOUT` must exceed three heartbeat intervals.
     Rule {
         uses: &[
             vars::HEARTBEAT.name,
@@ -78,14 +78,14 @@ pub(super) static RULES: &[Rule] = &[
                         var,
                         config,
                         format!("not longer than three heartbeats ({})", show(three)),
-                        format!("lengthen it, or shorten {}", vars::HEARTBEAT.name),
+                        format!("increase it, or decrease {}", vars::HEARTBEAT.name),
                     );
                 }
             }
         },
     },
-    // `ENTRYPOINT_DEAD_TIMEOUT` is longer than three times `ENTRYPOINT_HEARTBEAT`, and `ENTRYPOINT_LOST_COPY_TIMEOUT`
-    // at least as long.
+    // `ENTRYPOINT_DEAD_TIMEOUT` must exceed three heartbeat intervals, and `ENTRYPOINT_LOST_COPY_TIMEOUT` must be at
+    // least as long as the dead timeout.
     Rule {
         uses: &[
             vars::HEARTBEAT.name,
@@ -99,7 +99,7 @@ pub(super) static RULES: &[Rule] = &[
                     &vars::DEAD_TIMEOUT,
                     config,
                     format!("not longer than three heartbeats ({})", show(three)),
-                    format!("lengthen it, or shorten {}", vars::HEARTBEAT.name),
+                    format!("increase it, or decrease {}", vars::HEARTBEAT.name),
                 );
             }
             if config.lost_copy_timeout < config.dead_timeout {
@@ -107,12 +107,12 @@ pub(super) static RULES: &[Rule] = &[
                     &vars::LOST_COPY_TIMEOUT,
                     config,
                     format!("shorter than {}", vars::DEAD_TIMEOUT.name),
-                    "lengthen it: what it ends cannot be undone",
+                    "increase it: when it expires, the last replica of a shard is dropped permanently",
                 );
             }
         },
     },
-    // `ENTRYPOINT_RELEASE_TIMEOUT` is longer than `ENTRYPOINT_STOP_TIMEOUT`.
+    // `ENTRYPOINT_RELEASE_TIMEOUT` must exceed `ENTRYPOINT_STOP_TIMEOUT`.
     Rule {
         uses: &[vars::STOP_TIMEOUT.name, vars::RELEASE_TIMEOUT.name],
         check: |config, findings| {
@@ -125,12 +125,12 @@ pub(super) static RULES: &[Rule] = &[
                         vars::STOP_TIMEOUT.name,
                         show(config.stop_timeout)
                     ),
-                    "lengthen it: a task that ECS is ending would be given copies again",
+                    "increase it, or a task that ECS is stopping could receive replicas again",
                 );
             }
         },
     },
-    // `ENTRYPOINT_LOSS_TIMEOUT` is longer than `ENTRYPOINT_CLAIM_TIMEOUT`.
+    // `ENTRYPOINT_LOSS_TIMEOUT` must exceed `ENTRYPOINT_CLAIM_TIMEOUT`.
     Rule {
         uses: &[vars::CLAIM_TIMEOUT.name, vars::LOSS_TIMEOUT.name],
         check: |config, findings| {
@@ -143,20 +143,19 @@ pub(super) static RULES: &[Rule] = &[
                         vars::CLAIM_TIMEOUT.name,
                         show(config.claim_timeout)
                     ),
-                    "lengthen it, or shorten the claim time-out",
+                    "increase it, or decrease the claim timeout",
                 );
             }
         },
     },
-    // `ENTRYPOINT_LOSS_TIMEOUT` of 3m or less is a warning: a store on EFS can be silent for three time-outs of 60
-    // seconds.
+    // Warn if `ENTRYPOINT_LOSS_TIMEOUT` is short enough for an EFS stall to look like a total loss.
     Rule {
         uses: &[vars::LOSS_TIMEOUT.name],
         check: |config, findings| {
-            if config.loss_timeout <= EFS_SILENCE {
+            if config.loss_timeout <= EFS_STALL {
                 findings.warnings.push(format!(
-                    "{}={}: a store on EFS can be silent for 3m (three time-outs of 60s), and \
-                     members that live would count as lost; give more than 3m unless the store is \
+                    "{}={}: a store on EFS can stall for 3m (three NFS timeouts of 60s), so \
+                     healthy members could be considered lost; use more than 3m unless the store is \
                      a local directory",
                     vars::LOSS_TIMEOUT.name,
                     show(config.loss_timeout)
@@ -164,7 +163,7 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
-    // `ENTRYPOINT_STOP_LINGER` and `ENTRYPOINT_STOP_MARGIN` together are shorter than `ENTRYPOINT_STOP_TIMEOUT`.
+    // `ENTRYPOINT_STOP_LINGER` plus `ENTRYPOINT_STOP_MARGIN` must be less than `ENTRYPOINT_STOP_TIMEOUT`.
     Rule {
         uses: &[
             vars::CLUSTER_SIZE.name,
@@ -185,26 +184,25 @@ pub(super) static RULES: &[Rule] = &[
                         vars::STOP_MARGIN.name,
                         show(config.stop_margin)
                     ),
-                    "lengthen it (and stopTimeout in the task definition), or shorten these",
+                    "increase it (and stopTimeout in the task definition), or decrease those two",
                 );
             }
         },
     },
-    // `ENTRYPOINT_STOP_TIMEOUT` above 2m is a warning: Fargate allows no more.
+    // Warn if `ENTRYPOINT_STOP_TIMEOUT` exceeds Fargate's limit.
     Rule {
         uses: &[vars::STOP_TIMEOUT.name],
         check: |config, findings| {
             if config.stop_timeout > FARGATE_STOP {
                 findings.warnings.push(format!(
-                    "{}={}: Fargate kills a task 2m after SIGTERM at the latest; give at most 2m \
-                     there",
+                    "{}={}: Fargate kills a task at most 2m after SIGTERM; use 2m or less on Fargate",
                     vars::STOP_TIMEOUT.name,
                     show(config.stop_timeout)
                 ));
             }
         },
     },
-    // `ENTRYPOINT_PROTECTION_MINUTES` is at most 2880, the most that ECS gives.
+    // `ENTRYPOINT_PROTECTION_MINUTES` must not exceed the ECS limit.
     Rule {
         uses: &[vars::PROTECTION_MINUTES.name],
         check: |config, findings| {
@@ -212,13 +210,13 @@ pub(super) static RULES: &[Rule] = &[
                 findings.reject(
                     &vars::PROTECTION_MINUTES,
                     config,
-                    "longer than ECS protects a task",
-                    format!("give 1 to {LONGEST_PROTECTION}"),
+                    "exceeds the maximum duration of ECS task protection",
+                    format!("use a value from 1 to {LONGEST_PROTECTION}"),
                 );
             }
         },
     },
-    // `ENTRYPOINT_RESTART_MIN` is at most `ENTRYPOINT_RESTART_MAX`.
+    // `ENTRYPOINT_RESTART_MIN` must not exceed `ENTRYPOINT_RESTART_MAX`.
     Rule {
         uses: &[vars::RESTART_MIN.name, vars::RESTART_MAX.name],
         check: |config, findings| {
@@ -231,7 +229,7 @@ pub(super) static RULES: &[Rule] = &[
                         vars::RESTART_MAX.name,
                         show(config.restart_max)
                     ),
-                    "shorten it, or lengthen the other",
+                    "decrease it, or increase the maximum",
                 );
             }
         },
