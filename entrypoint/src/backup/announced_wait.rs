@@ -1,33 +1,33 @@
-//! Logs what somebody waits for: when it is new, and then once in a while.
+//! Rate-limits the log messages that explain what a job is waiting for.
 
 use std::time::{Duration, Instant};
 
-/// What changes with every look is said this seldom.
-const SELDOM: Duration = Duration::from_secs(60);
+/// The minimum time between two log messages, so that a reason that changes constantly does not flood the log.
+const MIN_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The last reason, and when one was last said.
+/// The latest wait reason, and when a reason was last logged.
 #[derive(Debug, Default)]
 pub(super) struct AnnouncedWait(Option<(String, Instant)>);
 
 impl AnnouncedWait {
-    /// Takes a reason; says whether it is to be said.
-    pub(super) fn is_news(&mut self, what: String) -> bool {
-        let quiet = |(_, at): &(String, Instant)| at.elapsed() < SELDOM;
+    /// Records the current wait reason, and returns whether it should be logged.
+    pub(super) fn is_news(&mut self, reason: String) -> bool {
+        let is_recent = |(_, at): &(String, Instant)| at.elapsed() < MIN_LOG_INTERVAL;
         let before = match &self.0 {
-            Some(said) if said.0 == what || quiet(said) => Some(said.1),
+            Some(last) if last.0 == reason || is_recent(last) => Some(last.1),
             _ => None,
         };
-        self.0 = Some((what, before.unwrap_or_else(Instant::now)));
+        self.0 = Some((reason, before.unwrap_or_else(Instant::now)));
         before.is_none()
     }
 
-    /// Nothing is waited for any more.
+    /// Resets the state once the job is no longer waiting.
     pub(super) fn clear(&mut self) {
         self.0 = None;
     }
 
-    /// The last reason.
+    /// The latest wait reason, whether or not it was logged.
     pub(super) fn text(&self) -> Option<&str> {
-        self.0.as_ref().map(|(said, _)| said.as_str())
+        self.0.as_ref().map(|(last, _)| last.as_str())
     }
 }

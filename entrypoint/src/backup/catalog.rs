@@ -1,4 +1,4 @@
-//! What is known of all backups in the store. Of large records only what is needed is kept.
+//! An in-memory catalog of all backups in the store. It keeps only the needed parts of large records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -18,58 +18,59 @@ use planner::records::backup::{BackupOrigin, BackupPlan};
 use super::BackupStore;
 use super::store::UNORDERED;
 
-/// More backups than retention keeps: a replica of the store has kept deleted ones, and they are read in parallel.
-const MANY: usize = 512;
+/// Above this many backups, read them in parallel. Retention keeps fewer, but a replicated store may still hold deleted
+/// ones.
+const PARALLEL_READ_THRESHOLD: usize = 512;
 
-/// A catalog with an unreadable backup is stale after this long. Nothing else would reload it, for no backup is begun
-/// before.
-const UNREAD: Duration = Duration::from_secs(15);
+/// A catalog with an unreadable backup becomes stale after this time. Nothing else would trigger a reload, because no
+/// backup starts while one is unreadable.
+const RETRY_UNREADABLE: Duration = Duration::from_secs(15);
 
-/// How a backup is, as far as its age depends on it.
+/// The coarse state of a backup. The catalog tracks how long a backup has been in this state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It has a tombstone.
+    /// The backup has a tombstone.
     Tombstoned,
-    /// It has a manifest.
+    /// The backup has a manifest.
     Made,
-    /// It has neither.
+    /// The backup has neither a manifest nor a tombstone.
     Unfinished,
-    /// It is not ours, or could not be read.
+    /// The folder is empty, foreign or unreadable.
     Other,
 }
 
-/// Who reads the backups.
+/// The context needed to read backups into the catalog.
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
     pub backup_store: &'a BackupStore,
-    /// The store's own name: a backup of another store is not ours.
+    /// The ID of this cluster's store. Backups with another ID are foreign.
     pub ours: &'a StoreId,
-    /// The version of the Qdrant that would restore one.
+    /// The Qdrant version that a restore would use.
     pub running: &'a str,
 }
 
-/// The backups as they were last read.
+/// The backups in the store, as of the last read.
 #[derive(Debug, Default)]
 pub(crate) struct BackupCatalog {
-    /// The oldest first.
+    /// Sorted by ID, oldest first.
     seen: Vec<KnownBackup>,
     details: BTreeMap<BackupId, Details>,
-    /// Only verification needs the files of each backup, and they cost memory.
+    /// Whether to keep each backup's file list, which costs memory and is needed only for verification.
     keeps_files: bool,
-    /// When all of it was read; `None` once something has changed.
+    /// When the catalog was last fully loaded; `None` once it has been invalidated.
     loaded: Option<Instant>,
     unread_since: Option<Instant>,
 }
 
-/// What the planner's [`KnownBackup`] leaves out.
+/// Per-backup information that the planner's [`KnownBackup`] does not hold.
 #[derive(Debug)]
 struct Details {
     kind: Kind,
-    /// Since when this catalog knows it as of that kind.
+    /// When this catalog first saw the backup with its current `kind`.
     since: Instant,
-    /// Of a plan of ours.
+    /// What triggered the backup, if it has a plan of this cluster.
     origin: Option<BackupOrigin>,
-    /// The request that it was made for, whatever became of it.
+    /// The token of the request that triggered the backup, in any state of the backup.
     asked: Option<Token>,
     unfinished: Option<BackupPlan>,
     verifiable: Option<VerifiableBackup>,
@@ -85,7 +86,7 @@ fn kind(seen: &KnownBackup) -> Kind {
 }
 
 impl BackupCatalog {
-    /// An empty one that can answer [`BackupCatalog::verifiable`].
+    /// Creates an empty catalog that keeps file lists for [`BackupCatalog::verifiable`].
     pub(crate) fn with_files() -> Self {
         Self {
             keeps_files: true,
@@ -93,7 +94,7 @@ impl BackupCatalog {
         }
     }
 
-    /// Reads every backup once.
+    /// Creates a catalog and loads all backups into it.
     pub(crate) async fn read(
         backup_store: &BackupStore,
         ours: &StoreId,
@@ -110,7 +111,7 @@ impl BackupCatalog {
         Ok(catalog)
     }
 
-    /// Reads every backup again. It fails only if they cannot be listed: what is unreadable in one of them is in its
+    /// Reloads all backups. Fails only if they cannot be listed; a read error in one backup is recorded in its
     /// [`KnownBackup`].
     pub(crate) async fn reload(&mut self, reader: Reader<'_>) -> Result<()> {
         let backups = reader.backup_store.backups().await?;
@@ -123,12 +124,12 @@ impl BackupCatalog {
         Ok(())
     }
 
-    /// Lets it count from now, for a caller whose own work after the reload took long.
+    /// Restarts the freshness timer, for a caller that did lengthy work after the reload.
     pub(crate) fn mark_fresh(&mut self) {
         self.loaded = Some(Instant::now());
     }
 
-    /// Reads those of `backups`, which are all that there are, that are new or may still get a manifest. A manifest
+    /// Given the complete listing `backups`, reads only those that are new or may still get a manifest. A manifest
     /// never changes.
     pub(crate) async fn read_new(&mut self, reader: Reader<'_>, backups: BTreeSet<BackupId>) {
         self.retain(&backups);
@@ -144,7 +145,7 @@ impl BackupCatalog {
     }
 
     async fn load(&mut self, reader: Reader<'_>, backups: Vec<BackupId>) {
-        let (store, at_once) = match backups.len() > MANY {
+        let (store, at_once) = match backups.len() > PARALLEL_READ_THRESHOLD {
             true => (reader.backup_store.unordered(), UNORDERED),
             false => (reader.backup_store.clone(), 1),
         };
@@ -169,7 +170,7 @@ impl BackupCatalog {
         if let BackupState::Unfinished { age, .. } = &mut seen.state {
             *age = since.elapsed();
         }
-        // Only that it is ours and on its way out counts, and there may be tens of thousands.
+        // Drop the contents of a backup that is being deleted, to save memory: there may be tens of thousands.
         if let (true, BackupState::Made(contents)) = (seen.tombstoned, &mut seen.state) {
             contents.collections.clear();
             contents.deleted.clear();
@@ -215,23 +216,23 @@ impl BackupCatalog {
         self.details.retain(|backup, _| backups.contains(backup));
     }
 
-    /// Something in the store has changed.
+    /// Forces a reload, because the store has changed.
     pub(crate) fn invalidate(&mut self) {
         self.loaded = None;
     }
 
-    /// Whether it can be used without a reload.
+    /// Whether the catalog can be used without a reload.
     pub(crate) fn is_fresh(&self, now: Instant) -> bool {
-        let fresh = |at| self.unread_since.is_none() || now.duration_since(at) < UNREAD;
+        let fresh = |at| self.unread_since.is_none() || now.duration_since(at) < RETRY_UNREADABLE;
         self.loaded.is_some_and(fresh)
     }
 
-    /// Since when every reload has met an unreadable backup.
+    /// Since when every reload has found an unreadable backup.
     pub(crate) fn unread_since(&self) -> Option<Instant> {
         self.unread_since
     }
 
-    /// How a backup is, and since when this catalog has known it so.
+    /// The state of a backup, and when this catalog first saw it in that state.
     pub(crate) fn state_of(&self, backup: BackupId) -> Option<(Kind, Instant)> {
         self.details.get(&backup).map(|it| (it.kind, it.since))
     }
@@ -243,7 +244,7 @@ impl BackupCatalog {
         }
     }
 
-    /// Those that may be verified.
+    /// The backups that can be verified.
     pub(crate) fn verifiable(&self) -> Vec<VerifiableBackup> {
         self.details
             .values()
@@ -251,19 +252,19 @@ impl BackupCatalog {
             .collect()
     }
 
-    /// What is known of each, the oldest first.
+    /// All backups, oldest first.
     pub(crate) fn seen(&self) -> &[KnownBackup] {
         &self.seen
     }
 
-    /// A restore reads this backup.
+    /// Marks a backup as in use by a restore, which protects it from deletion.
     pub(crate) fn lend(&mut self, backup: BackupId) {
         for seen in self.seen.iter_mut().filter(|seen| seen.id == backup) {
             seen.restoring = true;
         }
     }
 
-    /// A person wants backups of a newer Qdrant to be restored like any other.
+    /// Treats backups from a newer Qdrant version like any other, because an operator has asked to restore them.
     pub(crate) fn take_newer(&mut self) {
         for seen in &mut self.seen {
             if let BackupState::Made(contents) = &mut seen.state {
@@ -272,21 +273,23 @@ impl BackupCatalog {
         }
     }
 
-    /// The newest backup of everything is not there or not complete: what is kept is kept longer.
+    /// Whether the newest automatic backup is unfinished, aborted, incomplete or corrupt. Retention then keeps more.
     pub(crate) fn is_failing(&self) -> bool {
-        let by_hand = |id| {
+        let is_manual = |id| {
             self.details
                 .get(&id)
                 .is_some_and(|it| it.origin == Some(BackupOrigin::Hand))
         };
         let ours = self.seen.iter().filter(|seen| kind(seen) != Kind::Other);
-        let mut ours = ours.filter(|seen| !by_hand(seen.id));
-        ours.next_back()
-            .is_some_and(|newest| !newest.contents().is_some_and(|there| there.is_complete()))
+        let mut ours = ours.filter(|seen| !is_manual(seen.id));
+        ours.next_back().is_some_and(|newest| {
+            !newest
+                .contents()
+                .is_some_and(|contents| contents.is_complete())
+        })
     }
 
-    /// What the clock goes by. Unknown while one of the backups could not be read: it may be the
-    /// newest.
+    /// The input for the backup schedule. Unknown while any backup is unreadable, because it may be the newest.
     pub(crate) fn taken(&self) -> Observed<ScheduledBackups> {
         if let Some(why) = self.unread() {
             return Observed::Unknown(why);
@@ -298,8 +301,8 @@ impl BackupCatalog {
         })
     }
 
-    /// What a request for a requested backup goes by. Unknown while one of the backups could not be
-    /// read: it may have been made for it.
+    /// The input for deciding on a backup request. Unknown while any backup is unreadable, because it may belong to
+    /// that request.
     pub(crate) fn asked(&self) -> Observed<request::StoredBackups> {
         if let Some(why) = self.unread() {
             return Observed::Unknown(why);
@@ -314,7 +317,7 @@ impl BackupCatalog {
         })
     }
 
-    /// The first of what could not be read; for people.
+    /// The error message of the first unreadable backup.
     pub(crate) fn unread(&self) -> Option<String> {
         self.seen.iter().find_map(|seen| match &seen.state {
             BackupState::Unread(why) => Some(format!("backup {}: {why}", seen.id)),
@@ -322,7 +325,7 @@ impl BackupCatalog {
         })
     }
 
-    /// The newest backup that has no tombstone and is not by hand.
+    /// The newest scheduled or final backup without a tombstone.
     pub(crate) fn newest(&self) -> Option<BackupId> {
         let counts = |it: &Details| {
             it.kind != Kind::Tombstoned
@@ -335,7 +338,7 @@ impl BackupCatalog {
             .map(|(id, _)| *id)
     }
 
-    /// The plan of the oldest backup that is neither finished nor given up.
+    /// The plan of the oldest backup that is neither finished nor aborted.
     pub(crate) fn unfinished(&self) -> Option<&BackupPlan> {
         self.details.values().find_map(|it| it.unfinished.as_ref())
     }

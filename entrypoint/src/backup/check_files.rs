@@ -1,4 +1,4 @@
-//! Reads the files of a backup again and checks their size, hash and archive. Changes nothing.
+//! Reads the files of a backup and checks their size, hash and archive structure. Read-only.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use super::{BackupStore, FileError};
 use crate::log::chain;
 use crate::store::Sum;
 
-/// How long a file is waited for while others are being read.
+/// How long to wait for a free reader while other files are being read.
 const WAIT: Duration = Duration::from_secs(600);
-const MISSING: &str = "it is not there";
+const MISSING: &str = "the file is missing";
 
-/// What one check of a backup came to.
+/// The result of checking all files of a backup.
 #[derive(Debug, Default, serde::Serialize)]
 pub(crate) struct Checked {
-    /// Files that are good.
+    /// The number of intact files.
     pub good: usize,
-    /// Their bytes.
+    /// The total size of the intact files.
     pub bytes: u64,
-    /// What is wrong, one line each.
+    /// One message for each corrupt or missing file.
     pub wrong: Vec<String>,
-    /// What could not be looked at, one line each: it says nothing about the backup.
+    /// One message for each file that could not be checked. This does not mean that the file is corrupt.
     pub unread: Vec<String>,
 }
 
-/// The level that the check of a file has reached, and what is wrong with the file there.
+/// The verification level that a file check reached, and the defect found at that level, if any.
 pub(super) type Finding = (VerificationLevel, Option<String>);
 
 /// One file that a manifest lists.
@@ -63,7 +63,7 @@ pub(crate) async fn check(backup_store: &BackupStore, manifest: &BackupManifest)
 }
 
 impl ListedFile<'_> {
-    /// A line that names the file.
+    /// Prefixes a message with the file's path, collection and shard.
     pub(super) fn about(&self, what: &str) -> String {
         let Self {
             collection, file, ..
@@ -74,7 +74,7 @@ impl ListedFile<'_> {
         )
     }
 
-    /// Reads all of it, as fast as `throttle` allows. An error says nothing about the file.
+    /// Reads and checks the whole file, as fast as `throttle` allows. An error does not mean that the file is corrupt.
     pub(super) async fn check(
         &self,
         backup_store: &BackupStore,
@@ -83,8 +83,8 @@ impl ListedFile<'_> {
         damage_is_a_finding(self.read(backup_store, throttle).await)
     }
 
-    /// The same, but in the repository it skips the chunks that this task has verified `within` so long
-    /// and that are not doubted since.
+    /// Like [`Self::check`], but skips repository chunks that this task verified during the last `within` and whose
+    /// pack has not been reported as missing or corrupt since.
     pub(super) async fn check_new_chunks(
         &self,
         backup_store: &BackupStore,
@@ -113,30 +113,30 @@ impl ListedFile<'_> {
         while let Some(bytes) = reader.piece().await? {
             throttle.pass(bytes.len()).await;
             sum.add(&bytes);
-            // Read to its end all the same: a wrong hash says more than where the archive is broken.
+            // Keep reading after an archive error: a hash mismatch is the more informative result.
             archive = archive.and_then(|()| verifier.push(&bytes));
         }
-        let is = sum.done();
-        if is.size != file.bytes {
+        let actual = sum.done();
+        if actual.size != file.bytes {
             return wrong(format!(
-                "it has {} bytes, the manifest says {}",
-                is.size, file.bytes
+                "size mismatch: the file has {} bytes, but the manifest lists {}",
+                actual.size, file.bytes
             ));
         }
-        if !file.matches(is.size, is.sha256) {
-            let listed = file.sha256.unwrap_or(is.sha256);
+        if !file.matches(actual.size, actual.sha256) {
+            let listed = file.sha256.unwrap_or(actual.sha256);
             return wrong(format!(
-                "it hashes to {}, the manifest says {listed}",
-                is.sha256
+                "SHA-256 mismatch: the file has {}, but the manifest lists {listed}",
+                actual.sha256
             ));
         }
         let refusal = archive.and_then(|()| verifier.finish()).err();
         let why =
-            refusal.map(|refusal| format!("it is no complete shard snapshot: {}", chain(&refusal)));
+            refusal.map(|refusal| format!("not a complete shard snapshot: {}", chain(&refusal)));
         Ok((VerificationLevel::L1, why))
     }
 
-    /// That the chunks are an archive was checked when they were written.
+    /// Checks only the chunk hashes. The archive structure was validated when the chunks were written.
     async fn read_chunks(
         &self,
         backup_store: &BackupStore,
@@ -162,7 +162,7 @@ impl ListedFile<'_> {
 
 fn damage_is_a_finding(read: Result<Finding, FileError>) -> Result<Finding, FileError> {
     match read {
-        // It ends before the size that the store tells, or something of it is gone.
+        // The file is shorter than the store reports, or part of its data is missing or corrupt.
         Err(FileError::Store(error)) if error.is_damage() => {
             Ok((VerificationLevel::L0, Some(chain(&error))))
         }

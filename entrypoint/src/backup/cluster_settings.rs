@@ -1,4 +1,5 @@
-//! What a backup in the repository holds beside its manifest, whose readers refuse fields that they do not know.
+//! Cluster settings stored with a backup in the restic repository. They are not in the manifest, because its readers
+//! reject unknown fields.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -11,21 +12,23 @@ use serde_json::{Value, json};
 
 use crate::events;
 
-/// Its name in a snapshot.
+/// The name of the settings file in a restic snapshot.
 pub(super) const FILE: &str = "cluster.json";
 
-/// What no collection's description says.
+/// The settings that are not part of any collection's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ClusterSettings {
     /// The body of `PUT /quotas`.
     pub(super) quotas: Option<Value>,
-    /// The shards with more copies than their collection's factor: Qdrant does not remember that of a shard key.
+    /// The replica counts of shards that exceed their collection's replication factor. Qdrant does not store the
+    /// replication factor of a shard key.
     pub(super) copies: BTreeMap<CollectionName, BTreeMap<ShardId, usize>>,
 }
 
 impl ClusterSettings {
-    /// As they are now. Quotas come from Qdrant's own file in `storage`: `GET /quotas` waits for every dead peer.
+    /// Collects the current settings. Quotas are read from Qdrant's file in `storage`, because `GET /quotas` waits for
+    /// every dead peer.
     pub(super) fn of(storage: &Path, view: &ClusterView) -> Self {
         let mut settings = Self::default();
         let file = storage.join("quota.json");
@@ -34,23 +37,23 @@ impl ClusterSettings {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => tracing::warn!(
                 event = events::BACKUP_INCOMPLETE,
-                "quotas are left out: {}: {error}",
+                "The backup omits the quotas: cannot read {}: {error}",
                 file.display()
             ),
         }
         for (name, collection) in view.known() {
             for (id, shard) in &collection.shards {
-                let living = shard
+                let live_replicas = shard
                     .copies
                     .iter()
-                    .filter(|(peer, copy)| copy.is_active() && view.alive(**peer))
+                    .filter(|(peer, replica)| replica.is_active() && view.alive(**peer))
                     .count();
-                if living > collection.factor as usize {
+                if live_replicas > collection.factor as usize {
                     settings
                         .copies
                         .entry(name.clone())
                         .or_default()
-                        .insert(*id, living);
+                        .insert(*id, live_replicas);
                 }
             }
         }
@@ -58,7 +61,7 @@ impl ClusterSettings {
     }
 }
 
-/// Whether quotas are others than Qdrant has by itself.
+/// Whether the quotas differ from Qdrant's default.
 pub(super) fn are_set(quotas: &Value) -> bool {
     *quotas != json!({"enabled": false})
 }

@@ -1,4 +1,4 @@
-//! The cluster as the backup scheduler and restores see it.
+//! Reads the cluster state for the backup scheduler and for restores.
 
 use std::time::Duration;
 
@@ -13,38 +13,40 @@ use crate::runtime::cluster::observe_cluster;
 use crate::runtime::leader::Leadership;
 use crate::runtime::status::Board;
 
-/// The cluster that we are in, as our own round knows it.
+/// The store ID and generation of this task's cluster, as last published by the reconcile loop.
 ///
 /// # Errors
-/// What is not known yet; for people.
+/// Fails if either is not known yet.
 pub(crate) fn place(board: &channel::Sender<Board>) -> Result<(StoreId, GenerationId)> {
     let (store, generation) = {
         let status = &board.borrow().status;
         (status.store_id.clone(), status.generation.clone())
     };
     Ok((
-        store.context("the store has not said yet which cluster this is")?,
-        generation.context("this task belongs to no generation")?,
+        store.context("the cluster's identity has not been read from the store yet")?,
+        generation.context("this task is not a member of a cluster generation")?,
     ))
 }
 
-/// What the cluster is now, in this generation. `client` asks our own Qdrant.
+/// Reads the current cluster state through `client`, which connects to the local Qdrant.
 ///
 /// # Errors
-/// We do not lead, it could not be read, or it is another generation; for people.
+/// Fails if this node is not the leader, the state cannot be read, or the generation is no longer
+/// `expected_generation`.
 pub(crate) async fn survey(
     client: &Client,
     board: &channel::Sender<Board>,
-    posts: &Leadership,
-    liveness: &GenerationId,
+    leadership: &Leadership,
+    expected_generation: &GenerationId,
 ) -> Result<ClusterView> {
-    let post = posts.borrow().clone();
-    let post = post.context("another task's Qdrant leads")?;
-    let surveyed = observe_cluster::survey(client, &post, &Clocks::default(), Duration::ZERO).await;
+    let leader = leadership.borrow().clone();
+    let leader = leader.context("this node is not the Raft leader")?;
+    let surveyed =
+        observe_cluster::survey(client, &leader, &Clocks::default(), Duration::ZERO).await;
     let (view, _) = surveyed?;
     let generation = board.borrow().status.generation.clone();
-    match generation.as_ref() == Some(liveness) {
+    match generation.as_ref() == Some(expected_generation) {
         true => Ok(view),
-        false => Err(anyhow!("the cluster is another generation now")),
+        false => Err(anyhow!("the cluster generation has changed")),
     }
 }

@@ -1,5 +1,5 @@
-//! The backup or verification that this task has a part in, as the leader says. A leader that is
-//! silent for a moment ends nothing.
+//! Tracks the backup or verification that the leader has assigned to this task. The assignment survives a brief loss of
+//! contact with the leader.
 
 use std::time::{Duration, Instant};
 
@@ -7,29 +7,35 @@ use tokio::sync::watch as channel;
 
 use super::worker::BackupCall;
 
-/// For so long a call holds without a word.
-const HOLDS: Duration = Duration::from_secs(20);
+/// How long an assignment stays valid without being confirmed by the leader.
+const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
-/// The call as the rounds hear it.
+/// The current assignment, updated by the reconcile loop and watched by a worker.
 #[derive(Debug)]
 pub(crate) struct CurrentWork<T = BackupCall> {
     call: channel::Sender<Option<T>>,
-    heard: Instant,
+    last_confirmed: Instant,
 }
 
 impl<T: PartialEq> CurrentWork<T> {
-    /// None yet.
+    /// Starts without an assignment. Also returns the receiver for the worker.
     pub(crate) fn new() -> (Self, channel::Receiver<Option<T>>) {
         let (call, calls) = channel::channel(None);
-        let heard = Instant::now();
-        (Self { call, heard }, calls)
+        let last_confirmed = Instant::now();
+        (
+            Self {
+                call,
+                last_confirmed,
+            },
+            calls,
+        )
     }
 
-    /// What a round has heard; `None`: of no backup.
+    /// Updates the assignment from the leader's node report. `None` takes effect only after [`GRACE_PERIOD`].
     pub(crate) fn hear(&mut self, call: Option<T>) {
         if call.is_some() {
-            self.heard = Instant::now();
-        } else if self.heard.elapsed() < HOLDS {
+            self.last_confirmed = Instant::now();
+        } else if self.last_confirmed.elapsed() < GRACE_PERIOD {
             return;
         }
         self.call.send_if_modified(|now| {
@@ -39,7 +45,7 @@ impl<T: PartialEq> CurrentWork<T> {
         });
     }
 
-    /// This task takes part in nothing any more.
+    /// Cancels the assignment immediately.
     pub(crate) fn end(&self) {
         self.call.send_if_modified(|now| now.take().is_some());
     }
@@ -65,19 +71,19 @@ mod tests {
     }
 
     #[test]
-    fn a_call_holds_without_a_word_and_ends_for_another_or_at_once() {
-        let (mut calls, heard) = CurrentWork::new();
+    fn assignment_lasts_until_replaced_cancelled_or_expired() {
+        let (mut calls, receiver) = CurrentWork::new();
         let (first, second) = (call("20260228T091500Z"), call("20260228T093000Z"));
         calls.hear(first.clone());
         calls.hear(None);
-        assert_eq!(*heard.borrow(), first);
+        assert_eq!(*receiver.borrow(), first);
         calls.hear(second.clone());
-        assert_eq!(*heard.borrow(), second);
+        assert_eq!(*receiver.borrow(), second);
         calls.end();
-        assert_eq!(*heard.borrow(), None);
+        assert_eq!(*receiver.borrow(), None);
         calls.hear(first.clone());
-        calls.heard = Instant::now().checked_sub(HOLDS).unwrap();
+        calls.last_confirmed = Instant::now().checked_sub(GRACE_PERIOD).unwrap();
         calls.hear(None);
-        assert_eq!(*heard.borrow(), None);
+        assert_eq!(*receiver.borrow(), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Asks Qdrant for the configuration of a collection, as a backup records it.
+//! Reads the configuration of each collection from Qdrant, in the form that a backup records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,18 +14,18 @@ use serde_json::Value;
 
 use crate::log::observed;
 
-/// So many collections are asked for at a time.
-const AT_ONCE: usize = 8;
+/// The number of collections queried concurrently.
+const CONCURRENCY: usize = 8;
 
-/// Asks for every collection that the view lists. `client` asks our own Qdrant.
+/// Describes every collection in `view`. `client` connects to the local Qdrant.
 pub(crate) async fn describe(client: &Client, view: &ClusterView) -> CollectionDescriptions {
     let Observed::Known(all) = &view.collections else {
         return CollectionDescriptions::new();
     };
     let aliases = observed(client.aliases().await);
     let names: Vec<CollectionName> = all.keys().cloned().collect();
-    let asked = futures::stream::iter(names).map(|name| named(client, name, &aliases));
-    asked.buffer_unordered(AT_ONCE).collect().await
+    let requests = futures::stream::iter(names).map(|name| named(client, name, &aliases));
+    requests.buffer_unordered(CONCURRENCY).collect().await
 }
 
 async fn named(
@@ -45,22 +45,22 @@ async fn one(
     name: &CollectionName,
     aliases: &[Alias],
 ) -> Result<CollectionDescription> {
-    let (described, placed) = tokio::join!(
+    let (described, placement) = tokio::join!(
         client.describe_collection(&name.0),
         client.collection_cluster(&name.0)
     );
     let described = described?;
-    let mut placed = placed?;
-    placed.take_promoted();
+    let mut placement = placement?;
+    placement.take_promoted();
     let sharding = match described.config.pointer("/params/sharding_method") {
         None | Some(Value::Null) => Sharding::Auto,
         Some(Value::String(method)) if method == "auto" => Sharding::Auto,
         Some(Value::String(method)) if method == "custom" => Sharding::Custom,
-        Some(other) => bail!("it is sharded in a way that is not known: {other}"),
+        Some(other) => bail!("unsupported sharding method: {other}"),
     };
     let mut keys = BTreeMap::new();
     if sharding == Sharding::Custom {
-        for (shard, key) in placed.shard_keys() {
+        for (shard, key) in placement.shard_keys() {
             let key = match key {
                 qdrant_api::ShardKey::Number(number) => ShardKey::Number(number),
                 qdrant_api::ShardKey::Keyword(word) => ShardKey::Word(word),
@@ -77,7 +77,7 @@ async fn one(
         .iter()
         .filter(|alias| alias.collection_name == name.0);
     let shards = match sharding {
-        // With custom sharding the parameter says how many a new key gets.
+        // With custom sharding, `shard_number` is the number of shards for a new key, not the total.
         Sharding::Custom => u32::try_from(keys.len()).unwrap_or(u32::MAX),
         Sharding::Auto => described.params.shard_number,
     };
@@ -94,7 +94,7 @@ async fn one(
     })
 }
 
-/// A key of a backup as Qdrant takes it.
+/// Converts a shard key from a backup record to its Qdrant API form.
 pub(super) fn api_key(key: &ShardKey) -> qdrant_api::ShardKey {
     match key {
         ShardKey::Number(number) => qdrant_api::ShardKey::Number(*number),

@@ -1,4 +1,4 @@
-//! The errors of backups, one line each: what, where, what to do.
+//! Backup errors. Each message states on one line what failed, where, and what to do.
 
 use std::time::Duration;
 
@@ -12,32 +12,34 @@ use crate::store::{Op, StoreError, Stored, Stuck};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupStoreError {
-    /// The store's.
+    /// An error of the underlying store.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A record that is no JSON: a defect of this program. Nothing was written.
-    #[error("keep: the record {path} cannot be put into JSON; please report it")]
+    /// A record could not be serialised, which is a bug. Nothing was written.
+    #[error("cannot serialise backup record {path} as JSON; please report this bug")]
     Encode {
-        /// The record.
+        /// The record's path in the store.
         path: String,
-        /// As the encoder put it.
+        /// The serialiser's error.
         source: serde_json::Error,
     },
-    /// A record that no reader would believe: a defect of this program. Nothing was written.
-    #[error("keep: a record that would be refused is not written; please report it")]
+    /// A record would be rejected by readers, which is a bug. Nothing was written.
+    #[error("refusing to write an invalid backup record; please report this bug")]
     Unbelievable(#[source] refusal::RecordRefusal),
-    /// More in one backup than can be.
-    #[error("keep: more than {limit} files in {path}; move away what is not ours")]
+    /// A backup folder has too many files to list.
+    #[error(
+        "more than {limit} files in {path}; move out the files that are not part of the backup"
+    )]
     TooMany {
-        /// The backup.
+        /// The folder's path in the store.
         path: String,
-        /// How many may be.
+        /// The maximum number of files.
         limit: usize,
     },
 }
 
 impl BackupStoreError {
-    /// Whether what was to be written may have been, now or later. `false`: it was not.
+    /// Whether the write may have taken effect, or still may. `false` means that it certainly failed.
     #[must_use]
     pub const fn is_unclear(&self) -> bool {
         match self {
@@ -47,78 +49,82 @@ impl BackupStoreError {
     }
 }
 
-/// Why a file of a backup is not there, or must not be used.
+/// Why a backup file was not written or read, or must not be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
-    /// The store's. If it is unclear ([`StoreError::is_unclear`]) the file may be visible.
+    /// An error of the underlying store. The file may exist if [`StoreError::is_unclear`] is true.
     #[error(transparent)]
     Store(StoreError),
-    /// A file of this name is there: this task was restarted in the middle of the backup, or an
-    /// earlier attempt that hung came to its end.
-    #[error("keep: {path} is there already and stays as it is; it counts only with its record")]
+    /// The file already exists: this task was restarted during the backup, or an earlier attempt that hung has
+    /// completed.
+    #[error(
+        "backup file {path} already exists and is not overwritten; it is used only if it has a part record"
+    )]
     AlreadyThere {
-        /// The file.
+        /// The file's path in the store.
         path: String,
     },
-    /// What came is no complete shard snapshot. Nothing of it is visible.
-    #[error("what came for {path} is no complete shard snapshot, and nothing of it was kept")]
+    /// The data received is not a complete shard snapshot. Nothing was published.
+    #[error("the data received for {path} is not a complete shard snapshot and was discarded")]
     Refused {
-        /// The file.
+        /// The file's path in the store.
         path: String,
-        /// What is wrong, and where.
+        /// The defect and its position in the archive.
         #[source]
         refusal: archive::Refusal,
     },
-    /// The store gives other bytes than it was given. The file is visible.
+    /// The data read back from the store differs from the data written. The file exists.
     #[error(
-        "keep: {path} was written with {} bytes ({}) and reads back with {} ({}); it is not used: look at the volume",
+        "backup file {path} was written with {} bytes ({}) but reads back with {} ({}), so it is not used; check the store's volume",
         written.size, written.sha256, read.size, read.sha256
     )]
     Differs {
-        /// The file.
+        /// The file's path in the store.
         path: String,
-        /// What was written.
+        /// The size and hash of the data written.
         written: Stored,
-        /// What was read.
+        /// The size and hash of the data read back.
         read: Stored,
     },
-    /// Nothing has moved for too long. A file that was being published may become visible later.
-    #[error("keep: {op} of {path} has hung for {since:?}; is the volume reachable?")]
+    /// An operation made no progress within its timeout. A file that was being published may still appear later.
+    #[error("{op} of backup file {path} has hung for {since:?}; check that the store is reachable")]
     Hangs {
-        /// What hangs.
+        /// The operation that hangs.
         op: Op,
-        /// The file.
+        /// The file's path in the store.
         path: String,
-        /// For how long.
+        /// How long the operation has hung.
         since: Duration,
     },
-    /// Not begun, since the thread of an earlier file still hangs.
+    /// The operation was not started, because the I/O thread of an earlier file still hangs.
     #[error(
-        "keep: {path} not begun: {hung} of {by} has hung for {since:?}; is the volume reachable?"
+        "cannot start I/O on backup file {path}: {hung} of {by} has hung for {since:?}; check that the store is reachable"
     )]
     Stuck {
-        /// The file.
+        /// The file that was not started.
         path: String,
-        /// What hangs.
+        /// The operation that hangs.
         hung: Op,
         /// The file whose thread hangs.
         by: String,
-        /// For how long.
+        /// How long the operation has hung.
         since: Duration,
     },
-    /// Not begun, since as many others as may be are under way.
-    #[error("keep: {path} not begun: {by} is still under way, and no more are done at a time")]
+    /// The operation was not started, because the limit of concurrent files is reached.
+    #[error(
+        "cannot start I/O on backup file {path}: concurrency limit reached, {by} is still in progress"
+    )]
     Occupied {
-        /// The file.
+        /// The file that was not started.
         path: String,
-        /// One of them.
+        /// One of the files in progress.
         by: String,
     },
-    /// An earlier error, or a push that was not awaited to its end, has ended the file.
-    #[error("keep: {path} was given up before")]
+    /// The file was aborted by an earlier error, or by a write that was cancelled before it completed.
+    #[error("I/O on backup file {path} was already aborted")]
     Over {
-        /// The file.
+        /// The file's path in the store.
         path: String,
     },
 }

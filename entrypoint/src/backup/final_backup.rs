@@ -1,7 +1,7 @@
-//! Makes the final backup: all collections, while no client reaches Qdrant.
+//! Takes the final backup at shutdown: all collections, while Qdrant is closed to clients.
 //!
-//! Plan, parts and manifest are those of any other backup. There is no controller any more: who
-//! asks and finishes is one; whom the plan names takes what is its own, as of any other backup.
+//! The plan, parts and manifest are the same as for any other backup. The controller has stopped by then, so one task
+//! plans and finishes the backup, and each task named in the plan uploads its shards as usual.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,48 +34,43 @@ use crate::runtime::cluster::observe_cluster;
 use crate::runtime::status::Board;
 use crate::store::Created;
 
-/// Between two questions that were not answered.
-const AGAIN: Duration = Duration::from_millis(50);
-/// Between two looks at what others have taken.
-const LOOK: Duration = Duration::from_millis(200);
+/// The delay before a failed request to Qdrant is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The interval for polling the part records of the other tasks.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Those who take what they hold, ourselves among them.
+/// The nodes that take part in the final backup, including this one.
 pub(crate) type Party = BTreeMap<PeerId, ClosedNode>;
 
-/// What a final backup is made of.
+/// The inputs for a final backup.
 pub(crate) struct FinalBackup {
-    /// Asks our own Qdrant.
+    /// The client for the local Qdrant.
     pub client: Client,
-    /// Where the backups are.
     pub backup_store: BackupStore,
-    /// Our task.
+    /// This task's ID.
     pub task: TaskId,
-    /// Its peer, by its own word.
+    /// The peer id that the local Qdrant reports.
     pub peer: PeerId,
-    /// Who takes part.
     pub party: Party,
-    /// Where the others hear which backup it is.
+    /// The published status, from which the other tasks learn the ID of the running backup.
     pub board: channel::Sender<Board>,
-    /// Unless it is made together, nobody reaches our Qdrant, and we take our replicas here and now.
+    /// Unless it is `Together`, other nodes cannot reach the local Qdrant, and this task uploads its replicas inline.
     pub way: FinalBackupWay,
-    /// What our disk says.
+    /// The data label on this task's disk, which names the store and generation.
     pub label: DataLabel,
-    /// Its shards go into the backup repository.
+    /// Whether to store shards in the restic repository.
     pub repository: bool,
-    /// Where Qdrant has its data.
+    /// Qdrant's storage directory.
     pub storage: std::path::PathBuf,
-    /// From one scheduled time to the next.
+    /// The interval between scheduled backups.
     pub interval: Interval,
-    /// So much time is left for all of this.
+    /// The time left for the whole final backup.
     pub left: Duration,
 }
 
 impl FinalBackup {
-    /// Makes it. Whoever drops this gives it up: it has no manifest then, and is no backup. Copies
-    /// that could not be taken are left in `failed`, where another one is taken the next time.
-    ///
-    /// # Errors
-    /// What is in the way, for people.
+    /// Takes the final backup. Dropping the future aborts it and leaves it without a manifest. Replicas that could not
+    /// be read are added to `failed`, so that the next attempt chooses others.
     pub(crate) async fn make(&self, failed: &mut FailedReplicas) -> Result<BackupManifest> {
         let (label, version) = (&self.label, self.client.version().await?);
         let run = BackupRun {
@@ -84,27 +79,29 @@ impl FinalBackup {
             source: run::source(&label.store_id, &label.generation, &version, &self.task),
             storage: &self.storage,
             repository: self.repository,
-            // There are other replicas to try, and older backups that have everything.
+            // With several tasks a retry can use other replicas, and older complete backups exist as a fallback.
             must_be_complete: self.way == FinalBackupWay::Together,
         };
-        let there = BackupCatalog::read(&self.backup_store, &label.store_id, &version).await?;
-        self.tell_tight(&there).await;
-        let started =
-            now().context("the wall clock says no time that a backup could be named after")?;
-        let latest = there.seen().iter().map(|seen| seen.id).max();
+        let catalog = BackupCatalog::read(&self.backup_store, &label.store_id, &version).await?;
+        self.warn_if_short_of_time(&catalog).await;
+        let started = now().context("system time is out of range")?;
+        let latest = catalog.seen().iter().map(|seen| seen.id).max();
         let backup = request::requested_backup_id(started, latest, self.interval);
         let seen = Observation {
             now: started,
             ..self.observe().await?
         };
         let trigger = Trigger::Shutdown(closed_for(&self.party));
-        let plan = run.plan(backup, &trigger, &there, failed, seen).await?;
+        let plan = run.plan(backup, &trigger, &catalog, failed, seen).await?;
         run.prepare(&plan, self.left / 4).await?;
         let begun = run
             .begin(&plan)
             .await
             .with_context(|| format!("backup {backup}"))?;
-        ensure!(begun == Created::Ours, "backup {backup} is another task's");
+        ensure!(
+            begun == Created::Ours,
+            "backup {backup} was already started by another task"
+        );
         self.board
             .send_modify(|board| board.status.backups.running = Some(backup));
         let made = self.finish(&run, &plan, failed).await;
@@ -137,22 +134,25 @@ impl FinalBackup {
             if let Some(why) = unread.into_iter().next() {
                 bail!(why);
             }
-            // Whoever waits for this ends it when the time is over, or when one of them is no more.
+            // The caller cancels this loop at its deadline, or when a participating task is gone.
             match outstanding(plan, &parts).is_empty() {
                 true => break,
-                false => tokio::time::sleep(LOOK).await,
+                false => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
         failed.extend(run::failed(plan, &parts));
         let (manifest, created) = run.finish(plan, &parts, &self.observe().await?).await?;
-        ensure!(created == Created::Ours, "it has another manifest");
+        ensure!(
+            created == Created::Ours,
+            "another task has already written a different manifest"
+        );
         Ok(manifest)
     }
 
     async fn observe(&self) -> Result<Observation> {
         let view = self.view().await?;
         let described = self.described(&view).await;
-        let now = now().context("the wall clock says nothing that can be written down")?;
+        let now = now().context("system time is out of range")?;
         Ok(Observation {
             view,
             described,
@@ -160,7 +160,7 @@ impl FinalBackup {
         })
     }
 
-    /// What our Qdrant sees of those who take part, and every copy that there is.
+    /// Builds a cluster view from the participating nodes and all replicas known to the local Qdrant.
     async fn view(&self) -> Result<ClusterView> {
         let collections = loop {
             let collections = observe_cluster::copies(&self.client).await;
@@ -172,26 +172,28 @@ impl FinalBackup {
             };
             match all {
                 Ok(()) => break collections,
-                // Whoever waits for this ends it when the time is over.
-                Err(NoFinalBackup::Unread(why)) => tracing::debug!("not yet: {why}"),
-                // A peer that was reachable before may have taken a copy.
+                // The caller cancels this loop at its deadline.
+                Err(NoFinalBackup::Unread(why)) => tracing::debug!(
+                    "Cannot read the replicas for the final backup, retrying: {why}"
+                ),
+                // A replica may have moved to another peer while that peer was still reachable.
                 Err(why) => bail!("{why:#}"),
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         };
-        // That they end is why they are asked.
-        let there = |shut: &ClosedNode| {
-            let said = NodeDetails {
-                repository: shut.repository,
+        // Do not mark the participants as stopping: the planner would then reject them all as sources.
+        let as_peer = |node: &ClosedNode| {
+            let details = NodeDetails {
+                repository: node.repository,
                 ..NodeDetails::default()
             };
-            crate::runtime::cluster::ourselves(&shut.task, None, &shut.uri, said)
+            crate::runtime::cluster::ourselves(&node.task, None, &node.uri, details)
         };
         let peers = self.party.iter();
-        let peers = peers.map(|(peer, shut)| (*peer, there(shut)));
+        let peers = peers.map(|(peer, node)| (*peer, as_peer(node)));
         Ok(ClusterView {
             us: self.peer,
-            commits: Observed::Unknown("not asked".to_owned()),
+            commits: Observed::Unknown("not checked during the final backup".to_owned()),
             paused: None,
             wanted_tasks: None,
             peers: peers.collect(),
@@ -202,34 +204,37 @@ impl FinalBackup {
         })
     }
 
-    /// What every collection is; one that does not say it in time would be missing from the backup.
+    /// Describes the collections, and retries until all needed ones succeed: any other would be missing from the
+    /// backup.
     async fn described(&self, view: &ClusterView) -> CollectionDescriptions {
         loop {
             let described = describe(&self.client, view).await;
             let needed = |name| {
                 let ours = view
                     .collection(name)
-                    .is_some_and(|there| is_only_on(there, self.peer));
+                    .is_some_and(|collection| is_only_on(collection, self.peer));
                 ours || self.way != FinalBackupWay::Unmoved
             };
             let mut all = described.iter();
-            if !all.any(|(name, there)| matches!(there, Observed::Unknown(_)) && needed(name)) {
+            if !all.any(|(name, description)| {
+                matches!(description, Observed::Unknown(_)) && needed(name)
+            }) {
                 return described;
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Says so when the time will hardly do, by how long the newest backup took.
-    async fn tell_tight(&self, there: &BackupCatalog) {
-        let Some(took) = self.newest_took(there.newest()).await else {
+    /// Logs a warning if the newest backup's duration suggests that the remaining time is too short.
+    async fn warn_if_short_of_time(&self, catalog: &BackupCatalog) {
+        let Some(took) = self.newest_took(catalog.newest()).await else {
             return;
         };
         if final_backup::is_tight(took, self.left) {
             let (took, left) = (took.as_secs(), self.left.as_secs());
             tracing::warn!(
                 event = events::FINAL_BACKUP_TIGHT,
-                "the newest backup took {took} s, and {left} s are left"
+                "The final backup may not finish in time: the newest backup took {took} s, and {left} s are left"
             );
         }
     }

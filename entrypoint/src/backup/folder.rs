@@ -41,16 +41,18 @@ impl BackupStore {
         self.read(backup, BackupEntry::Pin).await
     }
 
-    /// The manifest of a backup that had one. Its absence proves nothing: a store that is being mounted looks empty.
+    /// Reads the manifest of a backup that is known to have had one. A missing manifest is only an error, not evidence
+    /// of deletion, because a store that is being mounted appears empty.
     pub(crate) async fn expected_manifest(
         &self,
         backup: BackupId,
     ) -> anyhow::Result<BackupManifest> {
         required(self.manifest(backup).await)?
-            .with_context(|| format!("backup {backup} has no manifest now"))
+            .with_context(|| format!("the manifest of backup {backup} was not found"))
     }
 
-    /// Why the backup is being deleted, if it is. An invalid tombstone is a later version's, and counts.
+    /// Why the backup is being deleted, if it is. An invalid tombstone counts too, because a later version may have
+    /// written it.
     pub(crate) async fn deletion(&self, backup: BackupId) -> anyhow::Result<Option<String>> {
         match self.tombstone(backup).await {
             RecordRead::Refused(refusal) => Ok(Some(refusal.to_string())),
@@ -58,8 +60,8 @@ impl BackupStore {
         }
     }
 
-    /// Reads everything that a backup says of itself. What could not be read is marked so, each by
-    /// itself. No record says whether it is under way, being restored, or how old it is; the catalog adds that.
+    /// Reads all records of a backup, and reports read errors per record. Whether the backup is running or being
+    /// restored, and its age, are not stored; the catalog fills those in.
     pub async fn folder(&self, backup: BackupId) -> BackupFolder {
         let mut records = BackupFolder {
             under_way: false,
@@ -71,7 +73,7 @@ impl BackupStore {
             pinned: self.is_pinned(backup).await,
             verifications: self.all_verifications(backup).await,
             empty: Observed::Known(false),
-            // Last, because it outweighs the others: one that came while they were read counts.
+            // Read the tombstone last: it overrides the other records, even if it was written while they were read.
             tombstone: self.tombstone(backup).await,
         };
         let absent = (&records.manifest, &records.plan, &records.tombstone);
@@ -83,13 +85,13 @@ impl BackupStore {
 
     async fn is_empty(&self, backup: BackupId) -> Observed<bool> {
         match self.some(backup, 1).await {
-            Ok(there) => Observed::Known(there.ours.is_empty() && there.foreign.is_empty()),
+            Ok(listing) => Observed::Known(listing.ours.is_empty() && listing.foreign.is_empty()),
             Err(error) => Observed::Unknown(chain(&error)),
         }
     }
 
     pub(super) async fn is_pinned(&self, backup: BackupId) -> bool {
-        // That it could not be read must not cost the backup.
+        // Treat an unreadable pin as a pin, so that a read error never leads to a deletion.
         !matches!(self.pin(backup).await, RecordRead::Absent)
     }
 
@@ -102,10 +104,11 @@ impl BackupStore {
         for entry in entries {
             match self.read(backup, entry).await {
                 RecordRead::Good(verification) => verifications.push(verification),
-                // A verification of a newer version must not make an older version's restore
-                // impossible.
-                RecordRead::Refused(refusal) => tracing::debug!("verification left out: {refusal}"),
-                // It goes with its backup.
+                // A record written by a newer version must not prevent an older version from restoring the backup.
+                RecordRead::Refused(refusal) => {
+                    tracing::debug!("Ignoring an invalid verification record: {refusal}")
+                }
+                // The record was deleted after the listing, together with its backup.
                 RecordRead::Absent => {}
                 RecordRead::Unread(why) => return Observed::Unknown(why),
             }
@@ -113,17 +116,16 @@ impl BackupStore {
         Observed::Known(verifications)
     }
 
-    /// Reads what became of each planned file that is not in `parts` yet, and adds it: records never
-    /// change. One that is there and is not believed is a file that failed. Gives for people what could
-    /// not be read; a part that is not there yet is in neither.
+    /// Reads the part records that are not in `parts` yet and appends them; records never change. An invalid record
+    /// counts as a failed upload. Returns the read errors. A record that does not exist yet is not an error.
     pub async fn parts(&self, plan: &BackupPlan, parts: &mut Vec<PartRecord>) -> Vec<String> {
-        // Collected: an iterator that is held across an await makes a future that no task can run.
+        // Collect first: holding this iterator across an await would make the future not `Send`.
         let mut planned = Vec::new();
         for collection in &plan.collections {
             for (shard, holder) in &collection.shards {
-                let is_it =
+                let is_same_shard =
                     |part: &PartRecord| part.index == collection.index && part.shard == *shard;
-                if !parts.iter().any(is_it) {
+                if !parts.iter().any(is_same_shard) {
                     planned.push((collection, *shard, holder));
                 }
             }
@@ -147,7 +149,10 @@ impl BackupStore {
                 RecordRead::Unread(why) => unread.push(why),
             }
             if self.hangs() {
-                unread.push("the store hangs, so the other parts were not asked for".to_owned());
+                unread.push(
+                    "the store is not responding, so the remaining part records were not read"
+                        .to_owned(),
+                );
                 break;
             }
         }

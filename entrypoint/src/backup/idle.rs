@@ -1,4 +1,5 @@
-//! Spares Qdrant the question for a request that cannot have come: requests go through Raft.
+//! Avoids polling Qdrant for new requests while the Raft commit index is unchanged. Requests are written through Raft,
+//! so none can have arrived.
 
 use std::time::Duration;
 
@@ -6,10 +7,10 @@ use tokio::sync::watch as channel;
 
 use crate::runtime::status::Board;
 
-/// Qdrant tells a commit index a moment before it has applied that entry.
+/// How long to allow for a committed entry to be applied. Qdrant reports the commit index slightly earlier.
 const APPLIED: Duration = Duration::from_secs(3);
 
-/// The commit index at which nothing was asked for.
+/// Remembers the commit index at which no request was pending.
 #[derive(Debug, Default)]
 pub(super) struct Idle {
     asking_at: Option<u64>,
@@ -17,16 +18,16 @@ pub(super) struct Idle {
 }
 
 impl Idle {
-    /// Whether Raft has stood still since [`Idle::found_nothing`], as far as the last round saw.
+    /// Whether Raft has committed nothing since [`Idle::found_nothing`], as last seen by the reconcile loop.
     pub(super) fn lasts(&mut self, board: &channel::Sender<Board>) -> bool {
         let raft = board.borrow().status.seen.raft.clone();
-        let still = raft.filter(|raft| raft.pending == 0 && raft.committed.elapsed() > APPLIED);
-        self.asking_at = still.map(|raft| raft.commit);
+        let settled = raft.filter(|raft| raft.pending == 0 && raft.committed.elapsed() > APPLIED);
+        self.asking_at = settled.map(|raft| raft.commit);
         self.nothing_at.take_if(|at| Some(*at) != self.asking_at);
         self.nothing_at.is_some()
     }
 
-    /// The question after [`Idle::lasts`] found no request.
+    /// Records that the poll that followed [`Idle::lasts`] found no request.
     pub(super) fn found_nothing(&mut self) {
         self.nothing_at = self.asking_at;
     }
@@ -40,10 +41,10 @@ mod tests {
     use crate::runtime::status::Raft;
 
     #[test]
-    fn every_commit_is_worth_a_question() {
+    fn polls_again_after_every_commit() {
         let (board, _reader) = channel::channel(crate::api::control_port::tests::board());
         let mut idle = Idle::default();
-        for (commit, age, spared) in [
+        for (commit, age, skips_poll) in [
             (7, 0, false),
             (7, 4, false),
             (7, 5, true),
@@ -63,7 +64,7 @@ mod tests {
                 failing: 0,
             };
             board.send_modify(|board| board.status.seen.raft = Some(raft));
-            assert_eq!(idle.lasts(&board), spared, "{commit} {age}");
+            assert_eq!(idle.lasts(&board), skips_poll, "{commit} {age}");
             idle.found_nothing();
         }
     }

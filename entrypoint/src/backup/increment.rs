@@ -1,11 +1,11 @@
-//! Makes a full snapshot of a shard in the repository out of Qdrant's partial one and the backup before.
+//! Builds a full shard snapshot in the restic repository from Qdrant's partial snapshot and the previous backup.
 //!
-//! Each large file of a segment has chunks of its own, and a task remembers them. The next time it tells Qdrant
-//! which files it has, Qdrant leaves out those that have not changed, and their chunks are named again. So every
-//! backup is complete by itself.
+//! Each large segment file is stored in its own chunks, which the task remembers. For the next backup it sends Qdrant
+//! the list of files that it has. Qdrant omits the unchanged ones, and their existing chunks are referenced again, so
+//! every backup is self-contained.
 //!
-//! A file is taken for unchanged by two witnesses: its version in Qdrant, and the file on this disk. Versions alone
-//! would not do: a copy that is replaced or restored has the same segments, and counts its versions anew.
+//! A file counts as unchanged only if both its version in Qdrant and its metadata on disk match. The version alone is
+//! not enough: a replaced or restored replica has the same segments but restarts its version numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -19,22 +19,22 @@ use qdrant_api::{KnownFiles, SegmentManifest};
 use super::archive::{Piece, Splitter};
 use crate::store::Sum;
 
-/// Smaller files are read each time, and share their chunks.
+/// Files below this size are read every time, and are packed into shared chunks.
 const LARGE: u64 = 64 * 1024;
-/// After so long a shard is read whole again, so that no mistake lives on.
+/// After this time a shard is read in full again, so that a wrongly reused file does not persist.
 const TRUSTED_FOR: Duration = Duration::from_secs(24 * 3600);
-/// The first file of a segment in a partial snapshot. Qdrant refuses a full one that has it.
+/// The first file of each segment in a partial snapshot. Qdrant rejects a full snapshot that contains it.
 const MANIFEST: &str = "segment_manifest.json";
-/// It follows all files that a manifest lists.
+/// In the archive, this file follows all the files listed in the segment's manifest.
 const STATE: &str = "segment.json";
-/// What a shard's file is called in the folder that it has for itself.
+/// The name of a shard's snapshot file within its folder in the restic snapshot.
 const SHARD: &str = "shard.snapshot";
 
 /// What a task remembers of its last backup of a shard.
 pub(super) struct Remembered {
     read_whole: Instant,
     contents: Contents,
-    /// Of all that is not in `contents`, but the empty log, which is made anew each time.
+    /// The hash of everything that is not in `contents`, except the empty WAL, which differs in every snapshot.
     rest: Sha256,
     pub(super) written: Written,
 }
@@ -45,21 +45,21 @@ impl Remembered {
     }
 }
 
-/// The large files, by segment and path in it.
+/// The large files, keyed by segment id and path within the segment.
 type Contents = BTreeMap<(String, String), LargeFile>;
 
 #[derive(Clone, PartialEq, Eq)]
 struct LargeFile {
     version: u64,
     on_disk: Option<OnDisk>,
-    /// Its whole entry of the archive.
+    /// The chunks that hold the file's whole archive entry.
     span: Span,
 }
 
-/// Inode, size and time of the last change.
+/// Inode, size and ctime (seconds, nanoseconds).
 type OnDisk = (u64, u64, i64, i64);
 
-/// `None`: it cannot be looked at, so it is read from Qdrant.
+/// Returns `None` if the file's metadata is unreadable; the file is then fetched from Qdrant again.
 fn on_disk(shard: &Path, (segment, file): &(String, String)) -> Option<OnDisk> {
     let it = shard
         .join("segments")
@@ -70,7 +70,7 @@ fn on_disk(shard: &Path, (segment, file): &(String, String)) -> Option<OnDisk> {
     Some((it.ino(), it.size(), it.ctime(), it.ctime_nsec()))
 }
 
-/// A shard on its way into the repository.
+/// An incremental upload of one shard to the restic repository.
 pub(super) struct Increment {
     splitter: Splitter,
     composer: Composer,
@@ -80,9 +80,9 @@ pub(super) struct Increment {
 struct Composer {
     folder: PathBuf,
     writer: Writer,
-    /// What Qdrant may leave out, and has not sent so far.
+    /// The files that Qdrant may omit and has not sent so far.
     offered: Contents,
-    /// Of the segment that is being read.
+    /// The manifest of the segment that is being read.
     manifest: SegmentManifest,
     /// The files of that segment that were sent or reused.
     present: BTreeSet<PathBuf>,
@@ -100,7 +100,7 @@ enum Entry {
 }
 
 impl Increment {
-    /// `folder` is where Qdrant has the shard.
+    /// `folder` is the shard's directory in Qdrant's storage.
     pub(super) fn new(writer: Writer, folder: PathBuf, before: Option<Remembered>) -> Self {
         let mut offered = before
             .as_ref()
@@ -128,7 +128,7 @@ impl Increment {
         }
     }
 
-    /// What Qdrant need not send unless it has changed.
+    /// The files and versions that Qdrant may omit if they are unchanged.
     pub(super) fn known(&self) -> KnownFiles {
         let offered = self.composer.offered.iter();
         offered
@@ -136,7 +136,7 @@ impl Increment {
             .collect()
     }
 
-    /// Takes the next bytes of the partial snapshot.
+    /// Processes the next bytes of the partial snapshot.
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let refused = |why| Error::Files(Box::new(why));
         self.splitter
@@ -148,7 +148,7 @@ impl Increment {
         self.splitter.read()
     }
 
-    /// Makes it durable. Of a shard that has not changed nothing is written.
+    /// Completes the upload durably. Writes nothing if the shard is unchanged.
     pub(super) fn finish(self) -> Result<Remembered, Error> {
         let Composer {
             mut writer,
@@ -200,7 +200,7 @@ impl Composer {
             (Piece::Body(bytes), Entry::Large(..) | Entry::Log) => self.writer.push(bytes)?,
             (Piece::End, Entry::Manifest(json)) => {
                 let manifest = serde_json::from_slice(json);
-                self.manifest = manifest.map_err(|why| not_understood(&why.to_string()))?;
+                self.manifest = manifest.map_err(|why| invalid_manifest(&why.to_string()))?;
             }
             (Piece::End, Entry::Large(name, version, on_disk)) => {
                 let file = LargeFile {
@@ -246,11 +246,13 @@ impl Composer {
         Ok(Entry::Small)
     }
 
-    /// Adds the files that the segment still has and that Qdrant has left out.
+    /// Reuses the chunks of the files that the segment still has but that Qdrant omitted as unchanged.
     fn add_unchanged(&mut self, segment: &str) -> Result<(), Error> {
         for (name, file) in self.offered.extract_if(.., |(of, _), _| of == segment) {
             if self.manifest.segment_id != segment {
-                return Err(not_understood(&format!("segment {segment} has none")));
+                return Err(invalid_manifest(&format!(
+                    "segment {segment} has no manifest"
+                )));
             }
             if let Some(version) = self.manifest.version(segment, &name.1) {
                 let now = on_disk(&self.folder, &name);
@@ -274,12 +276,13 @@ impl Composer {
         self.writer.end_span().map(drop)
     }
 
-    /// Verification hashes chunks, so nothing else notices a segment with a file missing.
+    /// Fails if a file listed in the segment's manifest is missing. Verification only hashes chunks and would not
+    /// notice.
     fn check_complete(&mut self, segment: &str) -> Result<(), Error> {
         let present = std::mem::take(&mut self.present);
         let is_missing = |file: &&str| !present.contains(Path::new(file));
         match self.manifest.files().find(is_missing) {
-            Some(file) if self.manifest.segment_id == segment => Err(not_understood(&format!(
+            Some(file) if self.manifest.segment_id == segment => Err(invalid_manifest(&format!(
                 "it lists {file} of segment {segment}, which Qdrant did not send"
             ))),
             _ => Ok(()),
@@ -287,9 +290,9 @@ impl Composer {
     }
 }
 
-fn not_understood(why: &str) -> Error {
+fn invalid_manifest(why: &str) -> Error {
     let line = format!(
-        "Qdrant's {MANIFEST} is not understood ({why}): set ENTRYPOINT_BACKUP_FORMAT=archives"
+        "cannot use Qdrant's {MANIFEST} for an incremental backup ({why}); set ENTRYPOINT_BACKUP_FORMAT=archives"
     );
     Error::Files(line.into())
 }

@@ -1,15 +1,16 @@
-//! Tells of the collections that the restore after a total loss has left out or taken from an older backup, for as long as its pin stands.
-//! A client may create one anew, and then no later backup shows that anything is missing.
+//! Raises an alarm about collections that disaster recovery skipped or restored from an older backup, for as long as
+//! the backup's pin exists. The pin is needed because a client may recreate such a collection, after which no later
+//! backup shows that data is missing.
 
 use planner::backup::catalog::KnownBackup;
 use planner::backup::folder::RecordRead;
 
 use super::BackupStore;
 
-/// Who has pinned a backup with such a collection.
+/// The owner of the pins that disaster recovery sets on backups with unrestored collections.
 pub(super) const PINNED_BY: &str = "the restore";
 
-/// What a person must know of the newest of these pins. While one cannot be read, what was said `before` stands.
+/// The alarm text for the newest such pin. While a pin is unreadable, the previous text `before` is kept.
 pub(super) async fn alarm(
     backup_store: &BackupStore,
     backups: &[KnownBackup],
@@ -19,7 +20,7 @@ pub(super) async fn alarm(
         match backup_store.pin(id).await {
             RecordRead::Good(pin) if pin.by == PINNED_BY => {
                 return Some(format!(
-                    "the restore did not bring back all of backup {id}: {}. Restore what you need by hand or accept the loss, then run `entrypoint backup unpin {id}`",
+                    "disaster recovery did not restore all of backup {id}: {}. Restore what you need manually or accept the loss, then run `entrypoint backup unpin {id}`",
                     pin.why
                 ));
             }

@@ -1,8 +1,7 @@
-//! Protects a backup from deletion, and ends that.
+//! Pins a backup to protect it from deletion, and unpins it.
 //!
-//! A pin is a record in the backup, created exclusively. A deletion begins with a tombstone and
-//! looks for a pin after it, and a pin looks for the tombstone afterwards: so of the two at least
-//! one sees the other.
+//! A pin is a record in the backup's folder, created exclusively. Deletion writes a tombstone and then checks for a
+//! pin; pinning writes the pin and then checks for a tombstone. In a race, at least one side therefore sees the other.
 
 use anyhow::{Context, Result, anyhow, bail};
 use planner::backup::catalog::BackupState;
@@ -16,92 +15,89 @@ use super::{BackupStore, now};
 use crate::log::chain;
 use crate::store::Created;
 
-/// Who pins which backup, and why.
+/// A request to pin a backup.
 #[derive(Debug, Clone)]
 pub(crate) struct Wish {
-    /// The backup.
     pub backup: BackupId,
-    /// Who.
     pub owner: String,
-    /// Why.
     pub reason: String,
 }
 
-/// Pins a backup, and describes the result.
+/// Pins a backup, and returns a message for the operator.
 pub(crate) async fn pinned(
     backup_store: &BackupStore,
     ours: &StoreId,
-    wish: &Wish,
+    request: &Wish,
 ) -> Result<String> {
-    let backup = wish.backup;
-    if wish.owner.trim().is_empty() || wish.reason.trim().is_empty() {
+    let backup = request.backup;
+    if request.owner.trim().is_empty() || request.reason.trim().is_empty() {
         bail!("a pin needs an owner and a reason");
     }
-    is_ours(backup_store, ours, backup).await?;
+    ensure_ours(backup_store, ours, backup).await?;
     if backup_store.deletion(backup).await?.is_some() {
-        bail!("backup {backup} is being deleted: it counts for nothing any more");
+        bail!("backup {backup} is being deleted and can no longer be pinned");
     }
     let pin = Pin {
         format: FORMAT,
         backup,
-        at: now().context("the wall clock says no time that a pin could have")?,
-        by: wish.owner.clone(),
-        why: wish.reason.clone(),
+        at: now().context("system time is out of range")?,
+        by: request.owner.clone(),
+        why: request.reason.clone(),
     };
     match backup_store.create(&pin).await {
         Ok(Created::Ours) => {}
         Ok(Created::Exists(_)) => {
             bail!(
-                "backup {backup} has a pin already: {}",
-                said(backup_store, backup).await
+                "backup {backup} is already pinned: {}",
+                describe_stored_pin(backup_store, backup).await
             );
         }
         Err(error) if error.is_unclear() => {
             let why = chain(&error);
-            bail!("backup {backup} may be pinned or not, ask again: {why:#}");
+            bail!("cannot tell whether backup {backup} was pinned; run the command again: {why:#}");
         }
         Err(error) => return Err(error.into()),
     }
     match backup_store.deletion(backup).await {
         Ok(None) => Ok(format!("backup {backup} is pinned")),
         Ok(Some(_)) => Err(anyhow!(
-            "backup {backup} got its tombstone meanwhile, and counts for nothing any more: what is left of \
-             its files stays while the pin does; `entrypoint backup unpin {backup}` lets it go"
+            "backup {backup} was marked for deletion while it was being pinned and can no longer be restored; \
+             its remaining files are kept until you run `entrypoint backup unpin {backup}`"
         )),
         Err(why) => Err(anyhow!(
-            "backup {backup} is pinned, and whether it is being deleted is not known: {why:#}"
+            "backup {backup} is pinned, but the check for a concurrent deletion failed: {why:#}"
         )),
     }
 }
 
-/// Removes the pin of a backup, and describes it.
+/// Unpins a backup, and returns a message that describes the removed pin.
 pub(crate) async fn unpinned(
     backup_store: &BackupStore,
     ours: &StoreId,
     backup: BackupId,
 ) -> Result<String> {
-    is_ours(backup_store, ours, backup).await?;
+    ensure_ours(backup_store, ours, backup).await?;
     let pin = match backup_store.pin(backup).await {
         RecordRead::Good(pin) => pin,
-        RecordRead::Absent => bail!("backup {backup} has no pin"),
-        // It may say more than this version knows.
+        RecordRead::Absent => bail!("backup {backup} is not pinned"),
+        // Keep an invalid pin: a newer version may have written it.
         RecordRead::Refused(why) => bail!("{why:#}"),
         RecordRead::Unread(why) => {
-            bail!("the pin of backup {backup} is not read: {why:#}");
+            bail!("cannot read the pin of backup {backup}: {why:#}");
         }
     };
     let removed = backup_store.remove(backup, BackupEntry::Pin).await;
     match removed? {
         true => Ok(format!(
-            "backup {backup} is not pinned any more: {}",
-            words(&pin)
+            "backup {backup} is no longer pinned; removed pin: {}",
+            describe_pin(&pin)
         )),
-        false => Err(anyhow!("somebody else has just unpinned backup {backup}")),
+        false => Err(anyhow!("backup {backup} was just unpinned by another user")),
     }
 }
 
-/// The backup is there, and of this cluster.
-async fn is_ours(backup_store: &BackupStore, ours: &StoreId, backup: BackupId) -> Result<()> {
+/// Checks that the backup exists and belongs to this cluster.
+async fn ensure_ours(backup_store: &BackupStore, ours: &StoreId, backup: BackupId) -> Result<()> {
     let backups = backup_store.backups().await?;
     if !backups.contains(&backup) {
         bail!("there is no backup {backup} in {}", backup_store.describe());
@@ -110,20 +106,22 @@ async fn is_ours(backup_store: &BackupStore, ours: &StoreId, backup: BackupId) -
     match known_backup(&folder, ours, "").state {
         BackupState::Made(_) | BackupState::Unfinished { .. } => Ok(()),
         BackupState::Bare => Err(anyhow!("backup {backup} is an empty folder")),
-        BackupState::Foreign(why) => Err(anyhow!("backup {backup} is not ours: {why:#}")),
-        BackupState::Unread(why) => Err(anyhow!("backup {backup} is not read: {why:#}")),
+        BackupState::Foreign(why) => Err(anyhow!(
+            "backup {backup} is not a valid backup of this cluster: {why:#}"
+        )),
+        BackupState::Unread(why) => Err(anyhow!("cannot read backup {backup}: {why:#}")),
     }
 }
 
-async fn said(backup_store: &BackupStore, backup: BackupId) -> String {
+async fn describe_stored_pin(backup_store: &BackupStore, backup: BackupId) -> String {
     match backup_store.pin(backup).await {
-        RecordRead::Good(pin) => words(&pin),
+        RecordRead::Good(pin) => describe_pin(&pin),
         RecordRead::Refused(why) => why.to_string(),
-        RecordRead::Absent => "it has just gone".to_owned(),
+        RecordRead::Absent => "the pin has just been removed".to_owned(),
         RecordRead::Unread(why) => why,
     }
 }
 
-fn words(pin: &Pin) -> String {
+fn describe_pin(pin: &Pin) -> String {
     format!("{} since {}, by {}", pin.why, pin.at, pin.by)
 }

@@ -1,9 +1,9 @@
-//! Deletes the backups that retention gives up: first a tombstone, then the files, the plan, and
-//! last the tombstone, so that half a deletion can be recognised.
+//! Deletes the backups that retention no longer keeps. It writes a tombstone, deletes the files, then the plan, and the
+//! tombstone last, so that an interrupted deletion can be recognised.
 //!
-//! Just before the first step each backup is looked at once more, and must be what it was when it
-//! was judged. What is in its folder and is not ours stays, and the folder with it. Backups that
-//! stay lose what broken-off writes have left in them.
+//! Just before its deletion each backup is read again, and must be unchanged since the retention decision. Unrecognised
+//! files are never deleted, and keep their folder in place. Backups that are kept are cleaned of the leftovers of
+//! interrupted writes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,25 +26,24 @@ use crate::events;
 use crate::log::chain;
 use crate::store::StoreError;
 
-/// So many files are listed at a time: their sizes are asked for one by one.
+/// The number of files listed at a time. Listing is slow, because each file's size is a separate request.
 const BATCH: usize = 500;
-const PINNED: &str = "it has been pinned, or whether it has cannot be read";
-/// So many backups that stay are tidied up in one round.
-const SWEPT: usize = 4;
+const PINNED: &str = "it has been pinned, or its pin cannot be read";
+/// The maximum number of kept backups that are cleaned of leftovers in one pass.
+const MAX_SWEPT_PER_PASS: usize = 4;
 
 /// Deletes backups of one store.
 pub(crate) struct Pruner {
     backup_store: BackupStore,
     task: TaskId,
     settings: RetentionSettings,
-    /// Backups in which nothing was left.
+    /// Backups known to have no leftovers.
     swept: BTreeSet<BackupId>,
-    /// There was more to delete than there was time.
+    /// Whether the last pass ran out of time.
     behind: bool,
 }
 
 impl Pruner {
-    /// One for the backups in `backup_store`.
     pub(crate) fn new(
         backup_store: BackupStore,
         task: TaskId,
@@ -59,57 +58,61 @@ impl Pruner {
         }
     }
 
-    /// Whether the last round ended before its work was done.
+    /// Whether the last pass ran out of time before it had deleted everything.
     pub(crate) fn is_behind(&self) -> bool {
         self.behind
     }
 
-    /// Deletes a few of the backups that are not kept. `ours` is the store's own name, `running`
-    /// the version of Qdrant. Gives, for people, what could not be deleted: it is tried again. A
-    /// round is short enough that no scheduled time is missed for it. `checked_packs` are the doubted
-    /// packs whose effect on the backups `there` shows.
+    /// Deletes some of the expired backups, in a pass that is short enough not to miss a scheduled backup. `ours` is
+    /// the store ID and `running` the Qdrant version. `checked_packs` are the missing or corrupt packs whose effect is
+    /// already reflected in `catalog`. Returns a message for each failure; the next pass retries.
     pub(crate) async fn prune(
         &mut self,
-        there: &BackupCatalog,
+        catalog: &BackupCatalog,
         ours: &StoreId,
         running: &str,
         checked_packs: &BTreeSet<String>,
         now: Utc,
     ) -> Vec<String> {
-        let mut troubles = Vec::new();
+        let mut problems = Vec::new();
         let end = Instant::now() + self.settings.interval.tolerance() / 2;
         self.behind = false;
-        let mut verdicts = decide_retention(&self.settings, there.seen(), there.is_failing());
-        let mut contents = there.seen().iter().filter_map(KnownBackup::contents);
+        let mut decisions = decide_retention(&self.settings, catalog.seen(), catalog.is_failing());
+        let mut contents = catalog.seen().iter().filter_map(KnownBackup::contents);
         if contents.any(|contents| contents.repository) {
             let doubted = match self.backup_store.doubted_packs().await {
                 Ok(doubted) => doubted,
-                Err(error) => return vec![format!("No backup is deleted: {}", chain(&error))],
+                Err(error) => {
+                    return vec![format!(
+                        "Retention is skipped, because restic/doubted/ cannot be listed: {}",
+                        chain(&error)
+                    )];
+                }
             };
             let postponed =
-                postpone_for_suspects(&self.settings, &mut verdicts, &doubted, checked_packs);
+                postpone_for_suspects(&self.settings, &mut decisions, &doubted, checked_packs);
             if postponed > 0 {
-                troubles.push(format!(
+                problems.push(format!(
                     "Retention keeps {postponed} expired backups until verification has found the backups \
                      that need the packs in restic/doubted/; if this lasts, check ENTRYPOINT_BACKUP_VERIFY \
                      and `proof.waits` in the log"
                 ));
             }
         }
-        for judged in there.seen() {
-            let Some(RetentionDecision::Delete { why, now: true }) = verdicts.get(&judged.id)
+        for decided in catalog.seen() {
+            let Some(RetentionDecision::Delete { why, now: true }) = decisions.get(&decided.id)
             else {
                 continue;
             };
-            let backup = judged.id;
-            let again = self.backup_store.folder(backup).await;
-            if let Err(why) = may_go(judged, &known_backup(&again, ours, running)) {
-                troubles.push(format!("backup {backup}: {why:#}"));
+            let backup = decided.id;
+            let reread = self.backup_store.folder(backup).await;
+            if let Err(why) = ensure_deletable(decided, &known_backup(&reread, ours, running)) {
+                problems.push(format!("Not deleting backup {backup}: {why:#}"));
                 continue;
             }
-            // A scheduled time that was given up is not taken again while its tombstone stands.
-            let settled = there.newest().is_some_and(|newest| backup < newest)
-                && there
+            // The tombstone of an aborted backup must stay while its scheduled time could still be retried.
+            let settled = catalog.newest().is_some_and(|newest| backup < newest)
+                && catalog
                     .state_of(backup)
                     .is_some_and(|(kind, since)| self.is_old(kind, since));
             if Instant::now() >= end {
@@ -117,88 +120,102 @@ impl Pruner {
                 break;
             }
             match self
-                .delete(judged, ours, &why.to_string(), now, settled, end)
+                .delete(decided, ours, &why.to_string(), now, settled, end)
                 .await
             {
                 Ok(false) => {
                     self.behind = true;
                     break;
                 }
-                // Its files are gone; of a backup that was given up that has been said.
-                Ok(true) if !judged.tombstoned => {
-                    tracing::info!(event = events::BACKUP_DELETED, "backup {backup}: {why}");
+                // A backup that already had a tombstone was logged when it was aborted or first deleted.
+                Ok(true) if !decided.tombstoned => {
+                    tracing::info!(
+                        event = events::BACKUP_DELETED,
+                        "Deleted backup {backup}: {why}"
+                    );
                 }
                 Ok(true) => {}
-                Err(error) => {
-                    troubles.push(format!("backup {backup} cannot be deleted: {error:#}"))
-                }
+                Err(error) => problems.push(format!("Cannot delete backup {backup}: {error:#}")),
             }
         }
-        let goes = |backup: &&KnownBackup| {
+        let is_expired = |backup: &&KnownBackup| {
             matches!(
-                verdicts.get(&backup.id),
+                decisions.get(&backup.id),
                 Some(RetentionDecision::Delete { .. })
             )
         };
-        let stay: Vec<&KnownBackup> = there.seen().iter().filter(|backup| !goes(backup)).collect();
-        troubles.extend(self.sweep(&stay, there).await);
-        troubles
+        let kept: Vec<&KnownBackup> = catalog
+            .seen()
+            .iter()
+            .filter(|backup| !is_expired(backup))
+            .collect();
+        problems.extend(self.sweep(&kept, catalog).await);
+        problems
     }
 
-    /// Takes what broken-off writes have left out of a few of the backups that stay. Once for each
-    /// of them: nothing comes to one that is over. Gives, for people, what could not be looked at.
-    async fn sweep(&mut self, stay: &[&KnownBackup], there: &BackupCatalog) -> Vec<String> {
-        let (interval, newest) = (self.settings.interval, there.newest());
+    /// Removes the leftovers of interrupted writes from some of the kept backups. Each backup is cleaned only once,
+    /// because nothing is uploaded to it after it has ended. Returns a message for each failure.
+    async fn sweep(&mut self, kept: &[&KnownBackup], catalog: &BackupCatalog) -> Vec<String> {
+        let (interval, newest) = (self.settings.interval, catalog.newest());
         self.swept
-            .retain(|backup| there.state_of(*backup).is_some());
+            .retain(|backup| catalog.state_of(*backup).is_some());
         let is_over = |backup: &&&KnownBackup| {
-            let since = there.state_of(backup.id).map(|(_, since)| since.elapsed());
+            let since = catalog
+                .state_of(backup.id)
+                .map(|(_, since)| since.elapsed());
             let over = |since| may_remove_leftovers(backup, since, newest, interval);
             !self.swept.contains(&backup.id) && since.is_some_and(over)
         };
-        let over: Vec<&KnownBackup> = stay.iter().filter(is_over).copied().collect();
-        let mut troubles = Vec::new();
-        for backup in over.into_iter().take(SWEPT) {
-            match self.tidy(backup, settles_after(interval)).await {
+        let over: Vec<&KnownBackup> = kept.iter().filter(is_over).copied().collect();
+        let mut problems = Vec::new();
+        for backup in over.into_iter().take(MAX_SWEPT_PER_PASS) {
+            match self.remove_leftovers(backup, settles_after(interval)).await {
                 Ok(true) => {
                     self.swept.insert(backup.id);
                 }
-                // It may be somebody who is slow.
+                // The remaining files are recent, and may belong to a slow writer.
                 Ok(false) => {}
                 Err(error) => {
                     let why = chain(&error);
-                    troubles.push(format!("backup {} is not tidied up: {why}", backup.id));
+                    problems.push(format!(
+                        "Cannot remove leftover files from backup {}: {why}",
+                        backup.id
+                    ));
                 }
             }
         }
-        troubles
+        problems
     }
 
-    /// Gives whether nothing is left.
-    async fn tidy(&self, backup: &KnownBackup, older: Duration) -> Result<bool, StoreError> {
+    /// Removes leftovers that are older than `older`, and returns whether none remain.
+    async fn remove_leftovers(
+        &self,
+        backup: &KnownBackup,
+        older: Duration,
+    ) -> Result<bool, StoreError> {
         let left = self.backup_store.clear(backup.id, older).await?;
-        // A verification may be on its way into a backup that is one.
+        // Remove directories only for an empty backup folder: a real backup may be receiving a verification record.
         if left == 0 && backup.state == BackupState::Bare {
             self.backup_store.fold(backup.id).await?;
         }
         Ok(left == 0)
     }
 
-    /// Takes away all but the tombstone, and that as well when it is `settled` and nothing came late.
-    /// Gives whether that was done by `end`.
+    /// Deletes all of a backup except its tombstone. Deletes the tombstone too if it is `settled` and no late files
+    /// have appeared. Returns whether it finished before `end`.
     async fn delete(
         &self,
-        judged: &KnownBackup,
+        decided: &KnownBackup,
         ours: &StoreId,
         why: &str,
         now: Utc,
         settled: bool,
         end: Instant,
     ) -> Result<bool> {
-        let backup = judged.id;
-        if !judged.tombstoned {
+        let backup = decided.id;
+        if !decided.tombstoned {
             let tombstone = tombstone(backup, ours, &self.task, now, why);
-            // One that is there already says the same.
+            // An existing tombstone has the same effect.
             let _ = self.backup_store.create(&tombstone).await?;
         }
         if self.backup_store.is_pinned(backup).await {
@@ -210,14 +227,15 @@ impl Pruner {
                 bail!(PINNED);
             }
             let (mut entries, complete) = self.inside(backup).await?;
-            // What says whose they are goes when it is certain that it says it of nothing.
+            // The plan and manifest identify the other files, so delete them only once the listing is complete.
             entries.retain(|entry| {
-                *entry != BackupEntry::Tombstone && (complete || place(*entry) < LAST)
+                *entry != BackupEntry::Tombstone
+                    && (complete || deletion_rank(*entry) < IDENTIFYING_RANK)
             });
             if entries.is_empty() && !complete {
-                bail!("it holds more than {BATCH} files that are not ours");
+                bail!("its folder holds more than {BATCH} unrecognised files");
             }
-            entries.sort_by_key(|entry| (place(*entry), *entry));
+            entries.sort_by_key(|entry| (deletion_rank(*entry), *entry));
             for entry in entries {
                 if Instant::now() >= end {
                     return Ok(false);
@@ -248,13 +266,13 @@ impl Pruner {
         Ok(true)
     }
 
-    /// The tombstone has stood for long enough: what a task that has not heard of it writes late is
-    /// seen to belong to nothing, and the scheduled time is not taken again.
+    /// Whether the tombstone is old enough to be removed: no task can still write a late file, and the backup's
+    /// scheduled time cannot be retried.
     fn is_old(&self, kind: Kind, since: Instant) -> bool {
         kind == Kind::Tombstoned && since.elapsed() >= settles_after(self.settings.interval)
     }
 
-    /// What is ours of a backup, and whether that is all of it.
+    /// Lists a batch of the backup's recognised files, and returns whether the listing is complete.
     async fn inside(&self, backup: BackupId) -> Result<(Vec<BackupEntry>, bool)> {
         let inside = self.backup_store.some(backup, BATCH).await?;
         let ours = inside.ours.into_iter().map(|(entry, _)| entry);
@@ -262,27 +280,27 @@ impl Pruner {
     }
 }
 
-/// From here on the files of a backup say whose the others are.
-const LAST: u8 = 2;
+/// Files with this deletion rank or higher identify the backup that the other files belong to.
+const IDENTIFYING_RANK: u8 = 2;
 
-/// In which order the files go: what says whose they are goes last.
-fn place(entry: BackupEntry) -> u8 {
+/// The order in which files are deleted. The records that identify the backup are deleted last.
+fn deletion_rank(entry: BackupEntry) -> u8 {
     match entry {
         BackupEntry::Payload(..) => 0,
         BackupEntry::Part(..) | BackupEntry::Proof(..) | BackupEntry::Pin => 1,
-        BackupEntry::Manifest => LAST,
+        BackupEntry::Manifest => IDENTIFYING_RANK,
         BackupEntry::Plan => 3,
         BackupEntry::Tombstone => 4,
     }
 }
 
-/// Whether a backup that is not wanted may go: it is what it was when it was judged.
-fn may_go(judged: &KnownBackup, now: &KnownBackup) -> Result<()> {
-    let same = match (&judged.state, &now.state) {
+/// Checks that an expired backup is unchanged since the retention decision, and so may be deleted.
+fn ensure_deletable(decided: &KnownBackup, now: &KnownBackup) -> Result<()> {
+    let same = match (&decided.state, &now.state) {
         (BackupState::Unfinished { .. }, BackupState::Unfinished { under_way, .. }) => !under_way,
-        // The catalog does not keep what a backup with a tombstone holds: it is no backup any more.
+        // The catalog drops the contents of a backup with a tombstone, so they cannot be compared.
         (BackupState::Made(before), BackupState::Made(after)) => {
-            judged.tombstoned || before == after
+            decided.tombstoned || before == after
         }
         (_, BackupState::Foreign(why) | BackupState::Unread(why)) => bail!("{why}"),
         _ => false,
@@ -295,8 +313,8 @@ fn may_go(judged: &KnownBackup, now: &KnownBackup) -> Result<()> {
             backup.restoring,
         )
     };
-    match same && marks(judged) == marks(now) && !now.pinned && !now.restoring {
+    match same && marks(decided) == marks(now) && !now.pinned && !now.restoring {
         true => Ok(()),
-        false => Err(anyhow!("it has changed since it was judged")),
+        false => Err(anyhow!("it has changed since the retention decision")),
     }
 }

@@ -1,4 +1,4 @@
-//! Prunes from the backup repository what no backup needs.
+//! Prunes data that no backup needs from the restic repository.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -17,21 +17,20 @@ use crate::events;
 use crate::log::chain;
 use crate::store::{Op, StoreError};
 
-/// How often what nobody needs is looked for. The index is written anew as well, of which each shard of each
-/// backup adds a file.
-const EVERY: Duration = Duration::from_secs(6 * 3600);
-/// For so long whoever has just come to lead leaves it alone: who led before may be at it.
-const FIRST: Duration = Duration::from_secs(3600);
+/// The interval between prunes. A prune also rewrites the index, which gains a file for each shard of each backup.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+/// The delay before a new leader's first prune, because the previous leader may still be pruning.
+const FIRST_PRUNE_DELAY: Duration = Duration::from_secs(3600);
 
-/// Takes out of the repository what no backup needs, every six hours, beside everything else.
+/// Prunes the restic repository in the background every six hours.
 pub(super) struct RepositoryPruning {
     backup_store: BackupStore,
     last: Instant,
     after: Duration,
     under_way: Option<oneshot::Receiver<Result<Pruned, StoreError>>>,
-    /// Why the last one failed, where only a person can help.
+    /// Why the last prune failed, if the cause needs an operator.
     stuck: Option<String>,
-    /// Since when each backup that has a snapshot has been seen without its folder.
+    /// Since when each backup that has a restic snapshot has been seen without its folder.
     missing_since: BTreeMap<BackupId, Instant>,
 }
 
@@ -40,20 +39,20 @@ impl RepositoryPruning {
         Self {
             backup_store,
             last: Instant::now(),
-            after: FIRST,
+            after: FIRST_PRUNE_DELAY,
             under_way: None,
             stuck: None,
             missing_since: BTreeMap::new(),
         }
     }
 
-    /// What a person must mend before anything is freed.
+    /// The alarm text for a problem that an operator must fix before any space can be freed.
     pub(super) fn stuck(&self) -> Option<String> {
         self.stuck.clone()
     }
 
-    /// Begins it when its time has come and nothing speaks against it. Gives what does, for people.
-    /// `is_put_off` is told for how long it has been due.
+    /// Starts a prune if one is due, or collects the result of a running one. The error explains why pruning failed or
+    /// is blocked. `is_put_off` receives how long the prune has been due, and may postpone it.
     pub(super) async fn look(
         &mut self,
         backups: &[KnownBackup],
@@ -67,28 +66,40 @@ impl RepositoryPruning {
             Some(Err(TryRecvError::Empty)) => return Ok(()),
             Some(ended) => {
                 self.under_way = None;
-                return self.ended(ended.ok().context("pruning crashed; please report it")?);
+                return self.ended(
+                    ended
+                        .ok()
+                        .context("pruning the backup repository crashed; please report this bug")?,
+                );
             }
         }
         let due_for = self.last.elapsed().checked_sub(self.after);
         if due_for.is_none_or(is_put_off) {
             return Ok(());
         }
-        let there = self.backup_store.repository(Op::List, snapshots).await;
-        let Some(there) = there? else {
+        let snapshotted = self.backup_store.repository(Op::List, snapshots).await;
+        let Some(snapshotted) = snapshotted? else {
             return Ok(());
         };
-        match next_repository_step(backups, &there, &self.missing_for(backups, &there)) {
-            RepositoryStep::Wait(why) => bail!(why),
-            RepositoryStep::Keep(backup) => return self.again(backup).await,
+        match next_repository_step(
+            backups,
+            &snapshotted,
+            &self.missing_for(backups, &snapshotted),
+        ) {
+            RepositoryStep::Wait(why) => bail!("pruning the backup repository is postponed: {why}"),
+            RepositoryStep::Keep(backup) => return self.recreate_snapshot(backup).await,
             RepositoryStep::Forget(backup) => {
                 return Ok(self.backup_store.forget(backup).await?);
             }
             RepositoryStep::Prune => {}
         }
-        (self.last, self.after) = (Instant::now(), EVERY);
+        (self.last, self.after) = (Instant::now(), PRUNE_INTERVAL);
         let begun = self.backup_store.begin_prune().await;
-        self.under_way = Some(begun.context("nothing is pruned")?.answer);
+        self.under_way = Some(
+            begun
+                .context("cannot start pruning the backup repository")?
+                .answer,
+        );
         Ok(())
     }
 
@@ -108,9 +119,9 @@ impl RepositoryPruning {
 
     fn ended(&mut self, pruned: Result<Pruned, StoreError>) -> Result<()> {
         let why =
-            |error: &StoreError| format!("the backup repository is not pruned: {}", chain(error));
-        let lasts = |error: &&StoreError| error.is_damage() || error.is_full();
-        self.stuck = pruned.as_ref().err().filter(lasts).map(why);
+            |error: &StoreError| format!("cannot prune the backup repository: {}", chain(error));
+        let is_persistent = |error: &&StoreError| error.is_damage() || error.is_full();
+        self.stuck = pruned.as_ref().err().filter(is_persistent).map(why);
         let Pruned {
             marked,
             removed,
@@ -125,26 +136,28 @@ impl RepositoryPruning {
         Ok(())
     }
 
-    /// Keeps a backup whose snapshot somebody has removed.
-    async fn again(&self, backup: BackupId) -> Result<()> {
+    /// Recreates the missing restic snapshot of a backup.
+    async fn recreate_snapshot(&self, backup: BackupId) -> Result<()> {
         match self.backup_store.manifest(backup).await {
             RecordRead::Good(manifest) => {
                 let kept = self.backup_store.snapshot(&manifest, None).await;
-                kept.with_context(|| format!("backup {backup}"))
+                kept.with_context(|| {
+                    format!("cannot recreate the restic snapshot of backup {backup}")
+                })
             }
-            // It has changed since it was looked at.
+            // The backup has changed since the catalog was loaded.
             RecordRead::Absent | RecordRead::Refused(_) => Ok(()),
             RecordRead::Unread(why) => bail!(why),
         }
     }
 }
 
-/// The backups that have a snapshot; `None`: there is no repository.
+/// The backups that have a restic snapshot, or `None` if the repository does not exist.
 fn snapshots(restic: &BackupRepository) -> Result<Option<BTreeSet<BackupId>>, StoreError> {
-    let Some(there) = restic.existing()? else {
+    let Some(repository) = restic.existing()? else {
         return Ok(None);
     };
-    let all = there.snapshots().map_err(translated)?;
+    let all = repository.snapshots().map_err(translated)?;
     let tags = all.iter().flat_map(|(_, about)| &about.tags);
     Ok(Some(tags.filter_map(|tag| tag.parse().ok()).collect()))
 }
@@ -155,7 +168,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn damage_that_stops_every_prune_is_told_until_one_ends_well() {
+    async fn corruption_that_blocks_pruning_is_reported_until_a_prune_succeeds() {
         let bench = bench(LONG);
         bench.backup_store.mend(LONG).await.unwrap();
         let snapshots = bench.dir.path().join("restic/snapshots");

@@ -3,16 +3,16 @@
 use crate::store::read_back::fits;
 use crate::store::{Created, Key, Op, Store, StoreError, read_through};
 
-/// Largest record in bytes, for writing and for reading. A plan needs some kilobytes for each
-/// collection, most of it the collection's configuration; more would be held in the memory of PID 1.
+/// The maximum size of a record, for writing and reading. It bounds the memory use of PID 1. A plan needs a few
+/// kilobytes per collection, mostly for the collection's configuration.
 pub(super) const MAX_RECORD: usize = 16 * 1024 * 1024;
 
-/// The bytes of a record, or `None` when the store says that there is none.
+/// Reads a record, or returns `None` if the store confirms that it does not exist.
 pub(super) fn load(store: &dyn Store, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
     let Some(mut reader) = store.blob(key)? else {
         return Ok(None);
     };
-    // It never gives more than that.
+    // The reader never returns more bytes than its reported size.
     fits(key.as_str(), reader.size(), MAX_RECORD)?;
     let mut bytes = Vec::new();
     read_through(reader.as_mut(), |part| {
@@ -22,8 +22,8 @@ pub(super) fn load(store: &dyn Store, key: &Key) -> Result<Option<Vec<u8>>, Stor
     Ok(Some(bytes))
 }
 
-/// Creates a record if nothing is there. What is there afterwards decides, and it is durable
-/// before it is called ours, also when an earlier attempt of ours made it.
+/// Creates a record unless it exists. After a conflict or an ambiguous error, the stored contents decide who won.
+/// [`Created::Ours`] is returned only once the record is durable, even if an earlier attempt wrote it.
 pub(super) fn create(store: &dyn Store, key: &Key, bytes: &[u8]) -> Result<Created, StoreError> {
     fits(key.as_str(), bytes.len() as u64, MAX_RECORD)?;
     let Err(failed) = write(store, key, bytes) else {
@@ -40,13 +40,13 @@ pub(super) fn create(store: &dyn Store, key: &Key, bytes: &[u8]) -> Result<Creat
             Ok(Created::Ours)
         }
         Ok(Some(seen)) => Ok(Created::Exists(seen)),
-        // It was there a moment ago.
+        // The record existed a moment ago.
         Ok(None) if taken => Err(StoreError::Vanished {
             path: key.to_string(),
         }),
-        // It may still come.
+        // The write may still take effect later.
         Ok(None) => Err(failed),
-        // What is there is not ours, or is of an earlier attempt: asking again tells.
+        // The existing record is from another writer or an earlier attempt. A retry will show which.
         Err(error) if taken => Err(error),
         Err(error) => Err(unclear(error)),
     }

@@ -1,4 +1,4 @@
-//! Keeps one snapshot for each backup in the backup repository.
+//! Maintains one restic snapshot for each backup in the restic repository.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use crate::log::chain;
 use crate::store::{Op, StoreError};
 
 impl BackupStore {
-    /// Has the repository keep what this manifest lists, so that it must come before the manifest.
-    /// Of a backup whose shards are files there is nothing to keep.
+    /// Creates the restic snapshot that protects the manifest's data from pruning. Call this before writing the
+    /// manifest. Does nothing for a backup in the archive format.
     ///
     /// # Errors
-    /// Nothing is kept, and the backup must not count; or that is not known: try again.
+    /// The snapshot was not created, or may not have been. Do not write the manifest until a retry succeeds.
     pub(super) async fn keep(
         &self,
         manifest: &BackupManifest,
@@ -33,7 +33,8 @@ impl BackupStore {
         self.snapshot(manifest, Some(settings)).await
     }
 
-    /// The settings that were kept with a backup. Where they are lost its points are restored all the same.
+    /// Reads the cluster settings stored with a backup. If they are lost, returns the defaults so that the points can
+    /// still be restored.
     pub(super) async fn settings(
         &self,
         manifest: &BackupManifest,
@@ -43,11 +44,11 @@ impl BackupStore {
         }
         let backup = manifest.backup;
         let read = move |restic: &BackupRepository| {
-            let Some(there) = restic.existing()? else {
+            let Some(repository) = restic.existing()? else {
                 return Ok(None);
             };
-            match of(&there, backup)?.first() {
-                Some(snapshot) => there.small_file(*snapshot, FILE).map_err(translated),
+            match of(&repository, backup)?.first() {
+                Some(snapshot) => repository.small_file(*snapshot, FILE).map_err(translated),
                 None => Ok(None),
             }
         };
@@ -56,28 +57,28 @@ impl BackupStore {
                 Ok(settings) => return Ok(settings),
                 Err(error) => format!("{FILE}: {error}"),
             },
-            Ok(None) => format!("it has no {FILE}"),
+            Ok(None) => format!("{FILE} is missing"),
             Err(error) if error.is_damage() => chain(&error),
             Err(error) => return Err(error),
         };
         tracing::warn!(
             event = events::RESTORE_SKIPPED,
-            "quotas and factors of shard keys in backup {backup}: {why}"
+            "Cannot restore the quotas and the replication factors of shard keys from backup {backup}: {why}"
         );
         Ok(ClusterSettings::default())
     }
 
-    /// Looks for lost files of the repository, so that the backup that begins now relies on none. It begins
-    /// all the same if that fails, or takes longer than `patience`.
+    /// Checks the repository for missing or corrupt files, so that the next backup does not depend on any. If the check
+    /// fails or exceeds `timeout`, the backup starts anyway.
     ///
     /// # Errors
-    /// The password is not the repository's.
-    pub(super) async fn mend(&self, patience: Duration) -> Result<(), StoreError> {
-        match self.lost_files(patience).await {
+    /// Fails only if the repository password is wrong.
+    pub(super) async fn mend(&self, timeout: Duration) -> Result<(), StoreError> {
+        match self.lost_files(timeout).await {
             Ok(files) => files.iter().for_each(|file| {
                 tracing::warn!(
                     event = events::REPOSITORY_MENDED,
-                    "{file} was lost or damaged"
+                    "Backup repository file {file} was missing or corrupt"
                 );
             }),
             Err(error) if error.is_wrong_password() => return Err(error),
@@ -86,7 +87,8 @@ impl BackupStore {
         Ok(())
     }
 
-    /// Without `settings` it stands for a snapshot that was lost with them, which a restore then says.
+    /// Writes the restic snapshot of a backup. Without `settings` it replaces a lost snapshot, and a restore then warns
+    /// that the settings are missing.
     pub(super) async fn snapshot(
         &self,
         manifest: &BackupManifest,
@@ -95,8 +97,8 @@ impl BackupStore {
         let (about, mut root) = (about(manifest)?, root(manifest)?);
         let again = settings.is_none();
         root.extend(settings.map(|it| file(FILE, it)).transpose()?);
-        // Others of the same backup stay: their manifest may be the one that counts. They go with
-        // the backup.
+        // Keep other restic snapshots of the same backup, because their manifest may be the one that was stored. They
+        // are deleted with the backup.
         let keep = move |restic: &BackupRepository| {
             let kept = restic.open()?.keep(about, root, again);
             kept.map(drop).map_err(translated)
@@ -104,33 +106,33 @@ impl BackupStore {
         self.repository(Op::Publish, keep).await
     }
 
-    /// The repository need not keep anything for this backup any more.
+    /// Removes the restic snapshots of a backup, so that a later prune can free its data.
     ///
     /// # Errors
-    /// It may still.
+    /// The snapshots may still exist.
     pub async fn forget(&self, backup: BackupId) -> Result<(), StoreError> {
         let gone = move |restic: &BackupRepository| match restic.existing()? {
-            Some(there) => forget(&there, of(&there, backup)?),
+            Some(repository) => forget(&repository, of(&repository, backup)?),
             None => Ok(()),
         };
         self.repository(Op::Remove, gone).await
     }
 }
 
-/// The snapshots of a backup.
-fn of(there: &Repository, backup: BackupId) -> Result<Vec<::repository::Id>, StoreError> {
+/// The restic snapshots tagged with this backup's ID.
+fn of(repository: &Repository, backup: BackupId) -> Result<Vec<::repository::Id>, StoreError> {
     let name = backup.to_string();
-    let all = there.snapshots().map_err(translated)?;
+    let all = repository.snapshots().map_err(translated)?;
     let own = all
         .into_iter()
         .filter(|(_, about)| about.tags.contains(&name));
     Ok(own.map(|(id, _)| id).collect())
 }
 
-fn forget(there: &Repository, snapshots: Vec<::repository::Id>) -> Result<(), StoreError> {
+fn forget(repository: &Repository, snapshots: Vec<::repository::Id>) -> Result<(), StoreError> {
     snapshots
         .into_iter()
-        .try_for_each(|id| there.forget(id).map_err(translated))
+        .try_for_each(|id| repository.forget(id).map_err(translated))
 }
 
 fn about(manifest: &BackupManifest) -> Result<Snapshot, StoreError> {
@@ -147,12 +149,12 @@ fn unwritable(why: impl std::error::Error + Send + Sync + 'static) -> StoreError
     StoreError::Repository(Box::new(::repository::Error::Files(Box::new(why))))
 }
 
-/// The folders of a snapshot: all that is needed to bring a collection back by hand.
+/// The directory tree of a restic snapshot: everything needed to restore a collection with restic alone.
 fn root(manifest: &BackupManifest) -> Result<Vec<Node>, StoreError> {
     let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
-    for there in &manifest.collections {
-        let folder = Node::Folder(folder(&there.name), collection(there)?);
-        match there.complete {
+    for entry in &manifest.collections {
+        let folder = Node::Folder(folder(&entry.name), collection(entry)?);
+        match entry.complete {
             true => complete.push(folder),
             false => incomplete.push(folder),
         }
@@ -161,23 +163,23 @@ fn root(manifest: &BackupManifest) -> Result<Vec<Node>, StoreError> {
         file("backup.json", manifest)?,
         Node::Folder("collections".to_owned(), complete),
     ];
-    // Apart, so that nobody who has only restic takes some shards for all.
+    // List these separately, so that a restic user does not mistake a partial collection for a complete one.
     if !incomplete.is_empty() {
         root.push(Node::Folder("incomplete".to_owned(), incomplete));
     }
     Ok(root)
 }
 
-fn collection(there: &CollectionEntry) -> Result<Vec<Node>, StoreError> {
+fn collection(entry: &CollectionEntry) -> Result<Vec<Node>, StoreError> {
     let mut inside = Vec::new();
-    if let Some(description) = &there.description {
+    if let Some(description) = &entry.description {
         inside.push(file("description.json", description)?);
-        // Without it the description still says what the collection was.
+        // If the create request cannot be derived, `description.json` still holds the configuration.
         if let Ok(with) = Recreation::of(&description.config) {
             inside.push(file("create.json", &with.create)?);
         }
     }
-    for shard in &there.files {
+    for shard in &entry.files {
         if let Some(tree) = shard.tree {
             inside.push(Node::Written(format!("shard-{}", shard.shard), tree));
         }
@@ -190,7 +192,7 @@ fn file(name: &str, content: &impl Serialize) -> Result<Node, StoreError> {
     Ok(Node::File(name.to_owned(), content))
 }
 
-/// The name of a collection as that of a folder: Qdrant has taken names that no folder can have.
+/// Escapes a collection name for use as a folder name. Qdrant has accepted names that are invalid in a path.
 fn folder(name: &CollectionName) -> String {
     match name.0.as_str() {
         "." => "%2E".to_owned(),
@@ -204,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collection_that_lacks_a_shard_is_not_among_the_others() {
+    fn incomplete_collection_is_stored_in_a_separate_folder() {
         let filled = |manifest: &BackupManifest| -> Vec<String> {
             let folders = root(manifest).unwrap().into_iter();
             let filled = folders.filter_map(|node| match node {

@@ -1,9 +1,8 @@
-//! A person's request for a backup, one record in Qdrant's key map. Any task takes it; the leader's
-//! backup scheduler finds it.
+//! Requests for a manual backup, stored as one record in Qdrant's cluster metadata. Any task accepts a request, and the
+//! leader's backup scheduler picks it up.
 //!
-//! What speaks against a backup is said to who asks, at once. The key map has no compare-and-set:
-//! of two who ask at the same moment one finds the other's request in the place of its own, and is
-//! told so.
+//! A request that cannot succeed is rejected immediately. The cluster metadata has no compare-and-set, so the record is
+//! read back after writing: of two concurrent requesters, the one whose request was overwritten gets an error.
 
 use axum::http::StatusCode;
 use planner::backup::request::{BackupRequest, HOLDS_PLACE_FOR, age};
@@ -20,98 +19,86 @@ use crate::config::{BackupInterval, Config, RepairMode};
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 use crate::runtime::pause;
 
-/// Where it is kept.
+/// The cluster metadata key that holds the pending request.
 const KEY: MetadataKey<Record> = MetadataKey::request("entrypoint.take");
-/// What is longer is no name; it would stand in every record of the backup.
+/// The maximum length of the owner, which is copied into the backup's records.
 const LONGEST_NAME: usize = 200;
 
-/// The body of `POST /v1/sets`.
+/// The body of `POST /v1/backups`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RequestedBackup {
-    /// The one collection that is wanted; otherwise all.
+    /// The collection to back up, or `None` for all collections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collection: Option<CollectionName>,
-    /// Who asks.
+    /// The name of the requester.
     pub owner: String,
 }
 
-/// A request as it is on record.
+/// A backup request as stored in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Record {
-    /// Format of this record.
+    /// The record's format version.
     pub format: u32,
-    /// Unlike that of any other request.
+    /// Uniquely identifies the request.
     pub token: Token,
-    /// Who asks.
+    /// The name of the requester.
     pub by: String,
-    /// For what.
+    /// Which collections to back up.
     pub scope: BackupScope,
-    /// Since when, by the clock of the task that took it.
+    /// When the request was made, by the clock of the task that accepted it.
     pub at: Utc,
 }
 
-/// What the key map says.
+/// The state of the request key in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum OnRecord {
-    /// Nobody asks for anything.
+pub(crate) enum StoredRequest {
+    /// No request is pending.
     Nothing,
-    /// Somebody does.
+    /// A request is pending.
     Request(BackupRequest),
-    /// What is there is not believed; for people.
+    /// The stored value is invalid. Holds the reason.
     Refused(String),
 }
 
-/// Why a request was not taken.
+/// Why a backup request was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotTaken {
-    /// What is asked for makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Bad(&'static str),
-    /// No backup would be made.
+    /// Backups are disabled.
     #[error("{0}")]
     Off(&'static str),
-    /// An operator wants no changes.
-    #[error("paused by {owner}: {reason}; `entrypoint resume` ends it")]
-    Paused {
-        /// Who.
-        owner: String,
-        /// What for.
-        reason: String,
-    },
-    /// There is nothing to take.
-    #[error("there is no collection, and there are no collections to back up")]
+    /// An operator has paused the controller.
+    #[error("the controller was paused by {owner}: {reason}; run `entrypoint resume` to resume it")]
+    Paused { owner: String, reason: String },
+    #[error("there are no collections to back up")]
     Empty,
-    /// The one that is wanted is not there.
-    #[error("there is no collection {0}")]
+    #[error("collection {0} does not exist")]
     NoCollection(CollectionName),
-    /// Somebody else has asked, and it is not done yet.
-    #[error("{by} has asked for {} already, at {at}, and that backup is not begun yet", what(.scope))]
+    /// Another request is still pending.
+    #[error("{by} already requested {} at {at}, and that backup has not started yet", what(.scope))]
     Pending {
-        /// Who.
         by: String,
-        /// For what.
         scope: BackupScope,
-        /// When.
         at: Utc,
     },
-    /// What stands in the key map is not ours to replace.
+    /// The request key holds an invalid value, which must not be overwritten.
     #[error("{0}")]
     Refused(String),
-    /// The wall clock is of no use.
-    #[error("the wall clock says no time that a backup could be named after")]
+    #[error("system time is out of range")]
     Clock,
-    /// The collections could not be listed.
-    #[error("list the collections")]
+    #[error("cannot list the collections")]
     Qdrant(#[from] Box<qdrant_api::Error>),
-    /// The request or the pause was not read or written.
-    #[error("access the cluster metadata")]
+    /// Reading the pause, or reading or writing the request, failed.
+    #[error("cannot access the cluster metadata")]
     Metadata(#[from] MetadataError),
 }
 
 impl NotTaken {
-    /// As the control port says it.
+    /// The HTTP status that the control port returns for this error.
     pub(crate) fn code(&self) -> StatusCode {
         match self {
             Self::Bad(_) => StatusCode::BAD_REQUEST,
@@ -126,7 +113,7 @@ impl NotTaken {
     }
 }
 
-/// What a request is for, in words.
+/// Describes the scope of a backup request, for messages.
 pub(crate) fn what(scope: &BackupScope) -> String {
     match scope {
         BackupScope::All => "a backup of all collections".to_owned(),
@@ -134,7 +121,7 @@ pub(crate) fn what(scope: &BackupScope) -> String {
     }
 }
 
-/// Takes requests for the control port.
+/// Accepts backup requests on behalf of the control port.
 #[derive(Clone)]
 pub(crate) struct BackupRequests {
     qdrant: Client,
@@ -142,30 +129,30 @@ pub(crate) struct BackupRequests {
 }
 
 impl BackupRequests {
-    /// One that asks our own Qdrant.
+    /// `qdrant` connects to the local Qdrant.
     pub(crate) fn new(config: &Config, qdrant: Client) -> Self {
         let off = match (config.backups, config.heal) {
             (BackupInterval::Off, _) => {
-                Some("no backups are made: ENTRYPOINT_BACKUP_INTERVAL is off")
+                Some("backups are disabled: ENTRYPOINT_BACKUP_INTERVAL is off")
             }
-            (_, RepairMode::DryRun) => Some("no backups are made: nothing is changed with dry-run"),
+            (_, RepairMode::DryRun) => Some("backups are disabled in dry-run mode"),
             (BackupInterval::Every(_), _) => None,
         };
         Self { qdrant, off }
     }
 
-    /// Puts a request on record.
+    /// Validates a request and stores it in the cluster metadata.
     ///
     /// # Errors
-    /// Nothing would come of it, or another one stands there, or it is not known whether it was written.
-    pub(crate) async fn take(&self, wish: RequestedBackup) -> Result<Record, NotTaken> {
-        let by = wish.owner.trim();
+    /// Fails if no backup could result, another request is pending, or the write cannot be confirmed.
+    pub(crate) async fn take(&self, request: RequestedBackup) -> Result<Record, NotTaken> {
+        let by = request.owner.trim();
         if by.is_empty() {
-            return Err(NotTaken::Bad("a backup by hand needs an owner"));
+            return Err(NotTaken::Bad("a manual backup needs an owner"));
         }
         if by.len() > LONGEST_NAME {
             return Err(NotTaken::Bad(
-                "the owner of a backup has 200 letters at most",
+                "the owner of a backup must be at most 200 bytes long",
             ));
         }
         if let Some(why) = self.off {
@@ -178,11 +165,11 @@ impl BackupRequests {
                 reason: pause.reason,
             });
         }
-        let there = self.qdrant.collections().await.map_err(Box::new)?;
-        let scope = match wish.collection {
-            None if there.is_empty() => return Err(NotTaken::Empty),
+        let collections = self.qdrant.collections().await.map_err(Box::new)?;
+        let scope = match request.collection {
+            None if collections.is_empty() => return Err(NotTaken::Empty),
             None => BackupScope::All,
-            Some(name) if there.contains(&name.0) => BackupScope::One(name),
+            Some(name) if collections.contains(&name.0) => BackupScope::One(name),
             Some(name) => return Err(NotTaken::NoCollection(name)),
         };
         may_replace(read(&self.qdrant).await?, at)?;
@@ -195,32 +182,31 @@ impl BackupRequests {
         };
         KEY.write(&self.qdrant, &record).await?;
         match read(&self.qdrant).await? {
-            OnRecord::Request(other) if other.asked.token != record.token => Err(pending(other)),
-            // The backup scheduler may have answered it already.
+            StoredRequest::Request(other) if other.asked.token != record.token => {
+                Err(pending(other))
+            }
+            // The backup scheduler may already have picked up and removed the request.
             _ => Ok(record),
         }
     }
 
-    /// The request that waits.
-    ///
-    /// # Errors
-    /// It could not be read.
+    /// Reads the pending request, if any.
     pub(crate) async fn waiting(&self) -> Result<Option<Record>, NotTaken> {
         match read(&self.qdrant).await? {
-            OnRecord::Nothing => Ok(None),
-            OnRecord::Request(request) => Ok(Some(request.into())),
-            OnRecord::Refused(why) => Err(NotTaken::Refused(why)),
+            StoredRequest::Nothing => Ok(None),
+            StoredRequest::Request(request) => Ok(Some(request.into())),
+            StoredRequest::Refused(why) => Err(NotTaken::Refused(why)),
         }
     }
 }
 
-fn may_replace(there: OnRecord, now: Utc) -> Result<(), NotTaken> {
-    match there {
-        OnRecord::Request(request) if age(request.at, now) < HOLDS_PLACE_FOR => {
+fn may_replace(stored: StoredRequest, now: Utc) -> Result<(), NotTaken> {
+    match stored {
+        StoredRequest::Request(request) if age(request.at, now) < HOLDS_PLACE_FOR => {
             Err(pending(request))
         }
-        OnRecord::Refused(why) => Err(NotTaken::Refused(why)),
-        OnRecord::Nothing | OnRecord::Request(_) => Ok(()),
+        StoredRequest::Refused(why) => Err(NotTaken::Refused(why)),
+        StoredRequest::Nothing | StoredRequest::Request(_) => Ok(()),
     }
 }
 
@@ -244,35 +230,37 @@ impl From<BackupRequest> for Record {
     }
 }
 
-/// What is on record, as our own Qdrant knows it.
-pub(super) async fn read(client: &Client) -> Result<OnRecord, MetadataError> {
+/// Reads the request key from the local Qdrant.
+pub(super) async fn read(client: &Client) -> Result<StoredRequest, MetadataError> {
     on_record(KEY.read(client).await)
 }
 
-/// Takes this request, and no other, out of the key map.
+/// Deletes the pending request from the cluster metadata, but only if it has this token.
 pub(super) async fn end(client: &Client, token: &Token) -> Result<(), MetadataError> {
     match read(client).await? {
-        OnRecord::Request(there) if there.asked.token == *token => {}
+        StoredRequest::Request(stored) if stored.asked.token == *token => {}
         _ => return Ok(()),
     }
     KEY.delete(client).await
 }
 
-fn on_record(read: Result<Option<Record>, MetadataError>) -> Result<OnRecord, MetadataError> {
+fn on_record(read: Result<Option<Record>, MetadataError>) -> Result<StoredRequest, MetadataError> {
     match read {
-        Ok(None) => Ok(OnRecord::Nothing),
+        Ok(None) => Ok(StoredRequest::Nothing),
         Ok(Some(Record {
             token,
             by,
             scope,
             at,
             ..
-        })) => Ok(OnRecord::Request(BackupRequest {
+        })) => Ok(StoredRequest::Request(BackupRequest {
             asked: Requester { token, by },
             scope,
             at,
         })),
-        Err(invalid @ MetadataError::Invalid { .. }) => Ok(OnRecord::Refused(invalid.to_string())),
+        Err(invalid @ MetadataError::Invalid { .. }) => {
+            Ok(StoredRequest::Refused(invalid.to_string()))
+        }
         Err(error) => Err(error),
     }
 }
@@ -285,7 +273,7 @@ mod tests {
 
     use super::*;
 
-    fn believed(value: Value) -> OnRecord {
+    fn parsed(value: Value) -> StoredRequest {
         on_record(KEY.parse(Some(value))).unwrap()
     }
 
@@ -295,62 +283,62 @@ mod tests {
     }
 
     fn request() -> BackupRequest {
-        match believed(record()) {
-            OnRecord::Request(request) => request,
+        match parsed(record()) {
+            StoredRequest::Request(request) => request,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn request_record_round_trips() {
         let request = request();
         assert_eq!(request.asked.by, "on call");
         assert_eq!(request.scope, BackupScope::One("notes".into()));
         let again = serde_json::to_value(Record::from(request)).unwrap();
         assert_eq!(again, record());
-        assert_eq!(believed(json!(null)), OnRecord::Nothing);
+        assert_eq!(parsed(json!(null)), StoredRequest::Nothing);
     }
 
     #[test]
-    fn what_is_newer_or_not_ours_is_refused_and_stays() {
+    fn newer_or_invalid_record_is_rejected_and_not_replaced() {
         let newer = json!({"format": 2, "who": "knows"});
         let mut more = record();
         more["urgent"] = json!(true);
         let mut zero = record();
         zero["format"] = json!(0);
-        for (value, says) in [
+        for (value, expected) in [
             (newer, "format 2"),
             (more, "urgent"),
             (zero, "format 0"),
             (json!("yes"), "no format"),
             (json!({}), "no format"),
         ] {
-            let OnRecord::Refused(why) = believed(value.clone()) else {
-                panic!("{value} is believed");
+            let StoredRequest::Refused(why) = parsed(value.clone()) else {
+                panic!("{value} was accepted");
             };
-            assert!(why.contains(says) && why.contains(KEY.name), "{why}");
+            assert!(why.contains(expected) && why.contains(KEY.name), "{why}");
             let at = request().at;
-            let refused = may_replace(believed(value), at).unwrap_err();
+            let refused = may_replace(parsed(value), at).unwrap_err();
             assert_eq!(refused.code(), StatusCode::CONFLICT);
         }
     }
 
     #[test]
-    fn one_at_a_time_for_a_quarter_of_an_hour() {
+    fn pending_request_blocks_others_for_15_minutes() {
         let at = request().at;
-        let there = || OnRecord::Request(request());
+        let stored = || StoredRequest::Request(request());
         let later = |seconds| at.plus(Duration::from_secs(seconds));
         for now in [at, later(899), at.minus(Duration::from_secs(899))] {
-            let refused = may_replace(there(), now).unwrap_err();
+            let refused = may_replace(stored(), now).unwrap_err();
             assert_eq!(refused.code(), StatusCode::CONFLICT);
-            let said = refused.to_string();
+            let message = refused.to_string();
             for part in ["on call", "collection notes", "2026-02-28T09:20:07Z"] {
-                assert!(said.contains(part), "{said}");
+                assert!(message.contains(part), "{message}");
             }
         }
         for now in [later(900), at.minus(Duration::from_secs(900))] {
-            assert!(may_replace(there(), now).is_ok());
+            assert!(may_replace(stored(), now).is_ok());
         }
-        assert!(may_replace(OnRecord::Nothing, at).is_ok());
+        assert!(may_replace(StoredRequest::Nothing, at).is_ok());
     }
 }

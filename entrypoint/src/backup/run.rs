@@ -1,5 +1,5 @@
-//! One backup from its plan to its manifest, whatever triggers it. The callers differ in how they wait between the
-//! two: the scheduler in steps that another leader can resume, a shutdown until its time is up.
+//! Runs one backup from plan to manifest, for any trigger. Callers differ in how they wait for the uploads: the
+//! scheduler polls in steps that another leader can resume, and a shutdown waits until its deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -38,11 +38,11 @@ use crate::store::{Created, StoreError};
 /// Replicas that could not be read; another one is chosen next time.
 pub(crate) type FailedReplicas = BTreeSet<(ShardRef, PeerId)>;
 
-/// Why a backup is made.
+/// What triggered a backup.
 pub(super) enum Trigger {
     Schedule,
     Request(BackupRequest),
-    /// For how long each node that takes part has been closed to clients.
+    /// A final backup, with how long each participating node has been closed to clients.
     Shutdown(BTreeMap<PeerId, Duration>),
 }
 
@@ -53,27 +53,27 @@ pub(super) struct Observation {
     pub(super) now: Utc,
 }
 
-/// Why a backup has no manifest.
+/// Why a backup's manifest could not be written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotFinished {
-    /// It never will.
+    /// The failure is permanent.
     #[error("{0}")]
     Never(String),
-    /// Another attempt may work.
+    /// A retry may succeed.
     #[error("cannot be finished: {0}")]
     NotNow(String),
 }
 
 pub(super) struct BackupRun<'a> {
-    /// Asks our own Qdrant.
+    /// The client for the local Qdrant.
     pub(super) client: &'a Client,
     pub(super) backup_store: &'a BackupStore,
     pub(super) source: BackupSource,
-    /// Where Qdrant has its data.
+    /// Qdrant's storage directory.
     pub(super) storage: &'a Path,
-    /// Shards go into the backup repository.
+    /// Whether to store shards in the restic repository.
     pub(super) repository: bool,
-    /// It fails rather than lack something that another attempt could have.
+    /// Whether to fail instead of omitting a shard that another attempt could include.
     pub(super) must_be_complete: bool,
 }
 
@@ -93,7 +93,7 @@ pub(super) fn source(
 }
 
 impl BackupRun<'_> {
-    /// Chooses a source for each shard. The error is a [`NoPlan`] where the planner has found none.
+    /// Chooses a source for each shard. If the planner finds no plan, the error can be downcast to [`NoPlan`].
     pub(super) async fn plan(
         &self,
         backup: BackupId,
@@ -114,53 +114,61 @@ impl BackupRun<'_> {
             Trigger::Shutdown(closed) => {
                 order.origin = BackupOrigin::Stop;
                 order.shut.clone_from(closed);
-                // There is no time for a source that did not deliver last time.
-                let cut_off = order.previous.iter().filter(|(_, (_, bytes))| *bytes == 0);
+                // A shutdown has no time for a source that timed out in the previous backup.
+                let timed_out = order.previous.iter().filter(|(_, (_, bytes))| *bytes == 0);
                 order
                     .failed_before
-                    .extend(cut_off.map(|(of, (peer, _))| (of.clone(), *peer)));
+                    .extend(timed_out.map(|(of, (peer, _))| (of.clone(), *peer)));
             }
         }
         let plan = plan_backup(&order, &seen.view, &seen.described)
             .map_err(|why: NoPlan| anyhow::Error::msg(why).context(format!("backup {backup}")))?;
-        // Checked now, so that nothing is copied in vain.
-        for there in plan.collections.iter().filter(|_| self.must_be_complete) {
-            if let Some(missing) = there
+        // Check before the uploads start, so that none is wasted.
+        for collection in plan.collections.iter().filter(|_| self.must_be_complete) {
+            if let Some(missing) = collection
                 .missing
                 .iter()
-                .find(|missing| may_be_had(&seen.view, &there.name, missing))
+                .find(|missing| may_be_had(&seen.view, &collection.name, missing))
             {
-                bail!("{} cannot be complete: {missing}", there.name);
+                bail!(
+                    "collection {} cannot be backed up completely: {missing}",
+                    collection.name
+                );
             }
         }
         Ok(plan)
     }
 
-    /// Searches the repository for lost files, for so long at most, so that the backup relies on none. It fails only
-    /// for a wrong password.
+    /// Checks the repository for lost files for at most `timeout`, so that the backup does not depend on any. Fails
+    /// only if the password is wrong.
     pub(super) async fn prepare(
         &self,
         plan: &BackupPlan,
-        longest: Duration,
+        timeout: Duration,
     ) -> Result<(), StoreError> {
         match plan.format == REPOSITORY_FORMAT {
-            true => self.backup_store.mend(longest).await,
+            true => self.backup_store.mend(timeout).await,
             false => Ok(()),
         }
     }
 
-    /// Stores the plan, by which the sources begin to write.
+    /// Stores the plan, from which the source tasks learn which shards to upload.
     pub(super) async fn begin(&self, plan: &BackupPlan) -> Result<Created, BackupStoreError> {
         let created = self.backup_store.create(plan).await?;
         if created == Created::Ours {
             let by = plan.asked.as_ref().map(|asked| asked.by.as_str());
-            tracing::info!(event = events::BACKUP_BEGUN, by, "backup {}", plan.backup);
+            tracing::info!(
+                event = events::BACKUP_BEGUN,
+                by,
+                "Started backup {}",
+                plan.backup
+            );
         }
         Ok(created)
     }
 
-    /// Stores the manifest of the parts that have come. One that exists already is another controller's, from the
-    /// same plan.
+    /// Stores the manifest for the uploaded parts. If one already exists, another controller wrote it from the same
+    /// plan.
     pub(super) async fn finish(
         &self,
         plan: &BackupPlan,
@@ -178,38 +186,39 @@ impl BackupRun<'_> {
             NoManifest::Unread(why) => NotFinished::NotNow(why),
             why => NotFinished::Never(why.to_string()),
         })?;
-        for there in manifest
+        for collection in manifest
             .collections
             .iter()
             .filter(|_| self.must_be_complete)
         {
-            if let Some(missing) = there
+            if let Some(missing) = collection
                 .missing
                 .iter()
-                .find(|missing| may_be_had(view, &there.name, missing))
+                .find(|missing| may_be_had(view, &collection.name, missing))
             {
                 return Err(NotFinished::Never(format!(
-                    "{} is not complete: {missing}",
-                    there.name
+                    "collection {} is incomplete: {missing}",
+                    collection.name
                 )));
             }
         }
         let settings = ClusterSettings::of(self.storage, view);
         let kept = self.backup_store.keep(&manifest, &settings).await;
         kept.map_err(|error| match error.is_damage() {
-            // Something of it is gone since it was written. The next backup writes that again.
+            // Some of the uploaded data has been lost since. The next backup uploads it again.
             true => NotFinished::Never(chain(&error)),
             false => NotFinished::NotNow(chain(&error)),
         })?;
         let created = self.backup_store.create(&manifest).await;
         let created = created.map_err(|error| NotFinished::NotNow(chain(&error)))?;
         if created == Created::Ours {
-            tell(&manifest);
+            log_finished(&manifest);
         }
         Ok((manifest, created))
     }
 
-    /// The order for a scheduled backup of everything. What must not be copied is marked in `seen`.
+    /// Builds the order for a scheduled backup of all collections, and marks in `seen` the replicas and collections
+    /// that must not be used.
     async fn order(
         &self,
         backup: BackupId,
@@ -219,27 +228,27 @@ impl BackupRun<'_> {
         let (view, described, source) = (&mut seen.view, &mut seen.described, self.source.clone());
         match Incomplete::read(self.client).await {
             Ok(incomplete) => incomplete.mark(view),
-            // A backup of any copy is better than none.
+            // A backup from a possibly stale replica is better than none.
             Err(error) => tracing::info!(
                 event = events::BACKUP_WAITS,
-                "any copy may be taken: {}",
+                "Cannot read which replicas are marked incomplete, so the backup may use any Active replica: {}",
                 chain(&error)
             ),
         }
         let unfinished = restore_request::unfinished(self.client, described).await;
         for (name, _) in view
             .known()
-            .filter(|(_, there)| !there.transfers.is_empty())
+            .filter(|(_, collection)| !collection.transfers.is_empty())
         {
             let keyed = described
                 .get(name)
                 .and_then(Observed::known)
-                .is_some_and(|there| !there.keys.is_empty());
+                .is_some_and(|collection| !collection.keys.is_empty());
             if keyed && let Err(why) = self.promoted_keys_are_new(name, catalog).await {
                 described.insert(name.clone(), Observed::Unknown(format!("{why:#}")));
             }
         }
-        // What is half there is not back yet: an end that is on record stays there.
+        // A partly restored collection does not count as present, so its recorded deletion stays in effect.
         let all = view
             .collections
             .known()
@@ -272,7 +281,7 @@ impl BackupRun<'_> {
         }
     }
 
-    /// Where the shards of these collections were read from last time. What cannot be read costs time, and no more.
+    /// The previous source of each shard of these collections. A read error only makes the backup slower.
     async fn previous_sources(
         &self,
         catalog: &BackupCatalog,
@@ -289,12 +298,12 @@ impl BackupRun<'_> {
                 continue;
             }
             let RecordRead::Good(manifest) = self.backup_store.manifest(seen.id).await else {
-                tracing::debug!("The sources of backup {} are not known", seen.id);
+                tracing::debug!("Cannot read the source replicas of backup {}", seen.id);
                 break;
             };
             for entry in &manifest.collections {
                 if wanted.contains(&entry.name) {
-                    // A newer backup has said more about the shards that it has.
+                    // Sources from newer backups take precedence.
                     for (shard, source) in sources_of(entry) {
                         sources.entry(shard).or_insert(source);
                     }
@@ -307,19 +316,19 @@ impl BackupRun<'_> {
         sources
     }
 
-    /// A key that `replicate_points` fills is left out of a backup. One that an earlier backup has holds points of
-    /// its own, and without them the collection is not complete.
+    /// A shard key that `replicate_points` is filling is omitted from a backup. Fails if an earlier backup contains
+    /// such a key: it then holds its own points, and the collection would be incomplete without them.
     async fn promoted_keys_are_new(
         &self,
         name: &CollectionName,
         catalog: &BackupCatalog,
     ) -> Result<()> {
-        let placed = self.client.collection_cluster(&name.0).await;
-        let promoted = placed?.take_promoted();
+        let placement = self.client.collection_cluster(&name.0).await;
+        let promoted = placement?.take_promoted();
         for key in &promoted {
             tracing::info!(
                 event = events::BACKUP_WAITS,
-                "the shard key {key} of {name} is left out until it is filled"
+                "Backups omit shard key {key} of collection {name} until replicate_points has filled it"
             );
         }
         let complete = catalog.seen().iter().filter_map(|backup| {
@@ -335,15 +344,15 @@ impl BackupRun<'_> {
         };
         let manifest = self.backup_store.manifest(newest);
         let RecordRead::Good(manifest) = manifest.await else {
-            bail!("a shard key is being filled, and backup {newest} is not read");
+            bail!("a shard key is being filled, and backup {newest} cannot be read");
         };
         let before = manifest
             .collections
             .iter()
-            .filter(|there| there.name == *name);
+            .filter(|collection| collection.name == *name);
         let keys = before
-            .flat_map(|there| &there.description)
-            .flat_map(|there| there.keys.values());
+            .flat_map(|collection| &collection.description)
+            .flat_map(|collection| collection.keys.values());
         match keys.map(api_key).find(|key| promoted.contains(key)) {
             Some(key) => Err(anyhow!(
                 "the shard key {key} is not Active while points are copied into it"
@@ -353,7 +362,7 @@ impl BackupRun<'_> {
     }
 }
 
-/// The copies that could not be taken.
+/// The replicas whose upload failed in this backup.
 pub(super) fn failed(plan: &BackupPlan, parts: &[PartRecord]) -> FailedReplicas {
     let failed = parts
         .iter()
@@ -369,16 +378,19 @@ pub(super) fn failed(plan: &BackupPlan, parts: &[PartRecord]) -> FailedReplicas 
     .collect()
 }
 
-/// Says that a backup is made, and what it lacks.
-fn tell(manifest: &BackupManifest) {
+/// Logs that a backup has finished, and which collections are incomplete.
+fn log_finished(manifest: &BackupManifest) {
     let backup = manifest.backup;
     let complete = manifest
         .collections
         .iter()
-        .filter(|there| there.complete)
+        .filter(|collection| collection.complete)
         .count();
     let all = manifest.collections.len();
-    let files = manifest.collections.iter().flat_map(|there| &there.files);
+    let files = manifest
+        .collections
+        .iter()
+        .flat_map(|collection| &collection.files);
     let bytes: u64 = files.map(|file| file.bytes).sum();
     let seconds = manifest.ended.since(manifest.started).as_secs();
     if complete == all {
@@ -386,7 +398,7 @@ fn tell(manifest: &BackupManifest) {
             event = events::BACKUP_MADE,
             bytes,
             seconds,
-            "backup {backup}: {all} collections"
+            "Finished backup {backup}: {all} collections"
         );
         return;
     }
@@ -394,20 +406,23 @@ fn tell(manifest: &BackupManifest) {
         event = events::BACKUP_INCOMPLETE,
         bytes,
         seconds,
-        "backup {backup}: {complete} of {all} collections; {}",
+        "Backup {backup} is incomplete: {complete} of {all} collections are complete; {}",
         lacks(manifest).join("; ")
     );
 }
 
-/// The collections that are not complete in a backup, each with a reason.
+/// One message for each incomplete collection in a backup, with the reason.
 pub(crate) fn lacks(manifest: &BackupManifest) -> Vec<String> {
-    let lacking = manifest.collections.iter().filter(|there| !there.complete);
+    let lacking = manifest
+        .collections
+        .iter()
+        .filter(|collection| !collection.complete);
     lacking.map(lack).collect()
 }
 
-pub(super) fn lack(there: &CollectionEntry) -> String {
-    match there.missing.first() {
-        Some(missing) => format!("{}: {missing}", there.name),
-        None => there.name.to_string(),
+pub(super) fn lack(collection: &CollectionEntry) -> String {
+    match collection.missing.first() {
+        Some(missing) => format!("{}: {missing}", collection.name),
+        None => collection.name.to_string(),
     }
 }

@@ -1,7 +1,6 @@
-//! Notes some points of a shard while it is copied, and looks at the same ones after a restore.
+//! Samples some points of a shard during its backup, and reads the same points again after a test restore.
 //!
-//! Contents are noted as hashes: they say whether a point is the same, and nothing else to whoever reads the
-//! records.
+//! Only hashes of payloads and vectors are stored, so the records reveal nothing about their contents.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -19,7 +18,7 @@ use serde_json::Value;
 use crate::log::chain;
 use crate::store::sha256;
 
-/// Which shard of whom.
+/// Reads sample points from one local shard.
 #[derive(Clone, Debug)]
 pub(crate) struct Sampler {
     client: Client,
@@ -28,14 +27,14 @@ pub(crate) struct Sampler {
     key: Option<qdrant_api::ShardKey>,
 }
 
-/// What was seen before a file was made.
+/// The sample points as read before the shard's upload.
 pub(crate) struct Before {
     ids: Vec<PointId>,
-    look: SampledPoints,
+    sampled: SampledPoints,
 }
 
 impl Sampler {
-    /// Of a shard that the node of `client` holds.
+    /// `client` must connect to a node that holds a replica of the shard.
     pub(crate) fn new(client: Client, collection: &str, shard: ShardId) -> Self {
         Self {
             client,
@@ -45,7 +44,7 @@ impl Sampler {
         }
     }
 
-    /// With custom sharding an id may stand under several keys: it is searched under its own.
+    /// Restricts searches to the shard's key. With custom sharding, the same point id may exist under several keys.
     #[must_use]
     pub(crate) fn keyed(self, description: Option<&CollectionDescription>) -> Self {
         let key = description.and_then(|what| what.keys.get(&ShardId(self.shard)));
@@ -56,23 +55,23 @@ impl Sampler {
         Self { key, ..self }
     }
 
-    /// Looks at some points; about `count` there are. A backup is not worse for having none: what
-    /// speaks against it is said and otherwise ignored.
+    /// Picks and reads sample points from a shard of about `count` points. A backup is valid without samples, so errors
+    /// are only logged.
     pub(crate) async fn before(&self, count: u64) -> Option<Before> {
-        let looked = async {
+        let result = async {
             let ids = self.pick(count).await?;
-            let look = self.look(&ids, None).await?;
-            Ok(Before { ids, look })
+            let sampled = self.read(&ids, None).await?;
+            Ok(Before { ids, sampled })
         };
-        self.or_none(looked.await)
+        self.or_none(result.await)
     }
 
-    /// Looks again, and notes what has not changed.
+    /// Reads the sample points again, and returns those that have not changed.
     pub(crate) async fn after(&self, before: Option<Before>) -> Option<Samples> {
         let before = before?;
-        let by: Vec<_> = asked(&before.look.searches);
-        let after = self.or_none(self.look(&before.ids, Some(&by)).await)?;
-        let (points, searches) = unchanged(&before.look, &after);
+        let by: Vec<_> = queries(&before.sampled.searches);
+        let after = self.or_none(self.read(&before.ids, Some(&by)).await)?;
+        let (points, searches) = unchanged(&before.sampled, &after);
         let sum = sum(&points, &searches)?;
         (!points.is_empty()).then_some(Samples {
             points,
@@ -81,26 +80,27 @@ impl Sampler {
         })
     }
 
-    /// Looks at what was noted.
-    ///
-    /// # Errors
-    /// Those of Qdrant.
-    pub(crate) async fn again(&self, noted: &Samples) -> Result<SampledPoints, Error> {
-        let ids: Vec<_> = noted.points.iter().map(|point| id_out(&point.id)).collect();
-        self.look(&ids, Some(&asked(&noted.searches))).await
+    /// Reads the recorded sample points and repeats their searches.
+    pub(crate) async fn again(&self, samples: &Samples) -> Result<SampledPoints, Error> {
+        let ids: Vec<_> = samples
+            .points
+            .iter()
+            .map(|point| id_out(&point.id))
+            .collect();
+        self.read(&ids, Some(&queries(&samples.searches))).await
     }
 
-    fn or_none<T>(&self, looked: Result<T, Error>) -> Option<T> {
+    fn or_none<T>(&self, result: Result<T, Error>) -> Option<T> {
         let (collection, shard) = (&self.collection, self.shard);
         let failed = |error: &Error| {
             let why = chain(error);
-            tracing::debug!("no points of shard {shard} of {collection} are noted: {why}");
+            tracing::debug!("Cannot sample points of shard {shard} of {collection}: {why}");
         };
-        looked.inspect_err(failed).ok()
+        result.inspect_err(failed).ok()
     }
 
-    /// Points from the beginning and from places by chance: numbers up to the count, which most ids are,
-    /// and UUIDs.
+    /// Picks ids from the start of the shard and from random offsets: two integers up to `count`, where most integer
+    /// ids are, and one UUID.
     async fn pick(&self, count: u64) -> Result<Vec<PointId>, Error> {
         let mut ids = Vec::new();
         let number = || PointId::Num(rand::random_range(0..=count));
@@ -118,8 +118,9 @@ impl Sampler {
         Ok(ids)
     }
 
-    /// `searches` are the names of vectors with the points to search by; `None`: those of the first point.
-    async fn look(
+    /// Reads the points and runs `searches`, each a vector name and the point that supplies the query. `None` searches
+    /// with the dense vectors of the first point.
+    async fn read(
         &self,
         ids: &[PointId],
         searches: Option<&[(String, SampleId)]>,
@@ -127,11 +128,11 @@ impl Sampler {
         if ids.is_empty() {
             return Ok(SampledPoints::default());
         }
-        let there = self
+        let retrieved = self
             .client
             .retrieve_local(&self.collection, self.shard, ids)
             .await?;
-        let complete: BTreeMap<SampleId, WholePoint> = there
+        let complete: BTreeMap<SampleId, WholePoint> = retrieved
             .into_iter()
             .map(|point| (id_in(&point.id), point))
             .collect();
@@ -142,10 +143,10 @@ impl Sampler {
                 names.map(|(name, _)| (name, id.clone())).collect()
             }),
         };
-        let mut look = SampledPoints {
+        let mut sampled = SampledPoints {
             points: complete
                 .iter()
-                .map(|(id, p)| (id.clone(), noted(p)))
+                .map(|(id, p)| (id.clone(), hashed_point(p)))
                 .collect(),
             searches: Vec::new(),
         };
@@ -153,14 +154,14 @@ impl Sampler {
             let vectors = complete.get(&by).map(|point| dense(&point.vector));
             let vector = vectors.and_then(|mut all| all.remove(&name));
             let Some(vector) = vector else { continue };
-            let found = self.search(&name, vector, ids, &mut look.points).await?;
-            look.searches.push(Search {
+            let found = self.search(&name, vector, ids, &mut sampled.points).await?;
+            sampled.searches.push(Search {
                 vector: name,
                 by,
                 found,
             });
         }
-        Ok(look)
+        Ok(sampled)
     }
 
     async fn search(
@@ -189,25 +190,25 @@ impl Sampler {
     }
 }
 
-/// What was noted is as it was written.
-pub(crate) fn is_intact(noted: &Samples) -> bool {
-    sum(&noted.points, &noted.searches) == Some(noted.sum)
+/// Whether the recorded samples still match their checksum.
+pub(crate) fn is_intact(samples: &Samples) -> bool {
+    sum(&samples.points, &samples.searches) == Some(samples.sum)
 }
 
 fn sum(points: &[Sample], searches: &[Search]) -> Option<Sha256> {
-    // Nothing in them can fail to be written.
+    // Serialising these types cannot fail.
     let text = serde_json::to_value((points, searches)).ok()?;
     Some(hashed(&text))
 }
 
-fn asked(searches: &[Search]) -> Vec<(String, SampleId)> {
-    let asked = searches.iter();
-    asked
+fn queries(searches: &[Search]) -> Vec<(String, SampleId)> {
+    let queries = searches.iter();
+    queries
         .map(|search| (search.vector.clone(), search.by.clone()))
         .collect()
 }
 
-fn noted(point: &WholePoint) -> Point {
+fn hashed_point(point: &WholePoint) -> Point {
     Point {
         payload: hashed(&point.payload),
         vectors: hashed(&point.vector),
@@ -215,7 +216,7 @@ fn noted(point: &WholePoint) -> Point {
     }
 }
 
-/// The dense vectors of a point by their names; sparse ones are objects.
+/// The dense vectors of a point, by name. Sparse vectors are JSON objects and are skipped.
 fn dense(vector: &Value) -> BTreeMap<String, &Value> {
     match vector {
         Value::Array(_) => BTreeMap::from([(String::new(), vector)]),
@@ -255,7 +256,7 @@ fn canonical(value: &Value, into: &mut String) {
             }
             into.push(']');
         }
-        // An empty payload is printed in either way.
+        // Qdrant returns an empty payload as either `null` or `{}`.
         Value::Null => into.push_str("{}"),
         other => into.push_str(&other.to_string()),
     }
@@ -282,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_of_fields_and_an_empty_payload_mean_nothing() {
+    fn hash_ignores_field_order_and_the_form_of_an_empty_payload() {
         let read = |text: &str| serde_json::from_str::<Value>(text).unwrap();
         let one = read(r#"{"b": [1, {"d": 2, "c": "null"}], "a": null}"#);
         let other = read(r#"{"a": null, "b": [1, {"c": "null", "d": 2}]}"#);
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn dense_vectors_are_told_from_sparse_ones() {
+    fn dense_vectors_are_distinguished_from_sparse_ones() {
         let named =
             json!({"a": [0.5], "m": [[1.0], [2.0]], "s": {"indices": [1], "values": [1.0]}});
         assert_eq!(dense(&named).into_keys().collect::<Vec<_>>(), ["a", "m"]);
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_noted_and_has_changed_is_found_out() {
+    fn modified_samples_fail_the_checksum() {
         let point = |byte| Sample {
             id: SampleId::Number(7),
             payload: Sha256([byte; 32]),

@@ -1,10 +1,8 @@
-//! A task's own part in a backup: copies the shards that the plan names it for from its own Qdrant
-//! into the store.
+//! Uploads the shards that a backup plan assigns to this task, from the local Qdrant to the store.
 //!
-//! What it makes of a shard is on record in any case, unless the store takes no record: a file that
-//! was read back to its end, or why there is none. It decides nothing: what counts is the
-//! controller's to say (`planner::backup::create::manifest`), who reads the states and counts that
-//! are noted here.
+//! Each shard gets a part record, unless the store rejects the write. The record describes either a file that was read
+//! back completely, or the reason for the failure. The worker only records replica states and point counts; the
+//! controller decides from them whether the shard is usable (`planner::backup::create::manifest`).
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,61 +26,61 @@ use super::{BackupStore, FileError, now};
 use crate::events;
 use crate::log::chain;
 
-/// For how long a stream may give nothing: Qdrant reads a segment from its disk meanwhile.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two tries to read what the store did not give.
-const AGAIN: Duration = Duration::from_secs(5);
+/// How long a snapshot stream may deliver no data. Qdrant pauses while it reads a segment from disk.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The delay before a failed store operation is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// A backup that is being made, and who we are in it.
+/// A running backup, and this task's identity in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BackupCall {
-    /// The backup, as the leader names it.
+    /// The backup ID from the leader's node report.
     pub backup: BackupId,
-    /// Our generation.
+    /// The generation that this task belongs to.
     pub generation: GenerationId,
-    /// Our peer.
+    /// The peer id of the local Qdrant.
     pub peer: PeerId,
 }
 
-/// Takes the shards of one task.
+/// Uploads this task's shards for each backup.
 pub(crate) struct BackupWorker {
     backup_store: BackupStore,
     client: Client,
     task: TaskId,
-    /// Where our Qdrant has its data.
+    /// Qdrant's storage directory.
     storage: PathBuf,
-    /// The last backup that was seen to its end.
+    /// The last backup for which this task finished its work.
     done: Option<BackupId>,
 }
 
-/// Why one shard was not taken.
+/// Why a shard could not be backed up.
 #[derive(Debug, thiserror::Error)]
-enum NotTaken {
-    #[error("our Qdrant holds no copy of it")]
+enum UploadError {
+    #[error("this node has no replica of the shard")]
     NotHere,
-    #[error("our copy is {0}, not Active")]
+    #[error("this node's replica is {0}, not Active")]
     NotActive(String),
-    #[error("our Qdrant does not give it")]
+    #[error("cannot read the shard from Qdrant")]
     Qdrant(#[from] qdrant_api::Error),
-    #[error("our Qdrant gave nothing for {0:?}")]
+    #[error("Qdrant's snapshot stream stalled for {0:?}")]
     Stalled(Duration),
-    #[error("it could not be written")]
+    #[error("cannot write the shard to the store")]
     File(#[from] FileError),
-    #[error("the wall clock says nothing that can be written down")]
+    #[error("system time is out of range")]
     Clock,
 }
 
-/// The store did not say; for people.
+/// A store error that is worth retrying, with its message.
 struct Unread(String);
 
-/// How our copy is: its state, and its points.
-struct Look {
+/// The state and point count of the local replica.
+struct ReplicaStatus {
     state: String,
     count: PointCount,
 }
 
 impl BackupWorker {
-    /// One that has taken nothing yet. `client` asks our own Qdrant.
+    /// `client` connects to the local Qdrant.
     pub(crate) fn new(
         backup_store: BackupStore,
         client: Client,
@@ -98,19 +96,19 @@ impl BackupWorker {
         }
     }
 
-    /// Does its part of every backup that is called for, until the rounds end. A call that is over,
-    /// or is for another backup, ends what is under way: nothing of an unfinished file stays.
+    /// Uploads this task's shards for every backup that the leader announces, until the reconcile loop stops. If the
+    /// announcement ends or changes, the running upload is cancelled and its partial file is discarded.
     pub(crate) async fn run(mut self, mut calls: channel::Receiver<Option<BackupCall>>) {
         loop {
             let call = calls.borrow_and_update().clone();
-            let over = async {
+            let withdrawn = async {
                 let same = |now: &Option<BackupCall>| *now == call;
                 calls.wait_for(|now| !same(now)).await.map(drop)
             };
             let ended = match call.clone().filter(|call| self.done != Some(call.backup)) {
-                None => over.await,
+                None => withdrawn.await,
                 Some(call) => tokio::select! {
-                    ended = over => ended,
+                    ended = withdrawn => ended,
                     () = self.take_all(&call) => {
                         self.done = Some(call.backup);
                         continue;
@@ -123,11 +121,11 @@ impl BackupWorker {
         }
     }
 
-    /// Takes what this backup wants of us; while the store cannot be read, again and again.
+    /// Uploads all shards that the plan assigns to this task. Retries for as long as the store is unavailable.
     pub(super) async fn take_all(&self, call: &BackupCall) {
         while let Err(Unread(why)) = self.take(call).await {
-            refuse(call.backup, &why);
-            tokio::time::sleep(AGAIN).await;
+            log_not_uploading(call.backup, &why);
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -137,7 +135,7 @@ impl BackupWorker {
             None => return Ok(()),
         };
         if plan.source.generation != call.generation {
-            refuse(call.backup, "it was planned in another generation");
+            log_not_uploading(call.backup, "the backup was planned in another generation");
             return Ok(());
         }
         let own = Holder {
@@ -147,8 +145,8 @@ impl BackupWorker {
         for collection in &plan.collections {
             let shards = collection.shards.iter();
             for (shard, _) in shards.filter(|(_, holder)| **holder == own) {
-                if self.is_over(call.backup).await? {
-                    refuse(call.backup, "it was given up");
+                if self.is_aborted(call.backup).await? {
+                    log_not_uploading(call.backup, "the backup was aborted");
                     return Ok(());
                 }
                 self.part(&plan, collection, *shard, &own).await?;
@@ -157,8 +155,8 @@ impl BackupWorker {
         Ok(())
     }
 
-    /// Whether the backup is being deleted, or is gone.
-    async fn is_over(&self, backup: BackupId) -> Result<bool, Unread> {
+    /// Whether the backup is being deleted or no longer exists.
+    async fn is_aborted(&self, backup: BackupId) -> Result<bool, Unread> {
         let deletion = self.backup_store.deletion(backup).await;
         if deletion
             .map_err(|error| Unread(error.to_string()))?
@@ -173,7 +171,7 @@ impl BackupWorker {
         }
     }
 
-    /// A record of the backup; `None`, with a word, when there is none that could be believed.
+    /// Reads a record of the backup. Logs an invalid record and returns `None` for it.
     async fn read<R: Record>(
         &self,
         backup: BackupId,
@@ -181,16 +179,16 @@ impl BackupWorker {
     ) -> Result<Option<R>, Unread> {
         match self.backup_store.read(backup, entry).await {
             RecordRead::Good(record) => return Ok(Some(record)),
-            // A controller names a backup when its plan is there: it is on its way, or the backup
-            // is over.
-            RecordRead::Absent => return Err(Unread(format!("it has no {}", entry.path()))),
-            RecordRead::Refused(why) => refuse(backup, &why.to_string()),
+            // The controller announces a backup only after writing its plan, so the record is not visible yet or the
+            // backup has been deleted.
+            RecordRead::Absent => return Err(Unread(format!("{} was not found", entry.path()))),
+            RecordRead::Refused(why) => log_not_uploading(backup, &why.to_string()),
             RecordRead::Unread(why) => return Err(Unread(why)),
         }
         Ok(None)
     }
 
-    /// Takes one shard, unless it is on record already, and puts on record what came of it.
+    /// Uploads one shard and writes its part record, unless that record already exists.
     async fn part(
         &self,
         plan: &BackupPlan,
@@ -198,17 +196,17 @@ impl BackupWorker {
         shard: ShardId,
         own: &Holder,
     ) -> Result<(), Unread> {
-        let place = BackupEntry::Part(collection.index, shard, own.peer);
+        let entry = BackupEntry::Part(collection.index, shard, own.peer);
         let what = format!("shard {shard} of {}", collection.name);
         match self
             .backup_store
-            .read::<PartRecord>(plan.backup, place)
+            .read::<PartRecord>(plan.backup, entry)
             .await
         {
             RecordRead::Absent => {}
             RecordRead::Good(_) => return Ok(()),
             RecordRead::Refused(why) => {
-                refuse(plan.backup, &why.to_string());
+                log_not_uploading(plan.backup, &why.to_string());
                 return Ok(());
             }
             RecordRead::Unread(why) => return Err(Unread(why)),
@@ -219,13 +217,15 @@ impl BackupWorker {
                 tracing::info!(
                     event = events::BACKUP_PART,
                     bytes,
-                    "backup {}: {what}",
+                    "Backup {}: uploaded {what}",
                     plan.backup
                 );
                 PartOutcome::Taken(taken)
             }
-            // The thread of an earlier file: it ends, or hangs with the store.
-            Err(NotTaken::File(error @ (FileError::Occupied { .. } | FileError::Stuck { .. }))) => {
+            // An earlier file still occupies the I/O thread. Retry: it either finishes or the whole store is hung.
+            Err(UploadError::File(
+                error @ (FileError::Occupied { .. } | FileError::Stuck { .. }),
+            )) => {
                 return Err(Unread(chain(&error)));
             }
             Err(error) => {
@@ -233,7 +233,7 @@ impl BackupWorker {
                 let backup = plan.backup;
                 tracing::warn!(
                     event = events::BACKUP_PART_FAILED,
-                    "backup {backup}: {what}: {why}"
+                    "Backup {backup}: cannot upload {what}: {why}"
                 );
                 PartOutcome::Failed(why)
             }
@@ -248,10 +248,10 @@ impl BackupWorker {
             holder: own.clone(),
             outcome,
         };
-        // Without it the controller waits in vain. Asking again for the same record is asking once.
+        // The controller waits for this record, so retry until it is written. The write is idempotent.
         while let Err(error) = self.backup_store.create(&record).await {
-            refuse(plan.backup, &chain(&error));
-            tokio::time::sleep(AGAIN).await;
+            log_not_uploading(plan.backup, &chain(&error));
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         Ok(())
     }
@@ -262,14 +262,14 @@ impl BackupWorker {
         collection: &PlannedCollection,
         shard: ShardId,
         peer: PeerId,
-    ) -> Result<StoredFile, NotTaken> {
+    ) -> Result<StoredFile, UploadError> {
         let name = collection.name.0.as_str();
-        let before = self.look(name, shard).await?;
+        let before = self.replica_status(name, shard).await?;
         let sampler = Sampler::new(self.client.clone(), name, shard);
         let sampler = sampler.keyed(collection.description.as_ref());
         let sampled = sampler.before(before.count.points).await;
-        let started = now().ok_or(NotTaken::Clock)?;
-        // Its place in the store first: while a stream is open, Qdrant holds the segments.
+        let started = now().ok_or(UploadError::Clock)?;
+        // Open the file in the store first, because Qdrant holds the segments for as long as the stream is open.
         let folder = self
             .storage
             .join("collections")
@@ -289,8 +289,8 @@ impl BackupWorker {
             None => self.client.stream_shard(name, shard.0).await?,
         };
         loop {
-            let piece = tokio::time::timeout(PATIENCE, stream.piece()).await;
-            match piece.map_err(|_| NotTaken::Stalled(PATIENCE))?? {
+            let piece = tokio::time::timeout(STALL_TIMEOUT, stream.piece()).await;
+            match piece.map_err(|_| UploadError::Stalled(STALL_TIMEOUT))?? {
                 Some(piece) => file.push(piece).await?,
                 None => break,
             }
@@ -308,12 +308,12 @@ impl BackupWorker {
                 added,
                 read,
                 of = size,
-                "backup {}: {name}",
+                "Backup {}: stored a shard of {name} in the repository",
                 plan.backup
             );
         }
-        let ended = now().ok_or(NotTaken::Clock)?;
-        let after = self.look(name, shard).await?;
+        let ended = now().ok_or(UploadError::Clock)?;
+        let after = self.replica_status(name, shard).await?;
         let samples = sampler.after(sampled).await;
         Ok(StoredFile {
             bytes: size,
@@ -329,36 +329,40 @@ impl BackupWorker {
         })
     }
 
-    /// How our copy is now.
-    async fn look(&self, collection: &str, shard: ShardId) -> Result<Look, NotTaken> {
-        let placed = self.client.collection_cluster(collection).await?;
-        let own = placed
+    /// Reads the local replica's point count. Fails unless the replica is Active.
+    async fn replica_status(
+        &self,
+        collection: &str,
+        shard: ShardId,
+    ) -> Result<ReplicaStatus, UploadError> {
+        let placement = self.client.collection_cluster(collection).await?;
+        let own = placement
             .local_shards
             .iter()
             .find(|own| own.shard_id == shard.0);
-        let own = own.ok_or(NotTaken::NotHere)?;
+        let own = own.ok_or(UploadError::NotHere)?;
         let state = match &own.state {
             ReplicaState::Active => "Active".to_owned(),
-            other => return Err(NotTaken::NotActive(format!("{other:?}"))),
+            other => return Err(UploadError::NotActive(format!("{other:?}"))),
         };
         let counted = match own.points_count <= EXACT_LIMIT {
             true => self.client.count_local(collection, shard.0).await.ok(),
             false => None,
         };
-        // Strict mode may refuse exact counts, or any reading: the owner's limits are no reason to have no
-        // backup.
+        // Strict mode may reject exact counts or all reads. That must not prevent a backup, so fall back to the
+        // estimate.
         let points = counted.unwrap_or(own.points_count);
         let exact = counted.is_some();
-        Ok(Look {
+        Ok(ReplicaStatus {
             state,
             count: PointCount { points, exact },
         })
     }
 }
 
-fn refuse(backup: BackupId, why: &str) {
+fn log_not_uploading(backup: BackupId, why: &str) {
     tracing::warn!(
         event = events::BACKUP_NOT_TAKEN,
-        "backup {backup}: nothing is taken for it: {why}"
+        "Backup {backup}: this task is not uploading its shards: {why}"
     );
 }

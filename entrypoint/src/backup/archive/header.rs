@@ -6,47 +6,46 @@
 
 use super::Fault;
 
-/// Size of every block.
+/// The size of a tar block in bytes.
 pub(super) const BLOCK: usize = 512;
-/// Entries of a sparse map in the header itself and in each further block.
+/// The number of sparse map entries in the header block, and in each extension block.
 const MAP_IN_HEADER: usize = 4;
 const MAP_IN_BLOCK: usize = 21;
-/// Bytes of one such entry: two numbers of 12.
+/// The size of a sparse map entry: two 12-byte numbers.
 const MAP_ENTRY: usize = 24;
 
-/// What a header says.
+/// The parsed fields of a tar header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
     /// The type flag.
     pub(super) kind: u8,
-    /// Name, with the prefix of ustar where there is one.
+    /// The entry name, including the ustar prefix if there is one.
     pub(super) name: Vec<u8>,
-    /// Bytes that follow.
+    /// The number of data bytes that follow the header.
     pub(super) size: u64,
-    /// The beginning of the map, when it is a sparse file.
+    /// For a sparse file, its real size and the start of its sparse map.
     pub(super) sparse: Option<Sparse>,
 }
 
-/// What the header of a sparse file says beyond the others.
+/// The additional header fields of a sparse file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Sparse {
-    /// Size of the file with its holes.
+    /// The file size including holes.
     pub(super) real: u64,
-    /// The map.
     pub(super) map: Map,
 }
 
-/// A piece of a sparse map.
+/// The part of a sparse map that is stored in one block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Map {
-    /// Offset and length of each piece of data.
+    /// The offset and length of each data region.
     pub(super) pieces: Vec<(u64, u64)>,
     /// Whether another block of the map follows.
     pub(super) more: bool,
 }
 
 impl Header {
-    /// Reads a block that is not all zeros.
+    /// Parses a header block. The block must not be all zeros.
     pub(super) fn read(block: &[u8; BLOCK]) -> Result<Self, Fault> {
         if stated_sum(field(block, 148, 8)) != Some(sum(block)) {
             return Err(Fault::Checksum);
@@ -85,7 +84,7 @@ impl Header {
     }
 }
 
-/// Reads a further block of a sparse map.
+/// Parses an extension block of a sparse map.
 pub(super) fn map_block(block: &[u8; BLOCK]) -> Result<Map, Fault> {
     const LENGTH: usize = MAP_IN_BLOCK * MAP_ENTRY;
     map(field(block, 0, LENGTH), field(block, LENGTH, 1))
@@ -94,7 +93,7 @@ pub(super) fn map_block(block: &[u8; BLOCK]) -> Result<Map, Fault> {
 fn map(entries: &[u8], more: &[u8]) -> Result<Map, Fault> {
     let mut pieces = Vec::with_capacity(MAP_IN_BLOCK);
     let (chunks, _) = entries.as_chunks::<MAP_ENTRY>();
-    // The first that is empty ends it.
+    // The first empty entry terminates the map.
     for entry in chunks.iter().take_while(|entry| entry.first() != Some(&0)) {
         let (offset, length) = entry.split_at(MAP_ENTRY / 2);
         pieces.push((
@@ -108,11 +107,11 @@ fn map(entries: &[u8], more: &[u8]) -> Result<Map, Fault> {
             more: false,
         }),
         [1] => Ok(Map { pieces, more: true }),
-        _ => Err(Fault::Number("mark of a longer sparse map")),
+        _ => Err(Fault::Number("sparse map extension flag")),
     }
 }
 
-/// The sum of all bytes, those of the sum itself taken for spaces.
+/// The header checksum: the sum of all bytes, with the checksum field counted as spaces.
 fn sum(block: &[u8; BLOCK]) -> u32 {
     let add = |sum: u32, (at, byte): (usize, &u8)| {
         let byte = if (148..156).contains(&at) {
@@ -125,8 +124,8 @@ fn sum(block: &[u8; BLOCK]) -> u32 {
     block.iter().enumerate().fold(0, add)
 }
 
-/// The sum that a header states, in the two exact forms that writers use: six digits, NUL, space
-/// (POSIX) and seven digits, NUL (Rust's tar). A looser reading would let some damage pass.
+/// Parses the checksum field in the two exact forms that writers use: six digits, NUL, space (POSIX), or seven digits,
+/// NUL (the `tar` crate). A more lenient parser would miss some corruption.
 fn stated_sum(field: &[u8]) -> Option<u32> {
     let digits = field
         .strip_suffix(b"\0 ")
@@ -134,8 +133,8 @@ fn stated_sum(field: &[u8]) -> Option<u32> {
     octal(digits).and_then(|sum| u32::try_from(sum).ok())
 }
 
-/// A number: octal digits ended by NUL or space, or, with the top bit backup, big-endian (GNU, for
-/// what does not fit).
+/// Parses a numeric field: octal digits terminated by NUL or space, or big-endian binary if the top bit is set (the GNU
+/// extension for large values).
 pub(super) fn number(field: &[u8], what: &'static str) -> Result<u64, Fault> {
     let bad = Fault::Number(what);
     if let Some((0x80, rest)) = field.split_first() {

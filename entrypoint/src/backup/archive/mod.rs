@@ -1,14 +1,14 @@
-//! Whether a stream of bytes is a whole Qdrant shard snapshot, told without unpacking it.
+//! Checks that a byte stream is a complete Qdrant shard snapshot, without unpacking it.
 //!
-//! `GET /collections/{c}/shards/{s}/snapshot` answers 200 and then breaks off without a sign when
-//! Qdrant fails (qdrant v1.19.0, shard_holder/mod.rs, `stream_shard_snapshot`: the error is only
-//! logged), so the archive itself must say that it is complete: by its two end blocks, and by
-//! holding what a restore needs. The `tar` crate is of no use for that, for it takes the end of the
-//! input for the end of the archive, skips what it does not like, and reads on over garbage.
+//! If Qdrant fails during `GET /collections/{c}/shards/{s}/snapshot`, it has already returned 200 and simply ends the
+//! stream (qdrant v1.19.0, shard_holder/mod.rs, `stream_shard_snapshot`: the error is only logged). Completeness must
+//! therefore be checked on the archive itself: it needs both end blocks and every file that a restore requires. The
+//! `tar` crate is too lenient for this. It treats the end of the input as the end of the archive, and skips invalid
+//! entries and garbage.
 //!
-//! Owns the format ([`tar`]) and what belongs in a shard ([`shard`]); holds a block and small JSON
-//! files in memory, whatever the size. It does not look into segments: only a restore verifies
-//! them, and a checksum that they have not changed.
+//! [`tar`] checks the format and [`shard`] the contents. Only one block and small JSON files are held in memory,
+//! whatever the archive's size. Segment contents are not inspected: a test restore verifies them, and a checksum
+//! detects later changes.
 
 mod header;
 mod refusal;
@@ -23,10 +23,10 @@ use std::io::{self, Read};
 pub use refusal::{Fault, Refusal};
 pub(super) use split::{Piece, Splitter};
 
-/// How much [`verify`] reads at once.
+/// The size of the read buffer in [`verify`].
 const CHUNK: usize = 256 * 1024;
 
-/// Takes a shard snapshot in pieces of any length.
+/// Validates a shard snapshot incrementally, from chunks of any length.
 #[derive(Debug, Clone, Default)]
 pub struct Verifier {
     tar: tar::Reader,
@@ -34,41 +34,41 @@ pub struct Verifier {
     refused: Option<Refusal>,
 }
 
-/// What a whole archive holds.
+/// Statistics of a valid archive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Its size in bytes.
+    /// The size of the archive.
     pub bytes: u64,
-    /// Files and directories.
+    /// The number of files and directories.
     pub entries: u64,
-    /// Segments.
+    /// The number of segments.
     pub segments: u64,
-    /// Files whose meaning is not known here, as a later Qdrant may add.
+    /// The number of unrecognised entries, which a later Qdrant version may add.
     pub unknown: u64,
 }
 
-/// Why a reader could not be verified.
+/// The error of [`verify`].
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// It is no complete shard snapshot.
+    /// The input is not a complete shard snapshot.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It could not be read.
+    /// The input could not be read.
     #[error("cannot read the archive")]
     Read(#[source] io::Error),
 }
 
 impl Verifier {
-    /// One that has seen nothing.
+    /// Creates a verifier for a new archive.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Looks at the next bytes.
+    /// Validates the next bytes of the archive.
     ///
     /// # Errors
-    /// [`Refusal`] as soon as it is certain, and again from then on.
+    /// Returns a [`Refusal`] as soon as the archive is known to be invalid, and on every later call.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
         if let Some(refusal) = &self.refused {
             return Err(refusal.clone());
@@ -77,10 +77,10 @@ impl Verifier {
         pushed.inspect_err(|refusal| self.refused = Some(refusal.clone()))
     }
 
-    /// Says that there are no more bytes.
+    /// Signals the end of the input.
     ///
     /// # Errors
-    /// [`Refusal`] when that is too early, or something is missing.
+    /// Returns a [`Refusal`] if the archive is truncated or a required file is missing.
     pub fn finish(self) -> Result<Summary, Refusal> {
         if let Some(refusal) = self.refused {
             return Err(refusal);
@@ -94,10 +94,10 @@ impl Verifier {
     }
 }
 
-/// Verifies everything that `reader` gives.
+/// Reads `reader` to its end and validates it as a shard snapshot.
 ///
 /// # Errors
-/// [`VerifyError`].
+/// Fails if the archive is invalid or cannot be read.
 pub fn verify(mut reader: impl Read) -> Result<Summary, VerifyError> {
     let mut verifier = Verifier::new();
     let mut buffer = vec![0; CHUNK];

@@ -1,12 +1,12 @@
-//! Why an archive is refused, as one line each.
+//! The errors for invalid archives.
 
-/// A fault and where it was found.
+/// A defect in an archive, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("archive refused at byte {at}: {fault}")]
+#[error("invalid archive at byte {at}: {fault}")]
 pub struct Refusal {
-    /// Offset in the archive of the block in which it was noticed.
+    /// The offset of the block in which the defect was detected.
     pub at: u64,
-    /// What is wrong.
+    /// The kind of defect.
     pub fault: Fault,
 }
 
@@ -21,90 +21,90 @@ impl Refusal {
 #[non_exhaustive]
 pub enum Fault {
     /// The input ends before the archive does.
-    #[error("it is cut off")]
+    #[error("the archive is truncated")]
     Truncated,
-    /// The input goes on after the end blocks.
-    #[error("something follows its end")]
+    /// The input continues after the end blocks.
+    #[error("unexpected data after the end of the archive")]
     Trailing,
-    /// One block of zeros where there must be two.
-    #[error("its end is one block of zeros instead of two")]
+    /// The archive ends with one zero block instead of two.
+    #[error("the archive ends with one zero block instead of two")]
     HalfEnd,
-    /// A header does not have the sum that it states.
-    #[error("the checksum of a header is wrong")]
+    /// A header's checksum does not match its contents.
+    #[error("header checksum mismatch")]
     Checksum,
-    /// A header of a format that Qdrant does not write.
-    #[error("a header is of no known tar format")]
+    /// A header uses a tar format that Qdrant does not write.
+    #[error("unsupported tar header format")]
     Format,
-    /// A number in a header cannot be read.
-    #[error("a header's {0} is no number")]
+    /// A numeric header field cannot be parsed.
+    #[error("a header's {0} is not a valid number")]
     Number(&'static str),
-    /// A long name or pax record that makes no sense.
+    /// A GNU long name or pax record is invalid.
     #[error("an extended header {0}")]
     Extended(&'static str),
-    /// A name that could lead outside, or is no name.
+    /// An entry name is invalid, or could escape the target directory.
     #[error("the name {path:?} {why}")]
     Name {
-        /// The name, cut to a length that fits a log line.
+        /// The entry name, truncated for logging.
         path: String,
-        /// What is wrong with it.
+        /// Why the name is invalid.
         why: &'static str,
     },
     /// A link, device, or anything else that is neither a file nor a directory.
     #[error("{path:?} is neither a file nor a directory (type {kind:?})")]
     Kind {
-        /// The entry.
+        /// The entry's path.
         path: String,
         /// The type flag of its header.
         kind: char,
     },
-    /// A map of a sparse file that makes no sense.
+    /// The sparse map of a file is invalid.
     #[error("the map of the sparse file {path:?} {why}")]
     Sparse {
-        /// The entry.
+        /// The entry's path.
         path: String,
-        /// What is wrong with it.
+        /// Why the map is invalid.
         why: &'static str,
     },
-    /// Not zero after the end of a file: it was longer than its header says.
-    #[error("{path:?} goes on after its end; did it grow while it was archived?")]
+    /// The padding after a file is not zero: the file was longer than its header states.
+    #[error("{path:?} is longer than its header states; it may have grown while it was archived")]
     Padding {
-        /// The entry.
+        /// The entry's path.
         path: String,
     },
-    /// An entry where no such thing can be.
+    /// An entry is not valid at its position in a shard snapshot.
     #[error("{path:?} {why}")]
     Misplaced {
-        /// The entry.
+        /// The entry's path.
         path: String,
-        /// What is wrong with it.
+        /// Why the entry is invalid.
         why: &'static str,
     },
-    /// A small file that must be JSON and is not.
-    #[error("{path:?} is not the JSON that it should be")]
+    /// A metadata file does not contain the expected JSON.
+    #[error("{path:?} does not contain the expected JSON")]
     Json {
-        /// The entry.
+        /// The entry's path.
         path: String,
     },
-    /// Something without which it cannot be restored.
+    /// A part of the snapshot that a restore requires is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// A segment that lacks something.
+    /// A required file of a segment is missing.
     #[error("segment {segment} has no {what}")]
     Segment {
-        /// Its id.
+        /// The segment id.
         segment: String,
-        /// What it lacks.
+        /// The name of the missing file.
         what: &'static str,
     },
-    /// The snapshot of a replica that had no data of its own.
-    #[error("it comes from a replica without data of its own")]
+    /// The snapshot was taken on a node that holds no local data for the shard.
+    #[error("the snapshot was taken on a node without a local replica")]
     NotLocal,
-    /// More segments than any shard has.
-    #[error("it has more segments than can be")]
+    /// The archive has an implausible number of segments.
+    #[error("the archive has too many segments")]
     TooMany,
 }
 
-/// A name cut to a length that fits a log line.
+/// Truncates a name so that it fits in a log line.
 pub(super) fn shown(path: &str) -> String {
     path.chars().take(120).collect()
 }

@@ -1,10 +1,9 @@
-//! What belongs in the snapshot of a shard, and in which order.
+//! Checks that a shard snapshot has the required entries in the expected order.
 //!
-//! Source: qdrant v1.19.0, local_shard/snapshot.rs `get_snapshot_creator` and
-//! replica_set/snapshots.rs `create_snapshot` for what is written and its order; shard/src/files,
-//! `check_data`, replica_set/snapshots.rs `restore_snapshot` and segment_ops.rs
-//! `restore_snapshot_in_place` for what a restore needs. A stream has the segments as directories,
-//! a stored snapshot has each as a tar of its own.
+//! Source: qdrant v1.19.0. For the entries and their order: local_shard/snapshot.rs `get_snapshot_creator` and
+//! replica_set/snapshots.rs `create_snapshot`. For what a restore requires: shard/src/files `check_data`,
+//! replica_set/snapshots.rs `restore_snapshot` and segment_ops.rs `restore_snapshot_in_place`. In a streamed snapshot
+//! each segment is a directory; in a stored snapshot each is a nested tar archive.
 
 use std::collections::HashSet;
 
@@ -16,15 +15,15 @@ use super::refusal::shown;
 use super::tar::{Entry, Reader, Sink};
 use super::{Fault, Summary};
 
-/// JSON files up to this size are parsed; Qdrant's have some hundred bytes.
+/// JSON files up to this size are parsed. Qdrant's own are a few hundred bytes.
 const MAX_JSON: u64 = 256 * 1024;
-/// A shard has as many segments as cores, and some more while it is optimised.
+/// Far above any real shard, which has about one segment per core plus a few during optimization.
 const MAX_SEGMENTS: usize = 65_536;
 
 const STATE: &str = "segment.json";
 const VERSION: &str = "version.info";
 
-/// The steps in which a snapshot is written.
+/// The sections of a shard snapshot, in the order in which Qdrant writes them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     #[default]
@@ -38,7 +37,7 @@ enum Step {
     ShardConfig,
 }
 
-/// The rules, and what was seen so far.
+/// The validation state for the entries seen so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Shard {
     found: Summary,
@@ -47,7 +46,7 @@ pub(super) struct Shard {
     segment: Option<Segment>,
     earlier: HashSet<Uuid>,
     local: bool,
-    now: Now,
+    current: EntryHandling,
 }
 
 /// A segment that is being read.
@@ -60,7 +59,7 @@ struct Segment {
 
 /// What to do with the data of the entry that is being read.
 #[derive(Debug, Clone, Default)]
-enum Now {
+enum EntryHandling {
     #[default]
     Skip,
     Json {
@@ -75,7 +74,7 @@ enum Now {
     },
 }
 
-/// What was seen in a segment's own tar.
+/// Which required files were found in a segment's nested tar archive.
 #[derive(Debug, Clone, Default)]
 struct Files {
     state: bool,
@@ -88,10 +87,10 @@ struct ReplicaState {
 }
 
 impl Shard {
-    /// Says that the archive has ended.
+    /// Checks at the end of the archive that nothing required is missing.
     pub(super) fn finish(mut self) -> Result<Summary, Fault> {
         self.close_segment()?;
-        // Not the clocks: v1.18.3 sends those that it has written so far. Where they fail, no log follows.
+        // The clock files are optional: v1.18.3 sends only those already written. If they fail, the WAL is missing too.
         let needed = [
             (Step::Segments, "every segment"),
             (Step::Wal, "the write-ahead log (wal/)"),
@@ -104,13 +103,13 @@ impl Shard {
         {
             Some((_, what)) => Err(Fault::Missing(what)),
             None if self.found.segments == 0 => Err(Fault::Missing("every segment")),
-            // Otherwise a restore ignores all of the data.
+            // A restore ignores all data in a snapshot whose replica state is not local.
             None if !self.local => Err(Fault::NotLocal),
             None => Ok(self.found),
         }
     }
 
-    /// Goes to `step`, from which there is no way back.
+    /// Advances to section `step`. Sections must appear in order.
     fn reach(&mut self, step: Step, entry: &Entry) -> Result<(), Fault> {
         let bad = |why| {
             Err(Fault::Misplaced {
@@ -119,12 +118,12 @@ impl Shard {
             })
         };
         if step < self.step {
-            return bad("comes too late");
+            return bad("is out of order");
         }
         if self.seen.contains(&step) {
             return match step {
                 Step::Segments | Step::Wal => Ok(()),
-                _ => bad("comes twice"),
+                _ => bad("appears twice"),
             };
         }
         self.close_segment()?;
@@ -140,20 +139,20 @@ impl Shard {
         complete(&segment.id.to_string(), segment.state, segment.version)
     }
 
-    /// Goes to the segment `id`, one after the other.
+    /// Switches to segment `id`. The entries of a segment must be contiguous.
     fn enter_segment(&mut self, id: &str, entry: &Entry) -> Result<&mut Segment, Fault> {
         let bad = |why| Fault::Misplaced {
             path: shown(&entry.path),
             why,
         };
-        let id = Uuid::try_parse(id).map_err(|_| bad("belongs to no segment"))?;
+        let id = Uuid::try_parse(id).map_err(|_| bad("has an invalid segment id"))?;
         if self.segment.as_ref().is_none_or(|segment| segment.id != id) {
             self.close_segment()?;
             if self.earlier.len() >= MAX_SEGMENTS {
                 return Err(Fault::TooMany);
             }
             if !self.earlier.insert(id) {
-                return Err(bad("belongs to a segment that has ended"));
+                return Err(bad("belongs to a segment that has already ended"));
             }
             self.found.segments += 1;
         }
@@ -176,15 +175,15 @@ impl Shard {
             [_] | [_, _] if entry.directory => Ok(()),
             [file] => {
                 let Some(id) = file.strip_suffix(".tar") else {
-                    return bad("is no segment");
+                    return bad("is not a segment archive");
                 };
                 let segment = self.enter_segment(id, entry)?;
                 if segment.state {
-                    return bad("comes twice");
+                    return bad("appears twice");
                 }
-                // Told by what is inside, below.
+                // These two files are checked when the nested archive ends.
                 (segment.state, segment.version) = (true, true);
-                self.now = Now::Nested {
+                self.current = EntryHandling::Nested {
                     path: entry.path.clone(),
                     tar: Box::default(),
                     files: Files::default(),
@@ -193,23 +192,23 @@ impl Shard {
             }
             [id, rest @ ..] => {
                 let segment = self.enter_segment(id, entry)?;
-                // Restored with or without this step between (segment_ops.rs, `unpack_snapshot`).
+                // Qdrant restores segments with or without the `files/` level (segment_ops.rs, `unpack_snapshot`).
                 let rest = rest.strip_prefix(&["files"]).unwrap_or(rest);
                 let closing = match rest {
                     [STATE] => &mut segment.state,
                     [VERSION] => &mut segment.version,
-                    // Written last; what follows was not there when the segment was archived.
-                    _ if segment.state => return bad("comes after the end of its segment"),
+                    // Qdrant writes `segment.json` last, so any later data file is not part of the segment.
+                    _ if segment.state => return bad("appears after the end of its segment"),
                     _ => return Ok(()),
                 };
                 if entry.directory || entry.size == 0 {
                     return bad("is empty");
                 }
                 if std::mem::replace(closing, true) {
-                    return bad("comes twice");
+                    return bad("appears twice");
                 }
                 if rest == [STATE] {
-                    self.now = json(entry, None)?;
+                    self.current = json(entry, None)?;
                 }
                 Ok(())
             }
@@ -220,7 +219,7 @@ impl Shard {
 impl Sink for Shard {
     fn begin(&mut self, entry: &Entry) -> Result<(), Fault> {
         self.found.entries += 1;
-        self.now = Now::Skip;
+        self.current = EntryHandling::Skip;
         let parts: Vec<&str> = entry.path.split('/').collect();
         let step = match parts.as_slice() {
             ["segments", below @ ..] => {
@@ -240,25 +239,25 @@ impl Sink for Shard {
             }
         };
         self.reach(step, entry)?;
-        self.now = json(entry, Some(step))?;
+        self.current = json(entry, Some(step))?;
         Ok(())
     }
 
     fn data(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        match &mut self.now {
-            Now::Skip => Ok(()),
-            Now::Json { bytes: so_far, .. } => {
+        match &mut self.current {
+            EntryHandling::Skip => Ok(()),
+            EntryHandling::Json { bytes: so_far, .. } => {
                 so_far.extend_from_slice(bytes);
                 Ok(())
             }
-            Now::Nested { tar, files, .. } => tar.push(bytes, files).map_err(|r| r.fault),
+            EntryHandling::Nested { tar, files, .. } => tar.push(bytes, files).map_err(|r| r.fault),
         }
     }
 
     fn end(&mut self) -> Result<(), Fault> {
-        match std::mem::take(&mut self.now) {
-            Now::Skip => Ok(()),
-            Now::Json { path, step, bytes } => {
+        match std::mem::take(&mut self.current) {
+            EntryHandling::Skip => Ok(()),
+            EntryHandling::Json { path, step, bytes } => {
                 let bad = |_| Fault::Json { path: shown(&path) };
                 if step == Some(Step::ReplicaState) {
                     let state: ReplicaState = serde_json::from_slice(&bytes).map_err(bad)?;
@@ -269,8 +268,8 @@ impl Sink for Shard {
                     .map(drop)
                     .map_err(bad)
             }
-            Now::Nested { path, tar, files } => {
-                // Qdrant ends these without end blocks (segment/snapshot.rs, `take_snapshot`).
+            EntryHandling::Nested { path, tar, files } => {
+                // Qdrant writes nested archives without end blocks (segment/snapshot.rs, `take_snapshot`).
                 if !tar.between() {
                     return Err(Fault::Truncated);
                 }
@@ -311,16 +310,16 @@ fn complete(segment: &str, state: bool, version: bool) -> Result<(), Fault> {
     })
 }
 
-/// Collects a JSON file, unless it is too large or has holes: then it is not looked into, except
-/// that the state of the replica must be known.
-fn json(entry: &Entry, step: Option<Step>) -> Result<Now, Fault> {
+/// Starts buffering a JSON file for validation. A large or sparse file is skipped, unless it is the replica state,
+/// which must be parsed.
+fn json(entry: &Entry, step: Option<Step>) -> Result<EntryHandling, Fault> {
     let path = entry.path.clone();
     if entry.size <= MAX_JSON && !entry.sparse {
         let bytes = Vec::new();
-        return Ok(Now::Json { path, step, bytes });
+        return Ok(EntryHandling::Json { path, step, bytes });
     }
     match step {
         Some(Step::ReplicaState) => Err(Fault::Json { path: shown(&path) }),
-        _ => Ok(Now::Skip),
+        _ => Ok(EntryHandling::Skip),
     }
 }

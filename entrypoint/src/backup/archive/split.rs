@@ -1,9 +1,9 @@
-//! Divides an archive into its entries, with every byte as it came.
+//! Splits a tar stream into its entries, preserving every byte.
 
 use super::tar::{Entry, Reader, Sink};
 use super::{Fault, Refusal};
 
-/// The next bytes of an archive.
+/// A contiguous part of the archive.
 pub(crate) enum Piece<'a> {
     /// All headers of an entry that has `size` bytes of data.
     Head {
@@ -11,24 +11,24 @@ pub(crate) enum Piece<'a> {
         size: u64,
         bytes: &'a [u8],
     },
-    /// Some of its data, or of the zeros after it.
+    /// Part of the entry's data, or of the padding after it.
     Body(&'a [u8]),
-    /// The entry is over.
+    /// The end of the entry.
     End,
 }
 
-/// Takes an archive in pieces of any length.
+/// Splits an archive incrementally, from chunks of any length.
 #[derive(Default)]
 pub(crate) struct Splitter {
     reader: Reader,
     read: u64,
-    /// What has come since the last entry.
+    /// The bytes received since the last entry ended.
     head: Vec<u8>,
     in_entry: bool,
 }
 
 impl Splitter {
-    /// Hands these bytes on to `take`.
+    /// Parses `bytes` and passes the resulting pieces to `take`.
     pub(crate) fn push<E>(
         &mut self,
         mut bytes: &[u8],
@@ -62,12 +62,12 @@ impl Splitter {
         Ok(())
     }
 
-    /// What came after the last entry: the end blocks.
+    /// The bytes after the last entry, which are the archive's end blocks.
     pub(crate) fn rest(&self) -> &[u8] {
         &self.head
     }
 
-    /// How many bytes have come.
+    /// The number of bytes received so far.
     pub(crate) fn read(&self) -> u64 {
         self.read
     }

@@ -1,33 +1,32 @@
-//! Reading a tar archive as it comes, block by block. Strict: what Qdrant does not write is an
-//! error, never skipped. Source of the format: see [`super::header`].
+//! A strict streaming tar parser: anything that Qdrant does not write is an error and is never skipped. See
+//! [`super::header`] for the format's specification.
 
 use super::header::{self, BLOCK, Header, Map};
 use super::refusal::shown;
 use super::{Fault, Refusal};
 
-/// Most bytes of a long name, and of pax records.
+/// The maximum size of a GNU long name or a pax header.
 const MAX_EXTENDED: u64 = 64 * 1024;
 
-/// What an archive holds is told to one of these.
+/// Receives the entries of an archive as they are parsed.
 pub(super) trait Sink {
-    /// An entry begins.
+    /// Called at the start of each entry.
     fn begin(&mut self, entry: &Entry) -> Result<(), Fault>;
-    /// Some of its data; of a sparse file without the holes.
+    /// Called with each chunk of the entry's data. The holes of a sparse file are omitted.
     fn data(&mut self, bytes: &[u8]) -> Result<(), Fault>;
-    /// It ends.
+    /// Called at the end of each entry.
     fn end(&mut self) -> Result<(), Fault>;
 }
 
 /// A file or a directory in an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// Relative path of plain names.
+    /// A relative path without `.`, `..` or empty components.
     pub(super) path: String,
-    /// Whether it is a directory.
     pub(super) directory: bool,
-    /// Whether it has holes, whose bytes are not in the archive.
+    /// Whether the file has holes, which are not stored in the archive.
     pub(super) sparse: bool,
-    /// Bytes of its data in the archive.
+    /// The number of data bytes stored in the archive.
     pub(super) size: u64,
 }
 
@@ -36,43 +35,43 @@ pub(super) struct Entry {
 enum State {
     #[default]
     Header,
-    /// In the further blocks of a sparse map.
+    /// In the extension blocks of a sparse map.
     Map(Pending),
     /// In a long name or pax records.
     Extended { kind: u8, left: u64, bytes: Vec<u8> },
-    /// In an entry.
+    /// In the data of an entry.
     Data { left: u64 },
     /// In the zeros after an entry or extended header.
     Padding { left: u64 },
     /// After the first end block.
     Ending,
-    /// After the second.
+    /// After the second end block.
     Ended,
 }
 
-/// A sparse entry whose map is not complete.
+/// A sparse entry whose map has not been read completely.
 #[derive(Debug, Clone)]
 struct Pending {
     entry: Entry,
     real: u64,
-    /// Where the last piece ends, and the length of all.
+    /// The end offset of the last data region. `sum` is the total length of all regions.
     end: u64,
     sum: u64,
 }
 
-/// The reader.
+/// The state of the streaming tar parser.
 #[derive(Debug, Clone)]
 pub(super) struct Reader {
     state: State,
     block: [u8; BLOCK],
     filled: usize,
     read: u64,
-    /// Size of what is being read, for its padding.
+    /// The size of the current entry or extended header, used to compute its padding.
     size: u64,
-    /// From extended headers, for the next entry.
+    /// The name and size that extended headers set for the next entry.
     name: Option<Vec<u8>>,
     long: Option<u64>,
-    /// The entry that is being read, for messages.
+    /// The path of the current entry, for error messages.
     path: String,
 }
 
@@ -92,11 +91,11 @@ impl Default for Reader {
 }
 
 impl Reader {
-    /// Reads the next bytes and tells `sink` what they hold.
+    /// Parses the next bytes and passes their contents to `sink`.
     pub(super) fn push(&mut self, bytes: &[u8], sink: &mut dyn Sink) -> Result<(), Refusal> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            // Where the block begins that the next bytes belong to.
+            // The offset of the block that the next bytes belong to.
             let at = self.read.saturating_sub(self.filled as u64);
             let taken = self
                 .step(rest, sink)
@@ -107,7 +106,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Says that there are no more bytes; gives their number.
+    /// Checks that the archive is complete, and returns its size.
     pub(super) fn finish(&self) -> Result<u64, Refusal> {
         match self.state {
             State::Ended => Ok(self.read),
@@ -116,7 +115,7 @@ impl Reader {
         }
     }
 
-    /// Whether it is between two entries, or at the end.
+    /// Whether the parser is between two entries or at the end of the archive.
     pub(super) fn between(&self) -> bool {
         match self.state {
             State::Header => self.filled == 0 && self.name.is_none() && self.long.is_none(),
@@ -125,7 +124,7 @@ impl Reader {
         }
     }
 
-    /// Takes some of `bytes`, one at least.
+    /// Consumes at least one byte of `bytes`, and returns how many it consumed.
     pub(super) fn step(&mut self, bytes: &[u8], sink: &mut dyn Sink) -> Result<usize, Fault> {
         let up_to = |left: u64| usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
         match &mut self.state {
@@ -169,8 +168,8 @@ impl Reader {
             }
             State::Padding { left } => {
                 let taken = up_to(*left);
-                // POSIX does not ask for zeros, but Qdrant's writer has nothing else; other bytes
-                // are those of a file that grew while it was read.
+                // POSIX does not require zero padding, but Qdrant always writes it. Other bytes come from a file that
+                // grew while it was being archived.
                 if bytes.iter().take(taken).any(|byte| *byte != 0) {
                     return Err(Fault::Padding {
                         path: shown(&self.path),
@@ -185,7 +184,7 @@ impl Reader {
         }
     }
 
-    /// Goes on after something of the current size.
+    /// Moves on to the padding after the current entry, or to the next header if there is none.
     fn pad(&mut self) {
         let over = self.size % BLOCK as u64;
         self.state = match over {
@@ -206,7 +205,7 @@ impl Reader {
                 self.map(pending, &map, sink)?;
             }
             _ if zeros && (self.name.is_some() || self.long.is_some()) => {
-                return Err(Fault::Extended("belongs to no entry"));
+                return Err(Fault::Extended("is not followed by an entry"));
             }
             _ if zeros => self.state = State::Ending,
             _ => self.header(sink)?,
@@ -219,7 +218,7 @@ impl Reader {
         self.size = header.size;
         if let b'L' | b'x' = header.kind {
             if header.size == 0 || header.size > MAX_EXTENDED {
-                return Err(Fault::Extended("has no sensible size"));
+                return Err(Fault::Extended("has an invalid size"));
             }
             self.state = State::Extended {
                 kind: header.kind,
@@ -269,7 +268,7 @@ impl Reader {
         }
     }
 
-    /// Adds a piece of a sparse map and begins the entry after the last.
+    /// Processes one block of a sparse map, and begins the entry after the last block.
     fn map(&mut self, pending: Pending, map: &Map, sink: &mut dyn Sink) -> Result<(), Fault> {
         let mut pending = pending;
         let path = shown(&pending.entry.path);
@@ -280,7 +279,7 @@ impl Reader {
         for (offset, length) in &map.pieces {
             let end = offset.checked_add(*length).ok_or(bad("overflows"))?;
             if *offset < pending.end {
-                return Err(bad("goes backwards"));
+                return Err(bad("has overlapping or unordered regions"));
             }
             pending.end = end;
             // Cannot overflow: pieces do not overlap.
@@ -288,17 +287,17 @@ impl Reader {
         }
         if map.more {
             if map.pieces.is_empty() {
-                return Err(bad("goes on after its end"));
+                return Err(bad("has an empty block that is not the last"));
             }
             self.state = State::Map(pending);
             return Ok(());
         }
         if pending.sum != pending.entry.size {
-            return Err(bad("does not add up to its data"));
+            return Err(bad("does not match the size of its data"));
         }
-        // Rust's tar ends every map with an empty piece at the end of the file, GNU's likewise.
+        // The `tar` crate and GNU tar both end every map with an empty region at the end of the file.
         if pending.end != pending.real {
-            return Err(bad("does not end with the file"));
+            return Err(bad("does not end at the end of the file"));
         }
         self.entry(&pending.entry, sink)
     }
@@ -314,7 +313,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Takes in a complete extended header.
+    /// Applies an extended header once it has been read completely.
     fn extended(&mut self) -> Result<(), Fault> {
         if let State::Extended { kind, bytes, .. } = std::mem::take(&mut self.state) {
             if kind == b'L' {
@@ -335,9 +334,9 @@ impl Reader {
         }
     }
 
-    /// Records of the form "length key=value\n", length in decimal digits and counting itself.
+    /// Parses pax records of the form "length key=value\n". The decimal length includes its own digits.
     fn pax(&mut self, records: &[u8]) -> Result<(), Fault> {
-        const BAD: Fault = Fault::Extended("is not made of pax records");
+        const BAD: Fault = Fault::Extended("has invalid pax records");
         let mut rest = records;
         while !rest.is_empty() {
             let space = rest.iter().position(|byte| *byte == b' ').ok_or(BAD)?;
@@ -360,9 +359,7 @@ impl Reader {
                 }
                 b"linkpath" => return Err(Fault::Extended("names a link")),
                 _ if key.starts_with(b"GNU.sparse.") => {
-                    return Err(Fault::Extended(
-                        "describes a sparse file in a way not known",
-                    ));
+                    return Err(Fault::Extended("uses an unsupported sparse file format"));
                 }
                 // Times, owners and comments.
                 _ => {}
@@ -382,7 +379,7 @@ fn decimal(digits: &[u8]) -> Option<usize> {
         .filter(|_| plain)
 }
 
-/// A name that stays inside; nothing is unpacked here, but whoever restores unpacks it.
+/// Validates an entry name. It must not escape the target directory when a restore unpacks the archive.
 fn checked(name: &[u8], directory: bool) -> Result<String, Fault> {
     let path = String::from_utf8_lossy(name);
     let why = if name.is_empty() {
@@ -392,7 +389,7 @@ fn checked(name: &[u8], directory: bool) -> Result<String, Fault> {
     } else if path.starts_with('/') {
         "is absolute"
     } else if name.contains(&0) {
-        "holds a NUL"
+        "contains a NUL"
     } else {
         let inner = path
             .strip_suffix('/')
@@ -403,8 +400,8 @@ fn checked(name: &[u8], directory: bool) -> Result<String, Fault> {
             .find(|part| matches!(*part, "" | "." | ".."))
         {
             None => return Ok(inner.to_owned()),
-            Some("..") => "leads upwards",
-            Some(_) => "has an empty part",
+            Some("..") => "contains a `..` component",
+            Some(_) => "has an empty or `.` component",
         }
     };
     Err(Fault::Name {

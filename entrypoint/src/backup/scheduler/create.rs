@@ -1,4 +1,4 @@
-//! Takes a scheduled or requested backup through its run, one step at a time, or gives it up with a tombstone.
+//! Advances a scheduled or manual backup one step at a time, or aborts it with a tombstone.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use planner::repair::cluster_view::ClusterView;
 use planner::shutdown::final_backup;
 use planner::time::Utc;
 
-use super::{BackupScheduler, Place};
+use super::{BackupScheduler, ClusterContext};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::describe_collection::describe;
 use crate::backup::run::{self, BackupRun, NotFinished, Observation, Trigger};
@@ -26,36 +26,36 @@ use crate::events;
 use crate::log::chain;
 use crate::store::Created;
 
-/// How long a backup waits for the search for lost files: its plan grows old meanwhile.
-const MEND: Duration = Duration::from_secs(30);
+/// The timeout for the repository check before a backup. It is short, because the plan ages during the check.
+const REPOSITORY_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The backup that is being made.
+/// The backup that is in progress.
 pub(super) struct RunningBackup {
     pub(super) plan: BackupPlan,
-    /// Since when we know it.
+    /// When this scheduler started or adopted the backup.
     pub(super) since: Instant,
-    /// The newest plan in the store that is not of a requested backup.
+    /// The newest backup in the store, excluding manual backups.
     pub(super) newest: BackupId,
-    /// What has come of it so far.
+    /// The part records read so far.
     pub(super) parts: Vec<PartRecord>,
 }
 
-/// The backup that is to be planned.
+/// The backup to plan next.
 pub(super) struct Wanted {
     pub(super) backup: BackupId,
-    /// Somebody asked for it; otherwise it is the clock's.
+    /// The request for a manual backup; `None` for a scheduled one.
     pub(super) request: Option<BackupRequest>,
 }
 
 impl BackupScheduler {
-    fn run(&self, place: &Place) -> BackupRun<'_> {
+    fn run(&self, cluster: &ClusterContext) -> BackupRun<'_> {
         BackupRun {
             client: &self.client,
             backup_store: &self.backup_store,
             source: run::source(
-                &place.store,
-                &place.generation,
-                &place.qdrant,
+                &cluster.store,
+                &cluster.generation,
+                &cluster.qdrant,
                 &self.settings.task,
             ),
             storage: &self.settings.storage,
@@ -64,16 +64,16 @@ impl BackupScheduler {
         }
     }
 
-    /// Plans a backup; says whether the store may hold another plan now.
+    /// Plans and starts a backup. Returns whether the store may now hold a new plan.
     pub(super) async fn begin_backup(
         &mut self,
         wanted: Wanted,
         now: Utc,
-        place: &Place,
-        there: &BackupCatalog,
+        cluster: &ClusterContext,
+        catalog: &BackupCatalog,
     ) -> Result<bool> {
         let Wanted { backup, request } = wanted;
-        let view = self.survey(place).await?;
+        let view = self.survey(cluster).await?;
         let described = describe(&self.client, &view).await;
         let trigger = request.clone().map_or(Trigger::Schedule, Trigger::Request);
         let seen = Observation {
@@ -82,13 +82,13 @@ impl BackupScheduler {
             now,
         };
         let record = match self
-            .run(place)
-            .plan(backup, &trigger, there, &self.failed, seen)
+            .run(cluster)
+            .plan(backup, &trigger, catalog, &self.failed, seen)
             .await
         {
             Ok(record) => record,
             Err(error) => match (error.downcast_ref(), &request) {
-                // What was asked for has been deleted since.
+                // The requested collections have been deleted since the request.
                 (Some(why @ (NoPlan::Empty | NoPlan::NoSuchCollection(_))), Some(request)) => {
                     self.drop_request(request, &why.to_string()).await?;
                     return Ok(false);
@@ -96,150 +96,167 @@ impl BackupScheduler {
                 _ => return Err(error),
             },
         };
-        if let Err(error) = self.run(place).prepare(&record, MEND).await {
+        if let Err(error) = self
+            .run(cluster)
+            .prepare(&record, REPOSITORY_CHECK_TIMEOUT)
+            .await
+        {
             self.failures.refused(&chain(&error));
         }
-        match self.run(place).begin(&record).await {
+        match self.run(cluster).begin(&record).await {
             Ok(Created::Ours) => {
-                self.making = Some(RunningBackup {
+                self.running_backup = Some(RunningBackup {
                     plan: record,
                     since: Instant::now(),
                     newest: backup,
                     parts: Vec::new(),
                 });
                 if let Some(request) = &request {
-                    // When it fails the next turn does it, or the next controller.
-                    let _ = self.settle(request).await;
+                    // If this fails, the next iteration or the next controller removes the request.
+                    let _ = self.remove_request(request).await;
                 }
             }
-            // Another controller was quicker: it is found with the next look.
+            // Another controller wrote the plan first. The next catalog reload finds it.
             Ok(Created::Exists(_)) => {}
-            // So is ours, if it came to be nevertheless.
+            // The write may have succeeded. If so, the next catalog reload finds the plan.
             Err(error) if error.is_unclear() => {}
-            Err(error) => bail!("backup {backup}: {}", chain(&error)),
+            Err(error) => bail!("cannot start backup {backup}: {}", chain(&error)),
         }
         Ok(true)
     }
 
-    /// Looks how far a backup is; says whether it is over.
+    /// Advances a running backup, and returns whether it has ended.
     pub(super) async fn progress(
         &mut self,
-        place: &Place,
-        mut making: RunningBackup,
+        cluster: &ClusterContext,
+        mut running_backup: RunningBackup,
         now: Utc,
     ) -> (RunningBackup, Result<bool>) {
-        let backup = making.plan.backup;
-        let over = self.advance(place, &mut making, now).await;
+        let backup = running_backup.plan.backup;
+        let ended = self.advance(cluster, &mut running_backup, now).await;
         (
-            making,
-            over.map_err(|why| anyhow!("backup {backup} {why:#}")),
+            running_backup,
+            ended.map_err(|why| anyhow!("backup {backup} {why:#}")),
         )
     }
 
     async fn advance(
         &mut self,
-        place: &Place,
-        making: &mut RunningBackup,
+        cluster: &ClusterContext,
+        running_backup: &mut RunningBackup,
         now: Utc,
     ) -> Result<bool> {
-        // It may have its end already: ours, whose answer was lost, or another controller's.
-        match self.backup_store.manifest(making.plan.backup).await {
+        // The manifest may already exist, from a write whose response was lost or from another controller.
+        match self.backup_store.manifest(running_backup.plan.backup).await {
             RecordRead::Good(_) => return Ok(true),
             RecordRead::Absent => {}
-            RecordRead::Refused(why) => bail!("{why:#}"),
-            RecordRead::Unread(why) => bail!("cannot be looked at: {why:#}"),
+            RecordRead::Refused(why) => bail!("has an invalid manifest: {why:#}"),
+            RecordRead::Unread(why) => bail!("cannot be read: {why:#}"),
         }
         let unread = self
             .backup_store
-            .parts(&making.plan, &mut making.parts)
+            .parts(&running_backup.plan, &mut running_backup.parts)
             .await;
-        let plan = &making.plan;
-        let age = now.since(plan.planned).max(making.since.elapsed());
+        let plan = &running_backup.plan;
+        let age = now.since(plan.planned).max(running_backup.since.elapsed());
         let late = age > FINISH_WITHIN;
         if let Some(why) = unread.first().filter(|_| !late) {
-            bail!("cannot be looked at: {why:#}");
+            bail!("cannot be read: {why:#}");
         }
-        let view = self.survey(place).await?;
-        let verdict = finish_or_give_up(UnfinishedBackup {
+        let view = self.survey(cluster).await?;
+        let decision = finish_or_give_up(UnfinishedBackup {
             plan,
-            parts: &making.parts,
+            parts: &running_backup.parts,
             age,
-            newest: making.newest,
-            generation: &place.generation,
+            newest: running_backup.newest,
+            generation: &cluster.generation,
             view: &view,
             limit: FINISH_WITHIN,
         });
-        if let ResumeDecision::GiveUp(why) = verdict {
-            return self.give_up(plan, now, &why.to_string()).await;
+        if let ResumeDecision::GiveUp(why) = decision {
+            return self.abort(plan, now, &why.to_string()).await;
         }
-        let waits = awaited(plan, &making.parts, &view);
-        // Half of the time is the sources'. Then what has come is a backup, rather than nothing.
+        let waits = awaited(plan, &running_backup.parts, &view);
+        // Wait for the sources for half of the time limit. After that, an incomplete backup is better than none.
         if let Some((index, shard, holder)) = waits.first()
             && age < FINISH_WITHIN / 2
         {
             let (left, peer) = (waits.len(), holder.peer);
-            bail!("waits for {left} files, the first of shard {shard} of {index} from peer {peer}");
+            bail!(
+                "is waiting for {left} shard uploads, including shard {shard} of collection {index} from peer {peer}"
+            );
         }
         let described = describe(&self.client, &view).await;
-        // What cannot be described now may be in a moment, while somebody dead is being taken out.
+        // Describing a collection can fail briefly while a dead peer is being removed.
         if let Some(what) = undescribed(plan, &described)
             && age < FINISH_WITHIN / 2
         {
-            bail!("waits for what {what}");
+            bail!("is waiting for the configuration of collection {what}");
         }
-        // In a cluster one backup is slow whenever a source is replaced, or reads a shard whole.
+        // In a cluster, a single backup is slow whenever a source is replaced or reads a shard in full.
         let in_a_row = if view.peers.len() == 1 { 1 } else { 3 };
         let seen = Observation {
             view,
             described,
             now,
         };
-        let manifest = match self.run(place).finish(plan, &making.parts, &seen).await {
+        let manifest = match self
+            .run(cluster)
+            .finish(plan, &running_backup.parts, &seen)
+            .await
+        {
             Ok((manifest, _)) => manifest,
-            Err(NotFinished::Never(why)) => return self.give_up(plan, now, &why).await,
+            Err(NotFinished::Never(why)) => return self.abort(plan, now, &why).await,
             Err(why) => return Err(why.into()),
         };
-        self.failed = run::failed(plan, &making.parts);
+        self.failed = run::failed(plan, &running_backup.parts);
         self.failures.made(&manifest);
         let took = manifest.ended.since(manifest.started);
         if plan.scope == BackupScope::All {
-            let slow = final_backup::is_tight(took, self.settings.stop_leaves);
-            self.slow = if slow { self.slow.saturating_add(1) } else { 0 };
-            self.tight = self.slow >= in_a_row;
+            let is_slow = final_backup::is_tight(took, self.settings.stop_leaves);
+            self.slow_backups = if is_slow {
+                self.slow_backups.saturating_add(1)
+            } else {
+                0
+            };
+            self.final_backup_too_slow = self.slow_backups >= in_a_row;
         }
         Ok(true)
     }
 
-    /// Marks a backup that will never be complete, so that nobody takes it up again.
-    async fn give_up(&self, plan: &BackupPlan, now: Utc, why: &str) -> Result<bool> {
+    /// Aborts a backup by writing a tombstone, so that no controller resumes it.
+    async fn abort(&self, plan: &BackupPlan, now: Utc, why: &str) -> Result<bool> {
         let backup = plan.backup;
         let cluster = &plan.source.cluster;
         let tombstone = tombstone(backup, cluster, &self.settings.task, now, why);
         let created = self.backup_store.create(&tombstone).await;
-        // One that is there already says the same.
+        // An existing tombstone has the same effect.
         let _ = created?;
-        tracing::warn!(event = events::BACKUP_GIVEN_UP, "backup {backup}: {why}");
+        tracing::warn!(
+            event = events::BACKUP_GIVEN_UP,
+            "Aborted backup {backup}: {why}"
+        );
         Ok(true)
     }
 
-    /// What the cluster is now, in the generation that `place` names.
-    async fn survey(&self, place: &Place) -> Result<ClusterView> {
+    /// Reads the current cluster state, and checks that the generation has not changed.
+    async fn survey(&self, cluster: &ClusterContext) -> Result<ClusterView> {
         cluster_view::survey(
             &self.client,
             &self.board,
             &self.leadership,
-            &place.generation,
+            &cluster.generation,
         )
         .await
     }
 }
 
-/// The first collection that could be complete and cannot be described now.
+/// The name and error of the first collection that could be complete but whose configuration cannot be read now.
 fn undescribed(plan: &BackupPlan, described: &CollectionDescriptions) -> Option<String> {
     let planned = plan.collections.iter();
     let mut planned = planned.filter(|planned| planned.missing.is_empty());
     planned.find_map(|planned| match described.get(&planned.name)? {
-        Observed::Unknown(why) => Some(format!("{} is: {why}", planned.name)),
+        Observed::Unknown(why) => Some(format!("{}: {why}", planned.name)),
         Observed::Known(_) => None,
     })
 }

@@ -1,4 +1,4 @@
-//! Remembers why backups fail, so that the alarm can say which collection is at risk and why.
+//! Tracks backup failures, so that the alarm can name the collection at risk and the cause.
 
 use std::collections::BTreeSet;
 
@@ -7,37 +7,40 @@ use planner::records::backup::{BackupManifest, BackupScope};
 
 use crate::backup::run::lack;
 
-/// What the backups of this lead came to.
+/// The backup failures seen during this leader's term.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
-    /// What the last backup of everything lacked.
-    lacked: BTreeSet<CollectionName>,
+    /// The collections that were incomplete in the last backup of all collections.
+    last_incomplete: BTreeSet<CollectionName>,
     alarm: Option<String>,
 }
 
 impl Failures {
-    /// What a person must mend.
+    /// The alarm text, if backups are failing in a way that needs an operator.
     pub(super) fn alarm(&self) -> Option<String> {
         self.alarm.clone()
     }
 
-    /// No backup can be made, and that does not pass.
+    /// Records a failure that prevents all backups and does not resolve by itself.
     pub(super) fn refused(&mut self, why: &str) {
-        self.alarm = Some(format!("no backup can be made: {why}"));
+        self.alarm = Some(format!("backups cannot run: {why}"));
     }
 
-    /// One backup lacks a collection whenever its source dies, and the next one asks another: so the second counts.
+    /// Records a finished backup. The alarm needs two incomplete backups in a row, because one is expected whenever a
+    /// source dies, and the next backup uses another replica.
     pub(super) fn made(&mut self, manifest: &BackupManifest) {
         if manifest.scope != BackupScope::All {
             return;
         }
-        let lacking = manifest.collections.iter().filter(|it| !it.complete);
-        let mut again = lacking.clone().filter(|it| self.lacked.contains(&it.name));
+        let incomplete = manifest.collections.iter().filter(|it| !it.complete);
+        let mut again = incomplete
+            .clone()
+            .filter(|it| self.last_incomplete.contains(&it.name));
         self.alarm = again.next().map(|first| {
             let (all, first) = (1 + again.count(), lack(first));
-            format!("two backups in a row lack the same collections ({all}), first {first}")
+            format!("the same collections ({all}) are incomplete in two consecutive backups, including {first}")
         });
-        self.lacked = lacking.map(|it| it.name.clone()).collect();
+        self.last_incomplete = incomplete.map(|it| it.name.clone()).collect();
     }
 }
 
@@ -47,15 +50,20 @@ mod tests {
     use crate::backup::tests::sample;
 
     #[test]
-    fn the_second_backup_without_a_collection_names_it_until_one_has_it() {
+    fn alarm_names_a_collection_from_its_second_incomplete_backup_until_it_is_complete() {
         let (mut failures, mut manifest) = (Failures::default(), sample::manifest());
         failures.made(&manifest);
         assert_eq!(failures.alarm(), None);
         failures.made(&manifest);
         let alarm = failures.alarm().unwrap();
-        assert!(alarm.contains("(1), first collection-0000: "), "{alarm}");
-        for there in &mut manifest.collections {
-            there.complete = true;
+        assert!(
+            alarm.contains(
+                "(1) are incomplete in two consecutive backups, including collection-0000: "
+            ),
+            "{alarm}"
+        );
+        for collection in &mut manifest.collections {
+            collection.complete = true;
         }
         failures.made(&manifest);
         assert_eq!(failures.alarm(), None);

@@ -1,9 +1,8 @@
-//! The backup scheduler, in the task whose Qdrant leads: begins a backup when one is due and follows
-//! it to its end.
+//! The backup scheduler, which runs on the Raft leader's task. It starts a backup when one is due and follows it to
+//! completion.
 //!
-//! Every decision is `planner::backup`'s, and all that is remembered is in the store: the backup
-//! scheduler of the next leader goes on where this one ends. Two that both believe to be the one
-//! find each other's files.
+//! All decisions are made in `planner::backup`, and all durable state is in the store, so the next leader's scheduler
+//! resumes where this one stopped. If two schedulers run at once, each finds the other's records.
 
 mod create;
 mod failures;
@@ -33,7 +32,7 @@ use super::idle::Idle;
 use super::left_out;
 use super::prune::Pruner;
 use super::prune_repository::RepositoryPruning;
-use super::request::{self, OnRecord};
+use super::request::{self, StoredRequest};
 use super::run::FailedReplicas;
 use super::{BackupStore, cluster_view, now, restore_request};
 use crate::config::RepairMode;
@@ -43,93 +42,90 @@ use crate::runtime::leader::{LeaderJob, Leadership, Next};
 use crate::runtime::pause;
 use crate::runtime::status::{self, BackupStatus, BackupSummary, Board};
 
-/// The shortest and the longest pause between two looks at the clock, or at a backup that is being
-/// made.
-const QUICK: Duration = Duration::from_millis(100);
-const CALM: Duration = Duration::from_secs(2);
-/// A requested backup that could not be planned is tried again after this: no scheduled time ends
-/// its waiting.
-const AGAIN: Duration = Duration::from_secs(15);
+/// The bounds of the interval at which the scheduler checks the clock or a running backup.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The retry delay for a manual backup that could not be planned. Unlike a scheduled backup, it is not skipped after a
+/// short time.
+const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// The pause between attempts to write the key file of a new password.
 const PASSWORD_RETRY: Duration = Duration::from_secs(60);
 
-/// In words that do not change while it lasts.
-const TIGHT: &str = "the final backup will probably not fit into the stop timeout, judging by how long the newest backup \
-                     took: if all tasks are stopped, what was written since is lost. Raise stopTimeout and \
+/// The alarm text for a final backup that is likely to time out. It is constant, because a changed text is a new alarm.
+const FINAL_BACKUP_TOO_SLOW: &str = "the final backup will probably not fit into the stop timeout, judging by how long the newest backup \
+                     took: if all tasks are stopped, writes since the newest backup are lost. Raise stopTimeout and \
                      ENTRYPOINT_STOP_TIMEOUT, or back up more often";
 
-/// What a backup scheduler is told once.
+/// The configuration of the backup scheduler.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// When backups are made, and for how long they are kept.
+    /// The backup interval and retention policy.
     pub kept: retention::RetentionSettings,
-    /// Whether anything may be changed.
+    /// In dry-run mode no backups are taken or deleted.
     pub mode: RepairMode,
-    /// Our task.
+    /// This task's ID.
     pub task: TaskId,
-    /// Shards go into the backup repository.
+    /// Whether to store shards in the restic repository.
     pub repository: bool,
-    /// Where Qdrant has its data.
+    /// Qdrant's storage directory.
     pub storage: std::path::PathBuf,
-    /// So much time a stop leaves for the final backup.
+    /// The time available for the final backup during a shutdown.
     pub stop_leaves: Duration,
 }
 
-/// The backup scheduler of one term. The next one finds in the store what this one knew.
+/// The backup scheduler for one leader term. Its successor recovers its state from the store.
 pub(crate) struct BackupScheduler {
     settings: Settings,
     client: Client,
     backup_store: BackupStore,
     board: channel::Sender<Board>,
     leadership: Leadership,
-    /// `None` until the wall clock can be used.
-    watch: Option<Watch>,
+    /// `None` until the system time is valid.
+    state: Option<SchedulerState>,
     pruner: Pruner,
     repository_pruning: RepositoryPruning,
-    making: Option<RunningBackup>,
-    /// Copies that could not be taken for the last backup.
+    running_backup: Option<RunningBackup>,
+    /// Replicas that could not be read for the last backup.
     failed: FailedReplicas,
-    /// What was last said, and when.
-    said: AnnouncedWait,
-    /// How the backups stood when the store was last looked at; `None`: it was not yet, in this
-    /// lead.
-    stood: Option<BackupSummary>,
-    /// The scheduled times that passed without a backup since this task started.
+    wait_reason: AnnouncedWait,
+    /// The summary of the backups as last read; `None` until the first read in this term.
+    summary: Option<BackupSummary>,
+    /// The number of scheduled backups missed since this task started.
     missed: u64,
     failures: Failures,
-    /// What a person must know of the clock.
-    wrong: Option<String>,
-    /// The final backup would not fit into a stop.
-    tight: bool,
-    /// So many backups in a row took too long for that.
-    slow: u32,
+    /// The alarm text for a wrong clock, an unreadable store, unrestored collections or blocked pruning.
+    warning: Option<String>,
+    /// Whether the final backup is unlikely to finish within the stop timeout.
+    final_backup_too_slow: bool,
+    /// The number of consecutive backups that took too long for a final backup.
+    slow_backups: u32,
     password_tried: Option<Instant>,
 }
 
-/// Where the backups of this turn are from: the cluster as our own round knows it.
-struct Place {
+/// The identity and Qdrant version of the cluster that is being backed up.
+struct ClusterContext {
     store: StoreId,
     generation: GenerationId,
     qdrant: String,
 }
 
-/// What one turn as the leader's backup scheduler goes by.
-struct Watch {
+/// The state that the scheduler keeps between iterations.
+struct SchedulerState {
     left_out: Option<String>,
     clock: BackupSchedule,
     idle: Idle,
-    /// What the store holds; looked at anew after every change of ours.
+    /// Reloaded after every change that this scheduler makes to the store.
     catalog: BackupCatalog,
-    /// Asked once: a Qdrant of another version is another task's.
+    /// The Qdrant version. It is read only once, because it cannot change within a task.
     qdrant: Option<String>,
-    /// The request for which the store was looked at anew.
-    looked_for: Option<Token>,
-    /// When it could not be planned, and why.
-    tried: Option<(Instant, String)>,
+    /// The request for which the catalog has already been reloaded.
+    reloaded_for: Option<Token>,
+    /// When and why planning the requested backup last failed.
+    last_plan_failure: Option<(Instant, String)>,
 }
 
 impl BackupScheduler {
-    /// One that has seen nothing yet. `client` asks our own Qdrant.
+    /// `client` connects to the local Qdrant.
     pub(crate) fn new(
         settings: Settings,
         client: Client,
@@ -150,97 +146,102 @@ impl BackupScheduler {
             backup_store,
             board,
             leadership,
-            watch: None,
+            state: None,
             pruner,
-            making: None,
+            running_backup: None,
             failed: FailedReplicas::new(),
-            said: AnnouncedWait::default(),
-            stood: None,
+            wait_reason: AnnouncedWait::default(),
+            summary: None,
             missed,
             failures: Failures::default(),
-            wrong: None,
-            tight: false,
-            slow: 0,
+            warning: None,
+            final_backup_too_slow: false,
+            slow_backups: 0,
             password_tried: None,
         }
     }
 
-    /// Often enough to see a scheduled time begin while it may be taken.
+    /// Polls often enough to start a scheduled backup within its tolerance.
     fn next(&self) -> Next {
-        Next::After((self.settings.kept.interval.tolerance() / 8).clamp(QUICK, CALM))
+        Next::After(
+            (self.settings.kept.interval.tolerance() / 8)
+                .clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
+        )
     }
 
-    /// One look; `Err`: nothing could be done, for people.
-    async fn turn(&mut self, now: Utc, watch: &mut Watch) -> Result<()> {
+    /// Runs one iteration. An error explains what the scheduler is waiting for.
+    async fn iterate(&mut self, now: Utc, state: &mut SchedulerState) -> Result<()> {
         if self.settings.mode == RepairMode::DryRun {
-            bail!("nothing is changed with dry-run: no backups are made");
+            bail!("backups are disabled in dry-run mode");
         }
         if self
             .leadership
             .borrow()
             .as_ref()
-            .is_some_and(|post| post.restoring)
+            .is_some_and(|leader| leader.restoring)
         {
-            // What is half restored is no backup, and what it is restored from is not deleted.
-            bail!("the cluster is being restored: no backups are made or deleted");
+            // Partly restored data must not be backed up, and the backup being restored must not be deleted.
+            bail!("backups and retention are suspended while the cluster is being restored");
         }
         self.add_password();
-        // Before anything is deleted a pause is always asked for.
-        let prunes = self.pruner.is_behind() || !watch.catalog.is_fresh(Instant::now());
-        let (mut paused, mut on_record) = (None, OnRecord::Nothing);
-        if !watch.idle.lasts(&self.board) || prunes {
+        // Always check for a pause before anything is deleted.
+        let prunes = self.pruner.is_behind() || !state.catalog.is_fresh(Instant::now());
+        let (mut paused, mut stored_request) = (None, StoredRequest::Nothing);
+        if !state.idle.lasts(&self.board) || prunes {
             paused = pause::read(&self.client).await?;
-            on_record = request::read(&self.client).await?;
-            if paused.is_none() && matches!(on_record, OnRecord::Nothing) {
-                watch.idle.found_nothing();
+            stored_request = request::read(&self.client).await?;
+            if paused.is_none() && matches!(stored_request, StoredRequest::Nothing) {
+                state.idle.found_nothing();
             }
         }
-        let place = self.place(&mut watch.qdrant).await?;
-        if let Some(RunningBackup { plan, .. }) = &self.making {
+        let cluster = self.cluster_context(&mut state.qdrant).await?;
+        if let Some(RunningBackup { plan, .. }) = &self.running_backup {
             let token = plan.asked.as_ref().map(|asked| asked.token.clone());
-            let sight = RequestInput {
+            let input = RequestInput {
                 now,
                 interval: self.settings.kept.interval,
-                backups: Observed::Unknown("a backup is being made".to_owned()),
+                backups: Observed::Unknown("a backup is in progress".to_owned()),
                 under_way: Some((plan.backup, token)),
                 clock: None,
                 hold: None,
             };
-            // That it waits is no news beside what the backup waits for.
-            let _ = self.answer(on_record.clone(), &sight).await;
+            // Ignore that the request must wait: the running backup's own wait reason is more useful.
+            let _ = self.handle_request(stored_request.clone(), &input).await;
         }
-        if let Some(making) = self.making.take() {
-            let (making, over) = self.progress(&place, making, now).await;
-            match over {
-                Ok(true) => watch.catalog.invalidate(),
-                Ok(false) => self.making = Some(making),
+        if let Some(running_backup) = self.running_backup.take() {
+            let (running_backup, ended) = self.progress(&cluster, running_backup, now).await;
+            match ended {
+                Ok(true) => state.catalog.invalidate(),
+                Ok(false) => self.running_backup = Some(running_backup),
                 Err(why) => {
-                    self.making = Some(making);
+                    self.running_backup = Some(running_backup);
                     return Err(why);
                 }
             }
             return Ok(());
         }
         if prunes {
-            let requested = !matches!(on_record, OnRecord::Nothing);
-            self.reload_and_prune(watch, &place, now, paused.is_some(), requested)
+            let requested = !matches!(stored_request, StoredRequest::Nothing);
+            self.reload_and_prune(state, &cluster, now, paused.is_some(), requested)
                 .await?;
         }
-        let there = &watch.catalog;
-        // What a former controller began, the oldest first.
-        if let Some(plan) = there.unfinished() {
-            self.making = Some(RunningBackup {
+        let catalog = &state.catalog;
+        // Resume the backups that a former controller started, oldest first.
+        if let Some(plan) = catalog.unfinished() {
+            self.running_backup = Some(RunningBackup {
                 plan: plan.clone(),
                 since: Instant::now(),
-                newest: there.newest().unwrap_or(plan.backup),
+                newest: catalog.newest().unwrap_or(plan.backup),
                 parts: Vec::new(),
             });
             return Ok(());
         }
         let off = paused.map(|_| HoldReason::Off);
-        let complete =
-            |seen: &&KnownBackup| seen.contents().is_some_and(|there| there.is_complete());
-        let newest = there
+        let complete = |seen: &&KnownBackup| {
+            seen.contents()
+                .is_some_and(|contents| contents.is_complete())
+        };
+        let newest = catalog
             .seen()
             .iter()
             .filter(complete)
@@ -250,39 +251,43 @@ impl BackupScheduler {
             Some(_) => off,
             None => self.is_empty(now).await?.then_some(HoldReason::Empty),
         };
-        let tick = watch.clock.tick(&ScheduleInput {
+        let tick = state.clock.tick(&ScheduleInput {
             now,
-            // Task metadata says so on few platforms, and is not asked yet.
+            // Few platforms report the clock status in the task metadata, so it is not read.
             synchronised: Synchronised::Unknown,
-            taken: there.taken(),
+            taken: catalog.taken(),
             under_way: None,
             hold,
         });
         self.missed = self.missed.saturating_add(tick.missed);
-        self.stood = Some(BackupSummary {
+        self.summary = Some(BackupSummary {
             newest,
             missed: self.missed,
-            all: status::summary(there.seen()),
+            all: status::summary(catalog.seen()),
         });
         if tick.missed > 0 {
             let missed = tick.missed;
             tracing::warn!(
                 event = events::BACKUP_MISSED,
                 missed,
-                "scheduled times passed without a backup"
+                "Scheduled backups were missed"
             );
         }
         let every = self.settings.kept.interval.length();
-        let unread = there.unread();
-        let unread_since = watch.catalog.unread_since();
+        let unread = catalog.unread();
+        let unread_since = state.catalog.unread_since();
         let long_unread = unread_since.is_some_and(|since| since.elapsed() > every);
         let long_unread = unread.as_ref().filter(|_| long_unread);
-        self.wrong = tick
+        self.warning = tick
             .alarm
-            .map(|wrong| wrong.to_string())
-            .or_else(|| long_unread.map(|why| format!("no backups are made meanwhile: {why}")))
-            .or_else(|| watch.left_out.clone())
-            .or_else(|| unaccounted(there.seen()))
+            .map(|error| error.to_string())
+            .or_else(|| {
+                long_unread.map(|why| {
+                    format!("no backups run while a backup in the store is unreadable: {why}")
+                })
+            })
+            .or_else(|| state.left_out.clone())
+            .or_else(|| unaccounted(catalog.seen()))
             .or_else(|| self.repository_pruning.stuck());
         let wanted = match tick.verdict {
             DueBackup::Due(backup) => Wanted {
@@ -290,53 +295,53 @@ impl BackupScheduler {
                 request: None,
             },
             not_yet @ DueBackup::NotYet { .. } => {
-                let sight = RequestInput {
+                let input = RequestInput {
                     now,
                     interval: self.settings.kept.interval,
-                    backups: there.asked(),
+                    backups: catalog.asked(),
                     under_way: None,
                     clock: Some(not_yet),
                     hold: off,
                 };
-                match self.answer(on_record, &sight).await? {
+                match self.handle_request(stored_request, &input).await? {
                     Some(wanted) => wanted,
-                    // While it lasts no scheduled time is taken.
+                    // An unreadable backup blocks all scheduled backups, so report it.
                     None => return unread.map_or(Ok(()), |why| bail!(why)),
                 }
             }
         };
         let Some(token) = wanted.request.as_ref().map(|r| r.asked.token.clone()) else {
-            if self.begin_backup(wanted, now, &place, there).await? {
-                watch.catalog.invalidate();
+            if self.begin_backup(wanted, now, &cluster, catalog).await? {
+                state.catalog.invalidate();
             }
             return Ok(());
         };
-        // Its name follows from what is there, and so must be seen just before: no scheduled time
-        // does that for it.
-        if watch.looked_for.as_ref() != Some(&token) {
-            watch.looked_for = Some(token);
-            watch.catalog.invalidate();
+        // A manual backup's ID depends on the existing backups, so reload the catalog just before planning it.
+        if state.reloaded_for.as_ref() != Some(&token) {
+            state.reloaded_for = Some(token);
+            state.catalog.invalidate();
             return Ok(());
         }
-        if let Some((at, why)) = &watch.tried
-            && at.elapsed() < AGAIN
+        if let Some((at, why)) = &state.last_plan_failure
+            && at.elapsed() < REQUEST_RETRY_DELAY
         {
             bail!("{why}");
         }
-        let begun = self.begin_backup(wanted, now, &place, there).await;
-        (watch.looked_for, watch.tried) = (None, None);
+        let begun = self.begin_backup(wanted, now, &cluster, catalog).await;
+        (state.reloaded_for, state.last_plan_failure) = (None, None);
         match begun {
-            Ok(true) => watch.catalog.invalidate(),
+            Ok(true) => state.catalog.invalidate(),
             Ok(false) => {}
             Err(why) => {
-                watch.tried = Some((Instant::now(), format!("{why:#}")));
+                state.last_plan_failure = Some((Instant::now(), format!("{why:#}")));
                 return Err(why);
             }
         }
         Ok(())
     }
 
-    /// Writes the key file of a new password, whatever the format and interval. In the background: it delays no schedule.
+    /// Writes the key file for a new password, regardless of backup format and interval. Runs in the background, so
+    /// that it never delays a scheduled backup.
     fn add_password(&mut self) {
         if self
             .password_tried
@@ -357,17 +362,18 @@ impl BackupScheduler {
         });
     }
 
-    /// Reads the store again and, unless automation is `paused`, deletes what retention gives up.
+    /// Reloads the catalog and, unless the controller is `paused`, deletes expired backups.
     async fn reload_and_prune(
         &mut self,
-        watch: &mut Watch,
-        place: &Place,
+        state: &mut SchedulerState,
+        cluster: &ClusterContext,
         now: Utc,
         paused: bool,
         requested: bool,
     ) -> Result<()> {
-        let (ours, running, there) = (&place.store, place.qdrant.as_str(), &mut watch.catalog);
-        // Before the reload, so that the catalog has the records that these packs were checked by.
+        let (ours, running, catalog) =
+            (&cluster.store, cluster.qdrant.as_str(), &mut state.catalog);
+        // Read this before the reload, so that the catalog includes the records of the checks on these packs.
         let checked = self
             .board
             .borrow()
@@ -375,7 +381,7 @@ impl BackupScheduler {
             .verification
             .checked_packs
             .clone();
-        there
+        catalog
             .reload(Reader {
                 backup_store: &self.backup_store,
                 ours,
@@ -384,44 +390,50 @@ impl BackupScheduler {
             .await?;
         let reading = restore_request::reading(&self.client).await;
         if let Ok(Some(backup)) = reading {
-            there.lend(backup);
+            catalog.lend(backup);
         }
-        // Which backup a restore reads that is of a newer version is not known.
+        // If the restore record is unreadable, for example from a newer version, any backup may be in use.
         if !paused && reading.is_ok() {
-            // What cannot be deleted now holds up no backup.
-            let mut troubles = self.pruner.prune(there, ours, running, &checked, now).await;
+            // A failed deletion must not block the next backup.
+            let mut problems = self
+                .pruner
+                .prune(catalog, ours, running, &checked, now)
+                .await;
             let every = self.settings.kept.interval;
             let near = |waited| is_backup_near(every, now, requested, waited);
-            let pruned = self.repository_pruning.look(there.seen(), near).await;
-            troubles.extend(pruned.err().map(|error| format!("{error:#}")));
-            for why in troubles {
+            let pruned = self.repository_pruning.look(catalog.seen(), near).await;
+            problems.extend(pruned.err().map(|error| format!("{error:#}")));
+            for why in problems {
                 tracing::warn!(event = events::BACKUP_KEPT, "{why}");
             }
         }
-        watch.left_out =
-            left_out::alarm(&self.backup_store, there.seen(), watch.left_out.take()).await;
-        there.mark_fresh();
+        state.left_out =
+            left_out::alarm(&self.backup_store, catalog.seen(), state.left_out.take()).await;
+        catalog.mark_fresh();
         Ok(())
     }
 
-    /// What becomes of a request; gives the backup that is to be planned for it. `Err`: it waits,
-    /// for people.
-    async fn answer(&self, on_record: OnRecord, sight: &RequestInput) -> Result<Option<Wanted>> {
-        let request = match on_record {
-            OnRecord::Nothing => return Ok(None),
-            OnRecord::Refused(why) => bail!(why),
-            OnRecord::Request(request) => request,
+    /// Handles a pending request, and returns the backup to plan for it. An error explains why the request must wait.
+    async fn handle_request(
+        &self,
+        stored_request: StoredRequest,
+        input: &RequestInput,
+    ) -> Result<Option<Wanted>> {
+        let request = match stored_request {
+            StoredRequest::Nothing => return Ok(None),
+            StoredRequest::Refused(why) => bail!(why),
+            StoredRequest::Request(request) => request,
         };
-        match decide_request(&request, sight) {
+        match decide_request(&request, input) {
             RequestDecision::Due(backup) => Ok(Some(Wanted {
                 backup,
                 request: Some(request),
             })),
             RequestDecision::Waits(why) => {
                 let by = &request.asked.by;
-                Err(anyhow!("the backup that {by} asked for waits: {why:#}"))
+                Err(anyhow!("the backup requested by {by} is waiting: {why:#}"))
             }
-            RequestDecision::Taken(_) => self.settle(&request).await.map(|()| None),
+            RequestDecision::Taken(_) => self.remove_request(&request).await.map(|()| None),
             RequestDecision::Dropped(why) => {
                 self.drop_request(&request, &why.to_string()).await?;
                 Ok(None)
@@ -429,22 +441,22 @@ impl BackupScheduler {
         }
     }
 
-    /// A request that has its backup goes out of the key map. While that fails its token tells.
-    async fn settle(&self, request: &BackupRequest) -> Result<()> {
+    /// Removes a request from the cluster metadata. If that fails, the token in the plan prevents a second backup.
+    async fn remove_request(&self, request: &BackupRequest) -> Result<()> {
         Ok(request::end(&self.client, &request.asked.token).await?)
     }
 
     async fn drop_request(&self, request: &BackupRequest, why: &str) -> Result<()> {
-        self.settle(request).await?;
+        self.remove_request(request).await?;
         let (by, what) = (&request.asked.by, request::what(&request.scope));
         tracing::warn!(
             event = events::BACKUP_REQUEST_DROPPED,
-            "{what}, by {by}: {why}"
+            "Dropped the request by {by} for {what}: {why}"
         );
         Ok(())
     }
 
-    /// Whether there is no collection; asked while a scheduled time can be taken.
+    /// Whether the cluster has no collections. Qdrant is queried only while a scheduled backup could start.
     async fn is_empty(&self, now: Utc) -> Result<bool> {
         let every = self.settings.kept.interval;
         if now.since(every.scheduled_time(now)) > every.tolerance() {
@@ -454,37 +466,42 @@ impl BackupScheduler {
         Ok(names?.is_empty())
     }
 
-    /// The cluster that we are in, and its Qdrant.
-    async fn place(&self, qdrant: &mut Option<String>) -> Result<Place> {
+    /// Returns the cluster's identity and Qdrant version. `qdrant` caches the version.
+    async fn cluster_context(&self, qdrant: &mut Option<String>) -> Result<ClusterContext> {
         if qdrant.is_none() {
             let version = self.client.version().await?;
             *qdrant = Some(version);
         }
         let (store, generation) = cluster_view::place(&self.board)?;
-        Ok(Place {
+        Ok(ClusterContext {
             store,
             generation,
             qdrant: qdrant.clone().unwrap_or_default(),
         })
     }
 
-    /// Said when it is new, and no more than once in a while: a reason may hold a time that moves on.
-    fn say(&mut self, what: String) {
-        if self.said.is_news(what.clone()) {
+    /// Logs a wait reason if it is new. Rate-limited, because a reason may contain a changing duration.
+    fn log_wait(&mut self, what: String) {
+        if self.wait_reason.is_news(what.clone()) {
             tracing::info!(event = events::BACKUP_WAITS, "{what}");
         }
     }
 
-    fn show(&self) {
-        let tight = self.tight.then(|| TIGHT.to_owned());
-        let wrong = [self.failures.alarm(), self.wrong.clone(), tight];
-        let wrong = wrong.into_iter().flatten();
-        let wrong = wrong.reduce(|one, other| format!("{one}; and {other}"));
+    fn publish_status(&self) {
+        let too_slow = self
+            .final_backup_too_slow
+            .then(|| FINAL_BACKUP_TOO_SLOW.to_owned());
+        let alarms = [self.failures.alarm(), self.warning.clone(), too_slow];
+        let alarms = alarms.into_iter().flatten();
+        let alarm = alarms.reduce(|one, other| format!("{one}; and {other}"));
         let current = BackupStatus {
-            running: self.making.as_ref().map(|making| making.plan.backup),
-            waits: self.said.text().unwrap_or_default().to_owned(),
-            kept: self.stood.clone(),
-            alarm: wrong,
+            running: self
+                .running_backup
+                .as_ref()
+                .map(|running_backup| running_backup.plan.backup),
+            waits: self.wait_reason.text().unwrap_or_default().to_owned(),
+            kept: self.summary.clone(),
+            alarm,
             missed: self.missed,
         };
         self.board.send_if_modified(|board| {
@@ -496,7 +513,7 @@ impl BackupScheduler {
 }
 
 impl LeaderJob for BackupScheduler {
-    /// The next leader repeats or finishes whatever is half done.
+    /// Safe to cancel at any point: the next leader repeats or finishes any interrupted step.
     const CANCELS: bool = true;
 
     fn begin(&mut self) -> Next {
@@ -506,28 +523,28 @@ impl LeaderJob for BackupScheduler {
     async fn step(&mut self) -> Next {
         let done = match now() {
             None => Err(anyhow!(
-                "the wall clock says no time that a backup could be named after"
+                "system time is out of range, so no backup can start"
             )),
             Some(now) => {
-                let mut watch = self.watch.take().unwrap_or_else(|| Watch {
+                let mut state = self.state.take().unwrap_or_else(|| SchedulerState {
                     clock: BackupSchedule::new(self.settings.kept.interval, now),
                     catalog: BackupCatalog::default(),
                     idle: Idle::default(),
                     qdrant: None,
-                    looked_for: None,
-                    tried: None,
+                    reloaded_for: None,
+                    last_plan_failure: None,
                     left_out: None,
                 });
-                let done = self.turn(now, &mut watch).await;
-                self.watch = Some(watch);
+                let done = self.iterate(now, &mut state).await;
+                self.state = Some(state);
                 done
             }
         };
         match done {
-            Ok(()) => self.said.clear(),
-            Err(why) => self.say(format!("{why:#}")),
+            Ok(()) => self.wait_reason.clear(),
+            Err(why) => self.log_wait(format!("{why:#}")),
         }
-        self.show();
+        self.publish_status();
         self.next()
     }
 
@@ -541,14 +558,15 @@ impl LeaderJob for BackupScheduler {
     }
 }
 
-/// What a person must know of collections that only old backups have.
+/// The alarm text for collections that disappeared from the backups without a recorded deletion.
 fn unaccounted(backups: &[KnownBackup]) -> Option<String> {
     let names = unexplained_losses(backups);
     let names: Vec<_> = names.iter().map(ToString::to_string).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "earlier backups have {}, the newest does not, and nobody saw it end: no newer backup is restored by itself until \
-             `entrypoint restore --collection NAME --as NAME` brings it back, or `entrypoint restore --accept-loss` gives it up",
+            "earlier backups contain {}, but the newest does not, and no deletion was recorded; disaster recovery \
+             will not restore a newer backup automatically until you restore the data with \
+             `entrypoint restore --collection NAME --as NAME` or accept its loss with `entrypoint restore --accept-loss`"
             names.join(", ")
         )
     })

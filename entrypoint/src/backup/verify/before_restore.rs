@@ -1,5 +1,4 @@
-//! Finds the backup of a newer Qdrant that must be restored for a test before everything is restored
-//! from it.
+//! Finds the backup from a newer Qdrant version that must pass a test restore before disaster recovery uses it.
 
 use anyhow::Result;
 use planner::backup::restore::choose::{SkipReason, WantedCollections, choose_backup_to_restore};
@@ -13,18 +12,15 @@ use crate::backup::{BackupStore, cluster_view};
 use crate::qdrant::metadata;
 use crate::runtime::status::Board;
 
-/// A backup that is to be tested.
+/// A backup whose test restore disaster recovery is waiting for.
 #[derive(Debug)]
 pub(super) struct Awaited {
     pub(super) backup: BackupId,
-    /// The release that has to restore it.
+    /// The Qdrant version that must be able to restore the backup.
     pub(super) running: String,
 }
 
-/// The backup whose test the restore of everything waits for now, if it does.
-///
-/// # Errors
-/// What could not be read; for people.
+/// The backup whose test restore currently blocks disaster recovery, if any.
 pub(super) async fn awaited(
     client: &Client,
     backup_store: &BackupStore,
@@ -36,8 +32,9 @@ pub(super) async fn awaited(
     let (RestoreStep::Choose, Some(running)) = (next_restore_step(&record), oldest.known()) else {
         return Ok(None);
     };
-    let there = BackupCatalog::read(backup_store, &store, running).await?;
-    let choice = choose_backup_to_restore(there.seen(), &WantedCollections::All, &record.given_up);
+    let catalog = BackupCatalog::read(backup_store, &store, running).await?;
+    let choice =
+        choose_backup_to_restore(catalog.seen(), &WantedCollections::All, &record.given_up);
     let mut skipped = choice.skipped.into_iter();
     let first = skipped.find(|(_, why)| !why.is_settled());
     Ok(first.and_then(|(backup, why)| {

@@ -1,20 +1,19 @@
-//! Verifies backups: whether their files are still there and complete, and can be restored.
+//! Verifies that the files of each backup exist, are intact and can be restored.
 //!
-//! Which verification is due, who does it and what a comparison says is decided by
-//! `planner::backup::verify::plan` and `planner::backup::verify::samples`. What could not be looked
-//! at is no finding, and makes no record.
+//! `planner::backup::verify::plan` decides which verification is due and which task runs it, and
+//! `planner::backup::verify::samples` evaluates test restores. A check that could not be carried out writes no record.
 //!
-//! | module | owns |
+//! | module | responsibility |
 //! |---|---|
-//! | [`scheduler`] | beside the controller: orders one verification after the other, and follows it |
-//! | [`before_restore`] | which backup the restore of everything waits for |
+//! | [`scheduler`] | on the leader: assigns one verification at a time and tracks it |
+//! | [`before_restore`] | which backup disaster recovery waits for |
 //! | [`doubted_packs`] | which packs of the repository are missing or corrupt |
-//! | [`worker`] | a task's own part: does what it is told, and says how far it is |
+//! | [`worker`] | on every task: runs the assigned verification and reports its progress |
 //! | [`read`] | levels 0 and 1: all files of a backup are read |
 //! | [`restore`] | level 2: one file is restored and compared |
-//! | [`scratch`] | the scratch Qdrant: how it is started, told from others, and ended |
+//! | [`scratch`] | starting, identifying and stopping the temporary (scratch) Qdrant |
 //! | [`scratch_folder`] | its folder on the local disk |
-//! | [`room`] | how much disk and memory there is for it |
+//! | [`room`] | how much disk and memory is available to it |
 //! | [`throttle`] | how fast files are read |
 
 mod before_restore;
@@ -46,45 +45,45 @@ use crate::log::chain;
 use crate::runtime::leader::{self, Leadership};
 use crate::runtime::status::Board;
 
-/// What verifies backups in a running task.
+/// Owns the verification scheduler and worker. Dropping it stops both.
 pub(crate) struct Verification {
     _scheduler: AbortOnDropHandle<()>,
     _verifier: AbortOnDropHandle<()>,
 }
 
-/// What it needs of the task.
+/// The parts of the running task that verification depends on.
 pub(crate) struct Parts {
-    /// The backups.
     pub backup_store: BackupStore,
-    /// Asks our own Qdrant.
+    /// The client for the local Qdrant.
     pub client: Client,
-    /// Our task.
+    /// This task's ID.
     pub task: TaskId,
-    /// What we say.
+    /// The status that this task publishes.
     pub board: channel::Sender<Board>,
-    /// Whether a backup is being made.
+    /// The running backup, if any. Verification reads pause while there is one.
     pub calls: channel::Receiver<Option<BackupCall>>,
 }
 
-/// Starts both sides; `None` where nothing is to be verified, or no scratch Qdrant could ever be.
+/// Starts the scheduler and the worker. Returns `None` if verification is disabled or a scratch Qdrant cannot be set
+/// up.
 pub(crate) fn start(
     config: &Config,
     parts: Parts,
-    posts: Leadership,
+    leadership: Leadership,
     orders: channel::Receiver<Option<VerificationOrder>>,
 ) -> Option<Verification> {
     let Period::Every(between) = config.verification else {
         return None;
     };
-    let site = ScratchFolder::beside(&config.qdrant.storage_path);
-    let site = site.inspect_err(|why| {
+    let scratch_folder = ScratchFolder::beside(&config.qdrant.storage_path);
+    let scratch_folder = scratch_folder.inspect_err(|why| {
         tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(why));
     });
     let program = Program::new(&config.qdrant_bin, std::env::vars_os());
     let program = program.inspect_err(|why| {
         tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(why));
     });
-    let (site, program) = (site.ok()?, program.ok()?);
+    let (scratch_folder, program) = (scratch_folder.ok()?, program.ok()?);
     let pace = VerificationPace::of(between);
     let (mode, client, store, board) = (
         config.heal,
@@ -92,17 +91,17 @@ pub(crate) fn start(
         parts.backup_store.clone(),
         parts.board.clone(),
     );
-    let scheduler = leader::spawn(&posts.clone(), move || {
+    let scheduler = leader::spawn(&leadership.clone(), move || {
         VerificationScheduler::new(
             pace,
             mode,
             client.clone(),
             store.clone(),
             board.clone(),
-            posts.clone(),
+            leadership.clone(),
         )
     });
-    let verifier = Verifier::new(parts, site, program, pace.chunk_again());
+    let verifier = Verifier::new(parts, scratch_folder, program, pace.chunk_again());
     Some(Verification {
         _scheduler: scheduler,
         _verifier: AbortOnDropHandle::new(tokio::spawn(verifier.run(orders))),

@@ -1,9 +1,8 @@
 //! Levels `l0` and `l1`: reads every file of a backup once and checks its hash, archive and
 //! configuration.
 //!
-//! What looks wrong is read a second time before it is called so, and only while the backup is
-//! still there: a store that is being mounted looks empty for a moment, and a backup that is being
-//! deleted loses its files.
+//! A file is reported as corrupt only if a second read agrees and the backup still exists. A store that is being
+//! mounted briefly appears empty, and a backup that is being deleted loses its files.
 
 use std::time::Duration;
 
@@ -22,43 +21,43 @@ use crate::backup::{BackupStore, FileError, now};
 /// Allows for the clock of the task that recorded a failure, and for records having whole seconds.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
-/// What one reading of a backup came to.
+/// The result of reading all files of a backup.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
-    /// What was looked at, by the level that was reached.
+    /// The files that were checked, each with the level that its check reached.
     pub checked: Vec<(VerificationLevel, CheckedFile)>,
-    /// What could not be looked at, for people.
+    /// One message for each file or collection that could not be checked.
     pub unread: Vec<String>,
 }
 
-/// Reads all files of a backup; in the repository without the chunks that this task has read `within` so long.
+/// Reads all files of a backup. Skips repository chunks that this task verified during the last `within`.
 pub(crate) async fn read(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
     known: &VerifiableBackup,
     within: Duration,
-    gate: &mut ReadThrottle,
+    throttle: &mut ReadThrottle,
 ) -> Reading {
     let mut reading = Reading::default();
-    for there in &manifest.collections {
-        let config = describes(there);
-        for file in &there.files {
+    for collection in &manifest.collections {
+        let config = recreation_of(collection);
+        for file in &collection.files {
             let listed = ListedFile {
                 backup: manifest.backup,
-                collection: there,
+                collection,
                 file,
             };
-            let failed = known.last_failed_read(there.index, file.shard);
-            match read_file(backup_store, listed, failed, within, gate).await {
+            let failed = known.last_failed_read(collection.index, file.shard);
+            match read_file(backup_store, listed, failed, within, throttle).await {
                 Err(why) => reading.unread.push(listed.about(&format!("{why:#}"))),
                 Ok((level, wrong)) => {
-                    // What this version does not understand speaks against no file.
+                    // A configuration that this version cannot parse limits the result to `l0`, but is not a failure.
                     let level = match (&config, &wrong) {
                         (Err(_), None) => VerificationLevel::L0,
                         _ => level,
                     };
                     let checked = CheckedFile {
-                        index: there.index,
+                        index: collection.index,
                         shard: file.shard,
                         wrong,
                     };
@@ -67,46 +66,49 @@ pub(crate) async fn read(
             }
         }
         if let Err(why) = config {
-            reading.unread.push(format!("{}: {why:#}", there.name));
+            reading.unread.push(format!("{}: {why:#}", collection.name));
         }
     }
     reading
 }
 
-/// `failed` is when it last failed a read, unless a good one has followed.
+/// `failed` is when the file last failed a read, unless a later read succeeded.
 async fn read_file(
     backup_store: &BackupStore,
     listed: ListedFile<'_>,
     failed: Option<Utc>,
     within: Duration,
-    gate: &mut ReadThrottle,
+    throttle: &mut ReadThrottle,
 ) -> Result<Finding> {
-    let finding = judged(backup_store, listed, Some(within), gate).await?;
+    let finding = check_and_confirm(backup_store, listed, Some(within), throttle).await?;
     let Some(failed) = failed.filter(|_| finding.1.is_none()) else {
         return Ok(finding);
     };
-    // The corrupt chunk may be one that this task verified before the failure, in a pack that is no
-    // longer doubted. Only what was read since shows a repair.
+    // This task may have verified the corrupt chunk before the failure, and its pack may no longer be listed as
+    // doubted. Only chunks read after the failure prove a repair.
     let since = now().map_or(Duration::ZERO, |now| now.since(failed));
     let since = since.saturating_sub(CLOCK_SKEW).min(within);
-    judged(backup_store, listed, Some(since), gate).await
+    check_and_confirm(backup_store, listed, Some(since), throttle).await
 }
 
-/// Checks one file, and again when it looks wrong: all of it, or the chunks that this task has not
-/// verified `within` so long. An error says nothing about the file.
-pub(super) async fn judged(
+/// Checks one file, and confirms a failure with a second read. With `within`, skips the chunks that this task verified
+/// during that time. An error does not mean that the file is corrupt.
+pub(super) async fn check_and_confirm(
     backup_store: &BackupStore,
     listed: ListedFile<'_>,
     within: Option<Duration>,
-    gate: &mut ReadThrottle,
+    throttle: &mut ReadThrottle,
 ) -> Result<Finding> {
-    let first = check(backup_store, listed, within, gate).await?;
+    let first = check(backup_store, listed, within, throttle).await?;
     if first.1.is_none() {
         return Ok(first);
     }
-    let second = check(backup_store, listed, within, gate).await?;
-    ensure!(second == first, "two readings of it do not agree");
-    // Only what is missing from a backup that still counts is missing from a backup.
+    let second = check(backup_store, listed, within, throttle).await?;
+    ensure!(
+        second == first,
+        "two reads of the file gave different results"
+    );
+    // A missing file is a failure only if the backup still exists and is not being deleted.
     backup_store.expected_manifest(listed.backup).await?;
     ensure!(
         backup_store.deletion(listed.backup).await?.is_none(),
@@ -119,21 +121,25 @@ async fn check(
     backup_store: &BackupStore,
     listed: ListedFile<'_>,
     within: Option<Duration>,
-    gate: &mut ReadThrottle,
+    throttle: &mut ReadThrottle,
 ) -> Result<Finding, FileError> {
     match within {
-        Some(within) => listed.check_new_chunks(backup_store, within, gate).await,
-        None => listed.check(backup_store, gate).await,
+        Some(within) => {
+            listed
+                .check_new_chunks(backup_store, within, throttle)
+                .await
+        }
+        None => listed.check(backup_store, throttle).await,
     }
 }
 
-/// The collection could be made again from what is described of it.
+/// Derives the request that recreates a collection from its description in the backup.
 ///
 /// # Errors
-/// What this version does not understand; for people.
-pub(crate) fn describes(there: &CollectionEntry) -> Result<Recreation> {
-    let description = there.description.as_ref();
-    let description = description.context("it is not described")?;
+/// Fails if the description is missing or this version cannot parse it.
+pub(crate) fn recreation_of(collection: &CollectionEntry) -> Result<Recreation> {
+    let description = collection.description.as_ref();
+    let description = description.context("the backup has no configuration for this collection")?;
     for (field, index) in &description.indexes {
         let index: Result<PayloadIndex, _> = serde_json::from_value(index.clone());
         index.map_err(|why| anyhow!("index {field}: {why:#}"))?;
@@ -141,7 +147,7 @@ pub(crate) fn describes(there: &CollectionEntry) -> Result<Recreation> {
     Ok(Recreation::of(&description.config)?)
 }
 
-/// The records of what was found, one for each level that has anything. `of` gives an empty one.
+/// Groups the results into one record per verification level. `of` builds a record from a level and its results.
 pub(crate) fn records(
     checked: Vec<(VerificationLevel, CheckedFile)>,
     of: impl Fn(VerificationLevel, Vec<CheckedFile>) -> VerificationRecord,

@@ -1,8 +1,7 @@
-//! Level `l2`: restores one file into a scratch Qdrant and compares it with what was noted when it
-//! was made.
+//! Level `l2`: restores one shard into a scratch Qdrant and compares it with the points sampled during the backup.
 //!
-//! In a collection of one shard every call reads that shard, whatever number and key it had. Optimizers
-//! stand still there: what is compared is what was in the file.
+//! The scratch collection has a single shard, so every request reads the restored data, whatever its original shard
+//! number and key. Optimizers are disabled, so the comparison sees exactly the file's contents.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -26,84 +25,89 @@ use crate::backup::{BackupStore, FileError};
 use crate::log::chain;
 use crate::store::Sum;
 
-/// The collection and the file in the scratch Qdrant.
+/// The names of the collection and of the snapshot file in the scratch Qdrant.
 const COLLECTION: &str = "proof";
 const FILE: &str = "shard.snapshot";
-/// How long the file is waited for while others are being read.
-const TURN: Duration = Duration::from_secs(60);
-/// How long a change may take until it is applied.
+/// How long to wait for a free reader while other files are being read.
+const READER_WAIT: Duration = Duration::from_secs(60);
+/// The timeout for creating the collection or an index.
 const APPLY_SECS: u64 = 60;
-/// How long a restored shard may take to be Active.
-const SETTLE: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(100);
-/// A restore may take a minute, and a second more for so many bytes.
+/// How long a restored shard may take to become Active.
+const ACTIVE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The restore timeout is one minute plus the file size at this rate.
 const BYTES_PER_SECOND: u64 = 1 << 20;
-/// How long a count may take: Qdrant collects all ids.
-const COUNT: Duration = Duration::from_secs(300);
+/// The timeout for counting points, which is slow because Qdrant collects all ids.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What came of it.
+/// The outcome of a test restore.
 #[derive(Debug)]
 pub(crate) enum Restored {
-    /// It was compared.
+    /// The test restore ran, with this result.
     Judged(Comparison),
-    /// The bytes that were read are not those of the manifest: to be read again.
+    /// The data in the store is missing or does not match the manifest. The caller must confirm that with a read.
     OtherBytes,
 }
 
-/// Restores one file and compares it. `running` is the version of the scratch Qdrant.
+/// Restores one file into `scratch` and compares it with its samples.
 ///
 /// # Errors
-/// It could not be looked at, which is no finding; for people.
+/// The test could not be carried out. This does not mean that the file is corrupt.
 pub(crate) async fn restore(
     backup_store: &BackupStore,
     scratch: &Scratch,
     manifest: &BackupManifest,
-    there: &CollectionEntry,
+    collection: &CollectionEntry,
     file: &FileEntry,
-    gate: &mut ReadThrottle,
+    throttle: &mut ReadThrottle,
 ) -> Result<Restored> {
     let client = scratch.client();
     let running = client.version().await?;
-    let noted = noted(backup_store, manifest, there, file).await?;
-    make(scratch, there).await?;
+    let samples = read_samples(backup_store, manifest, collection, file).await?;
+    create_collection(scratch, collection).await?;
     let folder = scratch.snapshots_of(COLLECTION, 0);
-    if !copy(backup_store, manifest, there, file, &folder, gate).await? {
+    if !copy(backup_store, manifest, collection, file, &folder, throttle).await? {
         return Ok(Restored::OtherBytes);
     }
-    if let Some(refused) = fill(scratch, file).await? {
+    if let Some(refused) = recover(scratch, file).await? {
         return Ok(Restored::Judged(Comparison::Bad(format!(
-            "a Qdrant {running} does not restore it: {refused}"
+            "Qdrant {running} cannot restore the shard: {refused}"
         ))));
     }
-    active(scratch).await?;
+    wait_until_active(scratch).await?;
     let points = client
-        .with_timeout(COUNT)
+        .with_timeout(COUNT_TIMEOUT)
         .count_copy(COLLECTION, 0, !file.is_estimated())
         .await?;
-    let look = match &noted {
-        Some(noted) => {
+    let restored = match &samples {
+        Some(samples) => {
             let sampler = Sampler::new(client.clone(), COLLECTION, planner::names::ShardId(0));
-            let look = sampler.again(noted).await;
-            Some(look?)
+            let restored = sampler.again(samples).await;
+            Some(restored?)
         }
         None => None,
     };
-    let same = manifest.source.qdrant == running;
-    let compared = noted.as_ref().zip(look.as_ref());
-    Ok(Restored::Judged(judge(file, points, compared, same)))
+    let same_version = manifest.source.qdrant == running;
+    let compared = samples.as_ref().zip(restored.as_ref());
+    Ok(Restored::Judged(judge(
+        file,
+        points,
+        compared,
+        same_version,
+    )))
 }
 
-/// What was noted when the file was made; `None`: nothing was.
+/// Reads the points that were sampled during the backup, or `None` if there are none.
 ///
 /// # Errors
-/// It cannot be read or believed; for people. That is the record's fault, and not the file's.
-async fn noted(
+/// The part record is unreadable or invalid. This does not mean that the shard's file is corrupt.
+async fn read_samples(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
-    there: &CollectionEntry,
+    collection: &CollectionEntry,
     file: &FileEntry,
 ) -> Result<Option<Samples>> {
-    let entry = BackupEntry::Part(there.index, file.shard, file.peer);
+    let entry = BackupEntry::Part(collection.index, file.shard, file.peer);
     let Some(part) = required::<PartRecord>(backup_store.read(manifest.backup, entry).await)?
     else {
         return Ok(None);
@@ -111,26 +115,28 @@ async fn noted(
     match part.outcome {
         PartOutcome::Taken(taken) if (taken.sha256, taken.tree) == (file.sha256, file.tree) => {
             match taken.samples {
-                Some(samples) if !is_intact(&samples) => {
-                    Err(anyhow!("what {} notes has changed since", entry.path()))
-                }
+                Some(samples) if !is_intact(&samples) => Err(anyhow!(
+                    "the sample points in {} do not match their checksum",
+                    entry.path()
+                )),
                 samples => Ok(samples),
             }
         }
-        PartOutcome::Taken(_) | PartOutcome::Failed(_) => {
-            Err(anyhow!("{} is of another file", entry.path()))
-        }
+        PartOutcome::Taken(_) | PartOutcome::Failed(_) => Err(anyhow!(
+            "{} describes a different file than the manifest",
+            entry.path()
+        )),
     }
 }
 
 /// Creates the empty collection with its indexes.
-async fn make(scratch: &Scratch, there: &CollectionEntry) -> Result<()> {
+async fn create_collection(scratch: &Scratch, collection: &CollectionEntry) -> Result<()> {
     let client = scratch.client();
-    let with = of_one_shard(describes(there)?);
+    let with = of_one_shard(recreation_of(collection)?);
     let made = client.create_collection_from(COLLECTION, &with, APPLY_SECS);
     made.await?;
-    let description = there.description.as_ref();
-    // Collected: an iterator that is held across an await makes a future that no task can run.
+    let description = collection.description.as_ref();
+    // Collect first: holding this iterator across an await would make the future not `Send`.
     let indexes: Vec<_> = description
         .into_iter()
         .flat_map(|what| &what.indexes)
@@ -145,7 +151,7 @@ async fn make(scratch: &Scratch, there: &CollectionEntry) -> Result<()> {
     Ok(())
 }
 
-/// The same collection with one shard in one copy, without limits on requests, and at rest.
+/// Adapts a collection's configuration to one shard and one replica, with strict mode and optimizers disabled.
 fn of_one_shard(mut with: Recreation) -> Recreation {
     with.change = None;
     if let Some(fields) = with.create.as_object_mut() {
@@ -170,22 +176,23 @@ fn of_one_shard(mut with: Recreation) -> Recreation {
     with
 }
 
-/// Brings the file out of the store to where the scratch Qdrant takes it from; says whether it is the one of
-/// the manifest. Missing or corrupt data is a matter for `l0`, which a repair can overrule.
+/// Downloads the file into the scratch Qdrant's snapshot folder, and returns whether it matches the manifest. Missing
+/// or corrupt data returns `false`, so that it is recorded at `l0`, where a repair can override it.
 pub(in crate::backup) async fn copy(
     backup_store: &BackupStore,
     manifest: &BackupManifest,
-    there: &CollectionEntry,
+    collection: &CollectionEntry,
     file: &FileEntry,
     folder: &Path,
-    gate: &mut ReadThrottle,
+    throttle: &mut ReadThrottle,
 ) -> Result<bool> {
-    let local = |error: std::io::Error| anyhow!("write {}: {}", folder.display(), chain(&error));
+    let local =
+        |error: std::io::Error| anyhow!("cannot write to {}: {}", folder.display(), chain(&error));
     tokio::fs::create_dir_all(folder).await.map_err(local)?;
     let mut into = tokio::fs::File::create_new(folder.join(FILE))
         .await
         .map_err(local)?;
-    let opened = backup_store.open(manifest.backup, there.index, file, TURN);
+    let opened = backup_store.open(manifest.backup, collection.index, file, READER_WAIT);
     let mut reader = match opened.await {
         Ok(Some(reader)) => reader,
         Ok(None) => return Ok(false),
@@ -200,7 +207,7 @@ pub(in crate::backup) async fn copy(
             Err(FileError::Store(error)) if error.is_damage() => return Ok(false),
             Err(error) => return Err(error.into()),
         };
-        gate.pass(bytes.len()).await;
+        throttle.pass(bytes.len()).await;
         sum.add(&bytes);
         if sum.size() > file.bytes {
             return Ok(false);
@@ -212,56 +219,56 @@ pub(in crate::backup) async fn copy(
     Ok(file.matches(stored.size, stored.sha256))
 }
 
-/// Has the scratch Qdrant restore the file. Gives what it says when it refuses twice, and had all that it
-/// needs: its life and room on its disk.
+/// Restores the file in the scratch Qdrant. Returns Qdrant's error message if it rejects the file twice while it is
+/// still running and has enough disk space.
 ///
 /// # Errors
-/// Anything else; for people.
-async fn fill(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>> {
+/// Any other failure, which is not evidence against the file.
+async fn recover(scratch: &Scratch, file: &FileEntry) -> Result<Option<String>> {
     let from = Recovery {
         location: FILE.to_owned(),
         sha256: file.sha256.map(|hash| hash.to_string()),
         api_key: None,
     };
-    let longest = Duration::from_secs(60 + file.bytes / BYTES_PER_SECOND);
+    let timeout = Duration::from_secs(60 + file.bytes / BYTES_PER_SECOND);
     let mut refused = None;
     for _ in 0..2 {
         let client = scratch.client();
-        let Err(error) = client.recover_shard(COLLECTION, 0, &from, longest).await else {
+        let Err(error) = client.recover_shard(COLLECTION, 0, &from, timeout).await else {
             return Ok(None);
         };
         let why = chain(&error);
         let free = scratch.free()?;
         let answered = matches!(error.code(), Some(400 | 500));
         if !answered || !scratch.is_alive() || free < file.bytes {
-            let said = scratch.last_lines();
-            bail!("the scratch Qdrant could not restore it: {why:#}{said}");
+            let last_output = scratch.last_lines();
+            bail!("the scratch Qdrant could not restore the shard: {why:#}{last_output}");
         }
         refused = Some(why);
     }
     Ok(refused)
 }
 
-/// Waits until the restored shard may be read.
-async fn active(scratch: &Scratch) -> Result<()> {
+/// Waits until the restored shard is Active.
+async fn wait_until_active(scratch: &Scratch) -> Result<()> {
     let began = Instant::now();
     loop {
-        let placed = scratch.client().collection_cluster(COLLECTION).await;
-        let why = match placed {
-            Ok(placed) => {
-                let states = placed.local_shards.iter().map(|own| &own.state);
+        let placement = scratch.client().collection_cluster(COLLECTION).await;
+        let why = match placement {
+            Ok(placement) => {
+                let states = placement.local_shards.iter().map(|own| &own.state);
                 let states: Vec<_> = states.map(|state| format!("{state:?}")).collect();
                 if states == ["Active"] {
                     return Ok(());
                 }
-                format!("its shard is {states:?}")
+                format!("its state is {states:?}")
             }
             Err(error) => chain(&error),
         };
-        if began.elapsed() > SETTLE || !scratch.is_alive() {
-            bail!("the scratch Qdrant does not serve what was restored: {why:#}");
+        if began.elapsed() > ACTIVE_TIMEOUT || !scratch.is_alive() {
+            bail!("the restored shard did not become Active in the scratch Qdrant: {why:#}");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -270,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collection_of_one_shard_at_rest() {
+    fn scratch_collection_has_one_shard_and_no_optimizers() {
         let with = Recreation {
             create: json!({
                 "vectors": {"size": 4, "distance": "Dot"}, "shard_number": 6,

@@ -1,4 +1,4 @@
-//! How much disk and memory a scratch Qdrant may use here.
+//! Measures how much disk and memory a scratch Qdrant may use on this task.
 
 use std::fs;
 use std::path::Path;
@@ -10,26 +10,23 @@ use planner::backup::verify::room::room;
 use super::scratch_folder::ScratchFolder;
 use crate::platform::vitals::Process;
 
-/// Between two samples of a scratch Qdrant's memory.
+/// The interval at which a scratch Qdrant's memory use is sampled.
 const SAMPLE: Duration = Duration::from_millis(50);
 
-/// The largest file that may be restored here now.
-///
-/// # Errors
-/// What could not be found out; for people.
-pub(crate) fn here(site: &ScratchFolder) -> Result<u64> {
-    Ok(room(site.free()?, free_memory()?))
+/// The size of the largest file that this task can test-restore now.
+pub(crate) fn here(scratch_folder: &ScratchFolder) -> Result<u64> {
+    Ok(room(scratch_folder.free()?, free_memory()?))
 }
 
 pub(super) fn free_memory() -> Result<u64> {
-    memory(Path::new("/")).context("how much memory is free cannot be read")
+    memory(Path::new("/")).context("cannot read the amount of free memory")
 }
 
 /// Returns when the process has more than `limit` bytes of anonymous memory. Its mapped files do not
 /// count, because the kernel reclaims them.
 ///
 /// # Errors
-/// Its memory cannot be read, as when it has exited.
+/// The process's memory use cannot be read, for example because it has exited.
 pub(super) async fn until_above(pid: u32, limit: u64) -> Result<()> {
     let mut samples = tokio::time::interval(SAMPLE);
     samples.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -43,8 +40,8 @@ pub(super) async fn until_above(pid: u32, limit: u64) -> Result<()> {
     }
 }
 
-/// The memory that may be taken: what the machine has, and what the cgroup allows, which in a container is
-/// at the root of its mount.
+/// The available memory: the lower of what the host has and what the cgroup still allows. In a container, the cgroup's
+/// files are at the root of its mount.
 fn memory(root: &Path) -> Option<u64> {
     let text = fs::read_to_string(root.join("proc/meminfo")).ok()?;
     let available = text.lines().find_map(|line| {
@@ -66,9 +63,9 @@ fn memory(root: &Path) -> Option<u64> {
             let text = fs::read_to_string(cgroup.join(file)).ok()?;
             text.trim().parse::<u64>().ok()
         };
-        // "max" is no limit.
+        // The value "max" means no limit, and fails to parse.
         let (limit, used) = (number(limit)?, number(used)?);
-        // Pages of files that the kernel gives up first are counted as used.
+        // The usage includes inactive page cache, which the kernel reclaims first.
         let cached = fs::read_to_string(cgroup.join(stat)).ok()?;
         let cached = cached
             .lines()
@@ -109,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_of_machine_and_cgroup() {
+    fn available_memory_is_the_minimum_of_host_and_cgroup() {
         assert_eq!(memory(root(&[]).path()), None);
         assert_eq!(memory(root(&[MEMINFO]).path()), Some(4_096_000));
         let limit = |max| {

@@ -1,8 +1,8 @@
-//! Orders verifications, in the task whose Qdrant leads: names the next one and its task in the node
-//! report, and follows it.
+//! The verification scheduler, which runs on the Raft leader's task. It publishes the next verification and the task
+//! that runs it in the node report, and tracks its progress.
 //!
-//! What is remembered is in the store. An examiner that is followed by another takes its order along: who was
-//! at it hears no more of it and ends.
+//! All durable state is in the store. When the leader changes, its order disappears, and the task that was running the
+//! verification cancels it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -32,18 +32,18 @@ use crate::runtime::leader::{LeaderContext, LeaderJob, Leadership, Next};
 use crate::runtime::pause;
 use crate::runtime::status::{Board, VerificationStatus};
 
-/// Between two looks at how far a verification is, at most.
-const CALM: Duration = Duration::from_secs(2);
-const QUICK: Duration = Duration::from_millis(200);
-/// An order that its task does not take up within this, and some rounds, is for another.
-const HEARD: Duration = Duration::from_secs(60);
-/// What a restore waits for is tried again after this at the latest.
-const AWAITED_AGAIN: Duration = Duration::from_secs(60);
-/// A verification may take this, and a second more for so many bytes.
-const LONGEST: Duration = Duration::from_secs(30 * 60);
+/// The bounds of the interval at which a verification's progress is polled.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// An order is abandoned if its task has not started it within this time.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum retry delay for a test restore that disaster recovery is waiting for.
+const AWAITED_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The timeout of a verification is this plus its size at [`BYTES_PER_SECOND`].
+const BASE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// Orders verifications while this task's Qdrant leads.
+/// Schedules verifications while this node is the leader.
 pub(crate) struct VerificationScheduler {
     pace: VerificationPace,
     mode: RepairMode,
@@ -52,26 +52,26 @@ pub(crate) struct VerificationScheduler {
     board: channel::Sender<Board>,
     leadership: Leadership,
     backups: BackupCatalog,
-    /// What could not be looked at, since when.
+    /// The verifications that ended without a result, and when.
     tried: BTreeMap<Verification, Instant>,
-    out: Option<Out>,
-    /// When the last verification ended, or none was due.
-    rested: Instant,
-    /// Suspects are left after the last verification, so the next one follows without a pause.
+    assignment: Option<Assignment>,
+    /// When the last verification ended, or the scheduler last found that none was due.
+    idle_since: Instant,
+    /// Whether suspect backups remain after the last verification, so that the next one starts without a pause.
     skips_pause: bool,
     suspects: Suspects,
     test_restores: TestRestores,
     read_failures: ReadFailures,
-    said: AnnouncedWait,
+    wait_reason: AnnouncedWait,
 }
 
-/// Whose backups these are, and the version of Qdrant.
-struct Whose {
+/// The ID of this cluster's store, and the running Qdrant version.
+struct ClusterIdentity {
     store: planner::ids::StoreId,
     running: String,
 }
 
-impl Whose {
+impl ClusterIdentity {
     fn reader<'a>(&'a self, backup_store: &'a BackupStore) -> Reader<'a> {
         Reader {
             backup_store,
@@ -81,16 +81,16 @@ impl Whose {
     }
 }
 
-/// An order that is out.
-struct Out {
+/// The verification that is currently assigned to a task.
+struct Assignment {
     order: VerificationOrder,
     bytes: u64,
     since: Instant,
-    heard: bool,
+    started: bool,
 }
 
 impl VerificationScheduler {
-    /// One that has seen nothing yet. `client` asks our own Qdrant.
+    /// `client` connects to the local Qdrant.
     pub(crate) fn new(
         pace: VerificationPace,
         mode: RepairMode,
@@ -108,82 +108,82 @@ impl VerificationScheduler {
             leadership,
             backups: BackupCatalog::with_files(),
             tried: BTreeMap::new(),
-            out: None,
-            rested: Instant::now(),
+            assignment: None,
+            idle_since: Instant::now(),
             skips_pause: false,
             suspects: Suspects::default(),
             test_restores: TestRestores::default(),
             read_failures: ReadFailures::default(),
-            said: AnnouncedWait::default(),
+            wait_reason: AnnouncedWait::default(),
         }
     }
 
     fn next(&self) -> Next {
-        Next::After((self.pace.between / 4).clamp(QUICK, CALM))
+        Next::After((self.pace.between / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL))
     }
 
-    /// One look; `Err`: nothing could be ordered, for people.
-    async fn turn(&mut self) -> Result<()> {
-        let Some(post) = self.leadership.borrow().clone() else {
+    /// Runs one iteration. An error explains why no verification can start.
+    async fn iterate(&mut self) -> Result<()> {
+        let Some(leader) = self.leadership.borrow().clone() else {
             return Ok(());
         };
         if self.mode == RepairMode::DryRun {
-            bail!("nothing is verified with dry-run");
+            bail!("backup verification is disabled in dry-run mode");
         }
-        let awaited = match post.restoring {
+        let awaited = match leader.restoring {
             true => awaited(&self.client, &self.backup_store, &self.board).await?,
             false => None,
         };
-        if post.restoring && awaited.is_none() {
-            self.out = None;
-            bail!("the cluster is being restored: nothing is verified");
+        if leader.restoring && awaited.is_none() {
+            self.assignment = None;
+            bail!("backup verification is suspended while the cluster is being restored");
         }
-        if self.out.is_some() {
-            return self.follow(&post).await;
+        if self.assignment.is_some() {
+            return self.follow(&leader).await;
         }
         let skips_pause = std::mem::take(&mut self.skips_pause) || awaited.is_some();
-        if self.rested.elapsed() < self.pace.between && !skips_pause {
+        if self.idle_since.elapsed() < self.pace.between && !skips_pause {
             return Ok(());
         }
         if self.board.borrow().status.backups.running.is_some() {
-            bail!("a backup is being made");
+            bail!("backup verification is waiting for the running backup");
         }
         if restore_request::reading(&self.client).await?.is_some() {
-            // It needs the room, and the disk.
-            bail!("a restore by hand is under way: nothing is verified");
+            // The restore needs the memory and disk space.
+            bail!("backup verification is suspended while a manual restore is running");
         }
-        let there = self.backup_store.backups().await?;
-        if there.is_empty() {
+        let listed = self.backup_store.backups().await?;
+        if listed.is_empty() {
             // An operator may have deleted the backups that an alarm is about.
             self.board.send_if_modified(|board| {
                 !std::mem::take(&mut board.status.verification.attention).is_empty()
             });
-            self.rested = Instant::now();
+            self.idle_since = Instant::now();
             return Ok(());
         }
-        let whose = self.whose().await?;
+        let identity = self.identity().await?;
         self.backups
-            .read_new(whose.reader(&self.backup_store), there.clone())
+            .read_new(identity.reader(&self.backup_store), listed.clone())
             .await;
         let backups = self.backups.verifiable();
         let doubted = match backups.iter().any(|backup| backup.repository) {
             true => self.backup_store.doubted_packs().await?,
             false => BTreeSet::new(),
         };
-        self.suspects.observe(doubted, &there, &backups);
-        let room = largest_room(&post, &self.board.borrow().status.details);
+        self.suspects.observe(doubted, &listed, &backups);
+        let room = largest_room(&leader, &self.board.borrow().status.details);
         let now = wall_clock()?;
-        self.show(&backups, &whose.running, room, now);
-        let again = match awaited {
+        self.publish_status(&backups, &identity.running, room, now);
+        let retry_delay = match awaited {
             None => self.pace.tried_again,
-            Some(_) => self.pace.tried_again.min(AWAITED_AGAIN),
+            Some(_) => self.pace.tried_again.min(AWAITED_RETRY_DELAY),
         };
-        self.tried.retain(|_, at| at.elapsed() < again);
+        self.tried.retain(|_, at| at.elapsed() < retry_delay);
         let mut tried: BTreeSet<_> = self.tried.keys().cloned().collect();
         if awaited.is_none() {
             tried.extend(
                 self.test_restores
-                    .waiting(&self.pace, &backups, &whose.running, now),
+                    .waiting(&self.pace, &backups, &identity.running, now),
             );
         }
         let next = |backups: &[VerifiableBackup]| match &awaited {
@@ -193,7 +193,7 @@ impl VerificationScheduler {
                     &self.pace,
                     backups,
                     &suspects,
-                    &whose.running,
+                    &identity.running,
                     now,
                     room,
                     &tried,
@@ -204,30 +204,30 @@ impl VerificationScheduler {
         let Some(work) = next(&backups) else {
             if let Some(Awaited { backup, .. }) = awaited {
                 bail!(
-                    "a test of backup {backup}, for which the restore waits, was tried lately, or fits nowhere"
+                    "disaster recovery is waiting for a test restore of backup {backup}, which recently ended without a result or is too large for every task"
                 );
             }
-            self.rested = Instant::now();
+            self.idle_since = Instant::now();
             return Ok(());
         };
         pause::ensure_none(&self.client).await?;
-        // It may have been deleted, or verified by the word of an earlier leader.
+        // The backup may have been deleted since, or verified on the order of a former leader.
         self.backups
-            .reload_one(whose.reader(&self.backup_store), work.backup())
+            .reload_one(identity.reader(&self.backup_store), work.backup())
             .await;
         let backups = self.backups.verifiable();
         if next(&backups).as_ref() != Some(&work) {
             return Ok(());
         }
-        let (_, liveness) = cluster_view::place(&self.board)?;
+        let (_, generation) = cluster_view::place(&self.board)?;
         let view =
-            cluster_view::survey(&self.client, &self.board, &self.leadership, &liveness).await?;
+            cluster_view::survey(&self.client, &self.board, &self.leadership, &generation).await?;
         let bytes = bytes(&backups, &work);
         let needs = matches!(work, Verification::Restore { .. }).then_some(bytes);
-        let running = awaited.map_or(whose.running, |awaited| awaited.running);
+        let running = awaited.map_or(identity.running, |awaited| awaited.running);
         let last = last_by(&backups, &work);
         let peer = choose_verifier(&view, needs, &running, &last, self.read_failures.avoided());
-        let peer = peer.map_err(|why| anyhow!("{work} waits: {why:#}"))?;
+        let peer = peer.map_err(|why| anyhow!("{work} is postponed: {why:#}"))?;
         let order = VerificationOrder {
             work,
             peer,
@@ -237,123 +237,122 @@ impl VerificationScheduler {
             event = events::VERIFICATION_BEGUN,
             peer = peer.0,
             bytes,
-            "{}",
+            "Started verification: {}",
             order.work
         );
-        self.out = Some(Out {
+        self.assignment = Some(Assignment {
             order,
             bytes,
             since: Instant::now(),
-            heard: false,
+            started: false,
         });
         Ok(())
     }
 
-    /// Looks how far the order is that is out.
-    async fn follow(&mut self, post: &LeaderContext) -> Result<()> {
+    /// Checks the progress of the assigned verification.
+    async fn follow(&mut self, leader: &LeaderContext) -> Result<()> {
         let ours = self.board.borrow().status.details.clone();
         let us = self.board.borrow().status.peer_id;
-        let Some(out) = &mut self.out else {
+        let Some(assignment) = &mut self.assignment else {
             return Ok(());
         };
-        let peer = out.order.peer;
-        // Of one that is not heard for a moment holds what it said last.
-        let lost = |there: &&Peer| there.liveness.is_dead() || there.details.ending;
-        let said = match post.peers.get(&peer) {
+        let peer = assignment.order.peer;
+        // For a briefly unreachable peer, use its last node report.
+        let is_lost = |node: &&Peer| node.liveness.is_dead() || node.details.ending;
+        let details = match leader.peers.get(&peer) {
             _ if us == Some(peer) => Some(&ours),
-            there => there
-                .filter(|there| !lost(there))
-                .map(|there| &there.details),
+            node => node.filter(|node| !is_lost(node)).map(|node| &node.details),
         };
-        let Some(said) = said else {
+        let Some(details) = details else {
             return self
-                .abandon("its task ends or is dead".to_owned(), true)
+                .abandon("the assigned task is stopping or dead".to_owned(), true)
                 .await;
         };
-        let answer = said.verification.answer.as_ref();
-        let stands = answer.filter(|answer| answer.order == out.order);
-        let stands = stands.map(|answer| answer.stands.clone());
-        let longest = LONGEST + Duration::from_secs(out.bytes / BYTES_PER_SECOND);
-        match stands {
+        let answer = details.verification.answer.as_ref();
+        let answer = answer.filter(|answer| answer.order == assignment.order);
+        let progress = answer.map(|answer| answer.stands.clone());
+        let timeout = BASE_TIMEOUT + Duration::from_secs(assignment.bytes / BYTES_PER_SECOND);
+        match progress {
             Some(VerificationProgress::Recorded) => {
-                let backup = out.order.work.backup();
-                if matches!(out.order.work, Verification::Read { .. }) {
+                let backup = assignment.order.work.backup();
+                if matches!(assignment.order.work, Verification::Read { .. }) {
                     self.read_failures = ReadFailures::default();
                 }
-                self.out = None;
-                self.rested = Instant::now();
-                let whose = self.whose().await?;
+                self.assignment = None;
+                self.idle_since = Instant::now();
+                let identity = self.identity().await?;
                 self.backups
-                    .reload_one(whose.reader(&self.backup_store), backup)
+                    .reload_one(identity.reader(&self.backup_store), backup)
                     .await;
                 let backups = self.backups.verifiable();
                 self.skips_pause = !self.suspects.unread(&backups).is_empty();
-                self.show(
+                self.publish_status(
                     &backups,
-                    &whose.running,
-                    largest_room(post, &ours),
+                    &identity.running,
+                    largest_room(leader, &ours),
                     wall_clock()?,
                 );
                 Ok(())
             }
             Some(VerificationProgress::Nothing(why)) => self.abandon(why, false).await,
-            Some(VerificationProgress::Working) if out.since.elapsed() <= longest => {
-                out.heard = true;
+            Some(VerificationProgress::Working) if assignment.since.elapsed() <= timeout => {
+                assignment.started = true;
                 Ok(())
             }
             Some(VerificationProgress::Working) => {
-                self.abandon("it takes too long".to_owned(), false).await
+                self.abandon("timed out".to_owned(), false).await
             }
-            None if out.heard => {
-                self.abandon("its task has begun anew".to_owned(), false)
+            None if assignment.started => {
+                self.abandon("the assigned task has restarted".to_owned(), false)
                     .await
             }
-            None if out.since.elapsed() > HEARD => {
-                self.abandon("its task does not take it up".to_owned(), true)
+            None if assignment.since.elapsed() > START_TIMEOUT => {
+                self.abandon("the assigned task did not start it".to_owned(), true)
                     .await
             }
             None => Ok(()),
         }
     }
 
-    /// The order came to nothing, or not to all: it is tried again after a while.
+    /// Abandons a verification that ended without a complete result. It is retried after a delay.
     async fn abandon(&mut self, why: String, unreachable: bool) -> Result<()> {
-        let Some(out) = self.out.take() else {
+        let Some(assignment) = self.assignment.take() else {
             return Ok(());
         };
-        let work = out.order.work;
+        let work = assignment.order.work;
         if matches!(work, Verification::Read { .. }) {
-            self.read_failures.failed(out.order.peer, unreachable);
+            self.read_failures
+                .failed(assignment.order.peer, unreachable);
         }
-        self.rested = Instant::now();
+        self.idle_since = Instant::now();
         self.tried.insert(work.clone(), Instant::now());
         self.test_restores
             .failed(&self.backups.verifiable(), &work, wall_clock()?);
-        // Some of its files may have been looked at.
-        let whose = self.whose().await?;
+        // Some of the backup's files may have been checked and recorded.
+        let identity = self.identity().await?;
         self.backups
-            .reload_one(whose.reader(&self.backup_store), work.backup())
+            .reload_one(identity.reader(&self.backup_store), work.backup())
             .await;
-        Err(anyhow!("{work}: {why:#}"))
+        Err(anyhow!("{work} ended without a result: {why:#}"))
     }
 
-    async fn whose(&self) -> Result<Whose> {
+    async fn identity(&self) -> Result<ClusterIdentity> {
         let running = self.client.version().await?;
         let (store, _) = cluster_view::place(&self.board)?;
-        Ok(Whose { store, running })
+        Ok(ClusterIdentity { store, running })
     }
 
-    /// Said when it is new, and no more than once in a while.
-    fn say(&mut self, what: String) {
-        if self.said.is_news(what.clone()) {
+    /// Logs a wait reason if it is new. Rate-limited.
+    fn log_wait(&mut self, what: String) {
+        if self.wait_reason.is_news(what.clone()) {
             tracing::info!(event = events::VERIFICATION_WAITS, "{what}");
         }
     }
 
-    /// Publishes how old the verifications are, and their alarms.
-    fn show(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
+    /// Publishes the verification ages and alarms in the task's status.
+    fn publish_status(&mut self, backups: &[VerifiableBackup], running: &str, room: u64, now: Utc) {
         let known = Some(verification_ages(backups, running));
-        let wrong = alarm(backups, running);
+        let failure = alarm(backups, running);
         let corrupt = self.suspects.alarm(backups).map(str::to_owned);
         self.test_restores.observe(backups, running, room, now);
         let overdue = self.test_restores.alarm(&self.pace, backups, now);
@@ -362,27 +361,30 @@ impl VerificationScheduler {
         self.board.send_if_modified(|board| {
             let status = &mut board.status;
             let changed = status.verification.ages != known
-                || status.verification.alarm != wrong
+                || status.verification.alarm != failure
                 || status.verification.attention != attention;
             status.verification.attention = attention;
             status.verification.checked_packs = checked_packs;
             status.verification.ages = known;
-            status.verification.alarm = wrong;
+            status.verification.alarm = failure;
             changed
         });
-        self.show_order();
+        self.publish_order();
     }
 
-    fn show_order(&self) {
-        let order = self.out.as_ref().map(|out| out.order.clone());
-        let said = self.said.text().map(str::to_owned);
-        let said = said.unwrap_or_default();
+    fn publish_order(&self) {
+        let order = self
+            .assignment
+            .as_ref()
+            .map(|assignment| assignment.order.clone());
+        let waits = self.wait_reason.text().map(str::to_owned);
+        let waits = waits.unwrap_or_default();
         self.board.send_if_modified(|board| {
             let status = &mut board.status;
             let changed =
-                status.details.verification.order != order || status.verification.waits != said;
+                status.details.verification.order != order || status.verification.waits != waits;
             status.details.verification.order = order;
-            status.verification.waits = said;
+            status.verification.waits = waits;
             changed
         });
     }
@@ -396,11 +398,11 @@ impl LeaderJob for VerificationScheduler {
     }
 
     async fn step(&mut self) -> Next {
-        match self.turn().await {
-            Ok(()) => self.said.clear(),
-            Err(why) => self.say(format!("{why:#}")),
+        match self.iterate().await {
+            Ok(()) => self.wait_reason.clear(),
+            Err(why) => self.log_wait(format!("{why:#}")),
         }
-        self.show_order();
+        self.publish_order();
         self.next()
     }
 
@@ -413,22 +415,22 @@ impl LeaderJob for VerificationScheduler {
 }
 
 fn wall_clock() -> Result<Utc> {
-    now().context("System time is out of range")
+    now().context("system time is out of range")
 }
 
-/// The largest file that anybody of this cluster would restore.
-fn largest_room(post: &LeaderContext, ours: &NodeDetails) -> u64 {
-    let others = post
+/// The size of the largest file that any task of the cluster can test-restore.
+fn largest_room(leader: &LeaderContext, ours: &NodeDetails) -> u64 {
+    let others = leader
         .peers
         .values()
         .map(|peer| peer.details.verification.room);
-    match post.peers.is_empty() {
+    match leader.peers.is_empty() {
         true => ours.verification.room,
         false => others.max().unwrap_or(0),
     }
 }
 
-/// How much is read for a verification.
+/// The total size of the files that a verification covers.
 fn bytes(backups: &[VerifiableBackup], work: &Verification) -> u64 {
     let backup = backups.iter().find(|backup| backup.backup == work.backup());
     let files = backup.into_iter().flat_map(|backup| &backup.files);
@@ -439,21 +441,18 @@ fn bytes(backups: &[VerifiableBackup], work: &Verification) -> u64 {
     of.map(|file| file.bytes).sum()
 }
 
-/// What a person must know: the newest backup that anybody has looked at is bad.
+/// The alarm text if the newest backup that has been checked failed its verification.
 fn alarm(backups: &[VerifiableBackup], running: &str) -> Option<String> {
-    let looked = backups
+    let checked = backups
         .iter()
         .filter(|backup| !backup.verifications.is_empty());
-    let newest = looked.max_by_key(|backup| backup.backup)?;
+    let newest = checked.max_by_key(|backup| backup.backup)?;
     newest.is_bad(running).then(|| {
         let VerificationAges { newest: good, .. } = verification_ages(backups, running);
         let good = good.values().max();
-        let good = good.map_or("none is known to be good".to_owned(), |backup| {
-            format!("the newest that is known to be good is {backup}")
+        let good = good.map_or("no backup is known to be good".to_owned(), |backup| {
+            format!("the newest verified backup is {backup}")
         });
-        format!(
-            "backup {} is bad, as its verification found; {good}",
-            newest.backup
-        )
+        format!("backup {} failed verification; {good}", newest.backup)
     })
 }

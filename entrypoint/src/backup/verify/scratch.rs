@@ -1,5 +1,6 @@
-//! A scratch Qdrant for one verification: on loopback, with an empty folder and none of the served
-//! one's settings. A key and a peer id of its own tell it from every other Qdrant.
+//! A temporary (scratch) Qdrant for one test restore. It listens on loopback, starts with an empty folder, and inherits
+//! no settings from the serving Qdrant except feature flags. Its own API key and peer id distinguish it from any other
+//! Qdrant.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -11,35 +12,34 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use qdrant_api::{ApiKey, BaseUrl, Client, Cluster};
 
-use super::scratch_folder::{ScratchFolder, SiteError};
+use super::scratch_folder::{ScratchFolder, ScratchFolderError};
 use crate::log::chain;
 use crate::qdrant::FOUNDER;
 use crate::qdrant::process::{self, Child, Environment, Output, SpawnError, Spec};
 
-/// How long it may take until it answers and leads itself.
-const START: Duration = Duration::from_secs(60);
-/// Between two looks at it meanwhile.
-const LOOK: Duration = Duration::from_millis(100);
-/// How long one of its answers may take.
-const ANSWER: Duration = Duration::from_secs(60);
-/// Its output, in its folder.
+/// How long the scratch Qdrant may take to respond and become its own Raft leader.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The polling interval during startup.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The timeout for a request to the scratch Qdrant.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The name of the log file in the scratch folder.
 const LOG: &str = "log";
 
-/// Why there is no scratch Qdrant. It says nothing about any backup.
+/// Why a scratch Qdrant could not be started. This does not mean that any backup is corrupt.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoScratch {
-    /// Its folder.
+    /// The scratch folder could not be prepared.
     #[error(transparent)]
-    Site(#[from] SiteError),
-    /// Its program.
+    Folder(#[from] ScratchFolderError),
+    /// The process could not be spawned.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// Something else, in words.
     #[error("{0}")]
     Other(String),
 }
 
-/// What every start has in common.
+/// The executable and base environment of every scratch Qdrant.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
     path: PathBuf,
@@ -47,17 +47,17 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// The program that serves. Of our environment it gets what is no setting of anybody's.
+    /// `path` is the serving Qdrant's executable. Qdrant, entrypoint and AWS settings are removed from `env`.
     pub(crate) fn new(
         path: &Path,
         env: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, NoScratch> {
-        // Without a slash it is looked up in PATH; a relative path is relative to where we are.
+        // A bare name is looked up in PATH. Make other paths absolute, because the child runs in another directory.
         let path = match path.components().count() {
             0 | 1 => path.to_owned(),
             _ => std::path::absolute(path).map_err(|error| NoScratch::Other(chain(&error)))?,
         };
-        let env = env.into_iter().filter(|(name, _)| is_nobodys(name));
+        let env = env.into_iter().filter(|(name, _)| is_inherited(name));
         Ok(Self {
             path,
             env: env.collect(),
@@ -65,8 +65,9 @@ impl Program {
     }
 }
 
-/// Which formats Qdrant writes depends on its feature flags; all else that is set is for the one that serves.
-fn is_nobodys(name: &OsString) -> bool {
+/// Whether the scratch Qdrant inherits this variable. Feature flags are passed on because they determine Qdrant's file
+/// formats; all other settings are meant for the serving Qdrant.
+fn is_inherited(name: &OsString) -> bool {
     let name = name.to_string_lossy();
     if name.starts_with("QDRANT__FEATURE_FLAGS__") {
         return true;
@@ -75,25 +76,32 @@ fn is_nobodys(name: &OsString) -> bool {
     !prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// A running one. Dropped it is killed; its folder then stays until the next one is started.
+/// A running scratch Qdrant. Dropping it kills the process, and leaves its folder until the next start.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     child: Child,
     client: Client,
-    site: ScratchFolder,
+    scratch_folder: ScratchFolder,
     folder: PathBuf,
 }
 
 impl Scratch {
-    /// Starts one and waits until it answers as the one that was started.
-    pub(crate) async fn start(site: &ScratchFolder, program: &Program) -> Result<Self, NoScratch> {
+    /// Starts a scratch Qdrant and waits until it responds with the expected peer id.
+    pub(crate) async fn start(
+        scratch_folder: &ScratchFolder,
+        program: &Program,
+    ) -> Result<Self, NoScratch> {
         let folder = {
-            let site = site.clone();
-            blocking(move || site.make()).await?
+            let scratch_folder = scratch_folder.clone();
+            blocking(move || scratch_folder.make()).await?
         };
         let other = |why: String| NoScratch::Other(why);
-        let ports =
-            ports().map_err(|error| other(format!("find free ports: {}", chain(&error))))?;
+        let ports = ports().map_err(|error| {
+            other(format!(
+                "cannot find free ports for the scratch Qdrant: {}",
+                chain(&error)
+            ))
+        })?;
         let key = uuid::Uuid::new_v4().to_string();
         let peer = rand::random_range(1..1_u64 << 53);
         let own = own_env(&folder, ports, &key, peer);
@@ -108,29 +116,34 @@ impl Scratch {
             vec!["--uri".into(), uri.into(), "--disable-telemetry".into()],
             Environment::Exactly(env),
         );
-        // Qdrant reads configuration files, and leaves files, where it is started.
+        // Qdrant reads configuration files from its working directory, and writes files there.
         spec.cwd = Some(folder.clone());
         spec.yields = true;
         let log = File::create(folder.join(LOG));
-        let log = log.map_err(|error| other(format!("create its log: {}", chain(&error))))?;
+        let log = log.map_err(|error| {
+            other(format!(
+                "cannot create the scratch Qdrant's log file: {}",
+                chain(&error)
+            ))
+        })?;
         spec.output = Output::To(log.into());
         let child = process::spawn(spec).await?;
-        die_first(child.pid());
+        raise_oom_score(child.pid());
         let rest = SocketAddr::from((Ipv4Addr::LOCALHOST, ports[0]));
         let client = client(rest, &key).map_err(|error| other(format!("{error:#}")))?;
         let scratch = Self {
             child,
             client,
-            site: site.clone(),
+            scratch_folder: scratch_folder.clone(),
             folder,
         };
         match scratch.ready(peer).await {
             Ok(()) => Ok(scratch),
             Err(why) => {
-                let said = scratch.last_lines();
-                // That its folder stays is said when it is to be used again.
+                let last_output = scratch.last_lines();
+                // If the folder cannot be removed, the next start reports that.
                 let _ = scratch.end().await;
-                Err(other(format!("the scratch Qdrant {why:#}{said}")))
+                Err(other(format!("the scratch Qdrant {why:#}{last_output}")))
             }
         }
     }
@@ -140,24 +153,23 @@ impl Scratch {
         let client = self.client.with_timeout(Duration::from_secs(5));
         loop {
             if let Some(exit) = self.child.exited() {
-                bail!("has ended: {exit}");
+                bail!("has exited: {exit}");
             }
             let why = match client.cluster().await {
                 Ok(Cluster::Enabled(info)) if info.peer_id != peer => {
-                    bail!("is not the one that answers at its port");
+                    bail!("could not use its port: another Qdrant responds there");
                 }
                 Ok(Cluster::Enabled(info)) if info.leads_itself() => return Ok(()),
-                Ok(_) => "does not lead itself".to_owned(),
-                Err(error) => format!("does not answer: {}", chain(&error)),
+                Ok(_) => "did not become its own Raft leader".to_owned(),
+                Err(error) => format!("is not responding: {}", chain(&error)),
             };
-            if began.elapsed() > START {
+            if began.elapsed() > START_TIMEOUT {
                 bail!(why);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Talks to it.
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }
@@ -166,26 +178,22 @@ impl Scratch {
         self.child.pid()
     }
 
-    /// It runs.
     pub(crate) fn is_alive(&self) -> bool {
         self.child.exited().is_none()
     }
 
-    /// Where it looks for the snapshots of a shard that are named.
+    /// The directory in which Qdrant looks up a shard snapshot that is given by file name.
     pub(crate) fn snapshots_of(&self, collection: &str, shard: u32) -> PathBuf {
         let snapshots = self.folder.join("snapshots").join(collection);
         snapshots.join(format!("shards/{shard}"))
     }
 
-    /// Free bytes on its disk.
-    ///
-    /// # Errors
-    /// [`SiteError`].
-    pub(crate) fn free(&self) -> Result<u64, SiteError> {
-        self.site.free()
+    /// The free bytes on the scratch folder's file system.
+    pub(crate) fn free(&self) -> Result<u64, ScratchFolderError> {
+        self.scratch_folder.free()
     }
 
-    /// The end of its output, for people.
+    /// The last line of the log, formatted as a suffix for an error message.
     pub(crate) fn last_lines(&self) -> String {
         let read = || -> std::io::Result<String> {
             let mut file = File::open(self.folder.join(LOG))?;
@@ -197,20 +205,20 @@ impl Scratch {
         };
         let text = read().unwrap_or_default();
         match text.lines().rfind(|line| !line.trim().is_empty()) {
-            Some(line) => format!("; it said last: {}", line.trim()),
+            Some(line) => format!("; last log line: {}", line.trim()),
             None => String::new(),
         }
     }
 
-    /// Kills it, waits until it is gone, and removes its folder.
+    /// Kills the process, waits for it to exit, and removes its folder.
     ///
     /// # Errors
-    /// The folder stays.
-    pub(crate) async fn end(self) -> Result<(), SiteError> {
+    /// The folder could not be removed.
+    pub(crate) async fn end(self) -> Result<(), ScratchFolderError> {
         self.child.kill();
         self.child.wait().await;
-        let site = self.site.clone();
-        blocking(move || site.clear()).await.map(drop)
+        let scratch_folder = self.scratch_folder.clone();
+        blocking(move || scratch_folder.clear()).await.map(drop)
     }
 }
 
@@ -220,7 +228,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Everything that makes it nobody else's.
+/// The environment variables that isolate the scratch Qdrant from the serving one.
 fn own_env(
     folder: &Path,
     [http, grpc, p2p]: [u16; 3],
@@ -230,7 +238,7 @@ fn own_env(
     let path = |name: &str| folder.join(name).into_os_string();
     let text = |text: &str| OsString::from(text);
     [
-        // Alone in a cluster of its own, on purpose.
+        // Deliberately bootstraps a separate single-node cluster.
         (FOUNDER, text("true")),
         ("QDRANT__SERVICE__HOST", text("127.0.0.1")),
         ("QDRANT__SERVICE__HTTP_PORT", text(&http.to_string())),
@@ -267,7 +275,7 @@ fn own_env(
     .into_iter()
 }
 
-/// Three ports of loopback that are free now. When somebody else is quicker the start fails.
+/// Three loopback ports that are free now. If another process takes one first, the start fails.
 fn ports() -> std::io::Result<[u16; 3]> {
     let free = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     let held = [free()?, free()?, free()?];
@@ -279,22 +287,22 @@ fn ports() -> std::io::Result<[u16; 3]> {
 fn client(at: SocketAddr, key: &str) -> Result<Client> {
     let base = BaseUrl::try_from(at)?;
     let key = ApiKey::new(key)?;
-    Ok(Client::new(base, Some(key), ANSWER)?)
+    Ok(Client::new(base, Some(key), REQUEST_TIMEOUT)?)
 }
 
-/// When memory runs out, the kernel takes this one and never the one that serves.
-fn die_first(pid: u32) {
+/// Makes the kernel's OOM killer choose the scratch Qdrant before the serving one.
+fn raise_oom_score(pid: u32) {
     let path = format!("/proc/{pid}/oom_score_adj");
     if let Err(error) = fs::write(&path, "1000") {
-        tracing::debug!("{path} cannot be written: {}", chain(&error));
+        tracing::debug!("Cannot write {path}: {}", chain(&error));
     }
 }
 
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, SiteError> + Send + 'static,
-) -> Result<T, SiteError> {
-    let crashed = |error| SiteError::Io {
-        doing: "work on",
+    work: impl FnOnce() -> Result<T, ScratchFolderError> + Send + 'static,
+) -> Result<T, ScratchFolderError> {
+    let crashed = |error| ScratchFolderError::Io {
+        doing: "access",
         path: PathBuf::from("the folder of a scratch Qdrant"),
         source: std::io::Error::other(error),
     };
@@ -306,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_the_one_that_serves_is_handed_on() {
+    fn settings_of_the_serving_qdrant_are_not_inherited() {
         let env = [
             ("PATH", "/bin"),
             ("QDRANT__STORAGE__STORAGE_PATH", "/qdrant/storage"),
@@ -323,22 +331,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_ends_is_none_and_leaves_nothing() {
+    async fn failed_start_returns_an_error_and_its_folder_is_removed() {
         let dir = tempfile::TempDir::new().unwrap();
         let storage = dir.path().join("storage");
         fs::create_dir(&storage).unwrap();
-        let site = ScratchFolder::beside(&storage).unwrap();
+        let scratch_folder = ScratchFolder::beside(&storage).unwrap();
         let fails = async |program: &str| {
             let program = Program::new(Path::new(program), []).unwrap();
-            chain(&Scratch::start(&site, &program).await.unwrap_err())
+            chain(&Scratch::start(&scratch_folder, &program).await.unwrap_err())
         };
         let why = fails("/bin/false").await;
-        assert!(why.contains("has ended"), "{why}");
-        assert!(!site.folder().exists());
+        assert!(why.contains("has exited"), "{why}");
+        assert!(!scratch_folder.folder().exists());
         let why = fails("/no/such/program").await;
         assert!(why.contains("no such file"), "{why}");
-        // What a start left that came to nothing goes before the next one.
-        assert!(site.clear().unwrap());
+        // A failed spawn leaves its folder behind, and the next start clears it.
+        assert!(scratch_folder.clear().unwrap());
     }
 
     #[test]

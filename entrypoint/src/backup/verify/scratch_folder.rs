@@ -1,5 +1,5 @@
-//! The folder of a scratch Qdrant, beside Qdrant's storage. `planner::backup::verify::scratch`
-//! decides whether it may be removed.
+//! The folder of a scratch Qdrant, next to Qdrant's storage directory. `planner::backup::verify::scratch` decides
+//! whether it may be removed.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -12,40 +12,33 @@ use planner::backup::verify::scratch::{
     FOLDER, MARK, NotScratch, ObservedFolder, SAYS, may_remove,
 };
 
-/// What went wrong with the folder.
+/// An error in creating, inspecting or removing the scratch folder.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SiteError {
+pub(crate) enum ScratchFolderError {
     /// A system call failed.
-    #[error("{doing} {path}")]
+    #[error("cannot {doing} {path}")]
     Io {
-        /// What was being done.
+        /// The operation, as a verb.
         doing: &'static str,
-        /// With which file.
         path: PathBuf,
-        /// The system's reason.
         #[source]
         source: io::Error,
     },
-    /// It is not removed.
-    #[error("{path} is not removed: {why}; look at it, and move it away")]
-    NotOurs {
-        /// The folder.
-        path: PathBuf,
-        /// Why.
-        why: NotScratch,
-    },
-    /// There is no place beside the storage.
-    #[error("{0} is no folder beside which anything could be")]
+    /// The folder failed the safety checks for removal.
+    #[error("refusing to remove scratch folder {path}: {why}; inspect it and move it elsewhere")]
+    NotOurs { path: PathBuf, why: NotScratch },
+    /// No sibling directory can be derived from the storage path.
+    #[error("cannot place a scratch folder next to storage path {0}")]
     NoPlace(PathBuf),
 }
 
 trait At<T> {
-    fn at(self, doing: &'static str, path: &Path) -> Result<T, SiteError>;
+    fn at(self, doing: &'static str, path: &Path) -> Result<T, ScratchFolderError>;
 }
 
 impl<T> At<T> for io::Result<T> {
-    fn at(self, doing: &'static str, path: &Path) -> Result<T, SiteError> {
-        self.map_err(|source| SiteError::Io {
+    fn at(self, doing: &'static str, path: &Path) -> Result<T, ScratchFolderError> {
+        self.map_err(|source| ScratchFolderError::Io {
             doing,
             path: path.to_owned(),
             source,
@@ -53,60 +46,56 @@ impl<T> At<T> for io::Result<T> {
     }
 }
 
-/// Where the folder is, or would be.
+/// The location of the scratch folder, which may not exist yet.
 #[derive(Clone, Debug)]
 pub(crate) struct ScratchFolder {
     storage: PathBuf,
-    place: PathBuf,
+    parent: PathBuf,
 }
 
 impl ScratchFolder {
-    /// Beside this storage directory: `/qdrant/storage.proof/scratch`.
+    /// Places the scratch folder next to this storage directory, for example at `/qdrant/storage.proof/scratch`.
     ///
     /// # Errors
-    /// [`SiteError::NoPlace`] for a path that has no name, or cannot be made absolute.
-    pub(crate) fn beside(storage: &Path) -> Result<Self, SiteError> {
-        let none = || SiteError::NoPlace(storage.to_owned());
+    /// [`ScratchFolderError::NoPlace`] if the path has no final component or cannot be made absolute.
+    pub(crate) fn beside(storage: &Path) -> Result<Self, ScratchFolderError> {
+        let none = || ScratchFolderError::NoPlace(storage.to_owned());
         let storage = std::path::absolute(storage).map_err(|_| none())?;
         let mut name = OsString::from(storage.file_name().ok_or_else(none)?);
         name.push(".proof");
         Ok(Self {
-            place: storage.with_file_name(name),
+            parent: storage.with_file_name(name),
             storage,
         })
     }
 
-    /// The folder.
     #[must_use]
     pub(crate) fn folder(&self) -> PathBuf {
-        self.place.join(FOLDER)
+        self.parent.join(FOLDER)
     }
 
-    /// Free bytes there.
-    ///
-    /// # Errors
-    /// [`SiteError::Io`]
-    pub(crate) fn free(&self) -> Result<u64, SiteError> {
-        self.make_place()?;
-        let look = || -> io::Result<u64> {
-            let there = statvfs(&self.place)?;
-            Ok(there
+    /// The free bytes on the scratch folder's file system.
+    pub(crate) fn free(&self) -> Result<u64, ScratchFolderError> {
+        self.create_parent()?;
+        let free_bytes = || -> io::Result<u64> {
+            let stats = statvfs(&self.parent)?;
+            Ok(stats
                 .blocks_available()
-                .saturating_mul(there.fragment_size()))
+                .saturating_mul(stats.fragment_size()))
         };
-        look().at("look at the disk of", &self.place)
+        free_bytes().at("read the free disk space of", &self.parent)
     }
 
-    /// Makes the folder, with its mark and nothing else in it. What an earlier one left is removed.
+    /// Creates the folder with only its marker file in it. Removes any earlier scratch folder first.
     ///
     /// # Errors
-    /// Those of [`ScratchFolder::clear`].
-    pub(crate) fn make(&self) -> Result<PathBuf, SiteError> {
+    /// Fails if [`ScratchFolder::clear`] fails or the folder cannot be created.
+    pub(crate) fn make(&self) -> Result<PathBuf, ScratchFolderError> {
         self.clear()?;
-        self.make_place()?;
+        self.create_parent()?;
         let folder = self.folder();
         let mut builder = fs::DirBuilder::new();
-        builder.mode(0o700).create(&folder).at("make", &folder)?;
+        builder.mode(0o700).create(&folder).at("create", &folder)?;
         let mark = folder.join(MARK);
         let mut file = File::create_new(&mark).at("create", &mark)?;
         file.write_all(SAYS.as_bytes()).at("write", &mark)?;
@@ -114,34 +103,34 @@ impl ScratchFolder {
         Ok(folder)
     }
 
-    fn make_place(&self) -> Result<(), SiteError> {
-        match fs::create_dir(&self.place) {
+    fn create_parent(&self) -> Result<(), ScratchFolderError> {
+        match fs::create_dir(&self.parent) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                Err(error).at("make", &self.place)
+                Err(error).at("create", &self.parent)
             }
             _ => Ok(()),
         }
     }
 
-    /// Removes the folder with all that is in it; says whether there was one. Nothing may run in it.
+    /// Removes the folder and its contents, and returns whether it existed. No scratch Qdrant may be running in it.
     ///
     /// # Errors
-    /// [`SiteError::NotOurs`]; [`SiteError::Io`].
-    pub(crate) fn clear(&self) -> Result<bool, SiteError> {
+    /// [`ScratchFolderError::NotOurs`] if the folder fails the safety checks, or an I/O error.
+    pub(crate) fn clear(&self) -> Result<bool, ScratchFolderError> {
         let folder = self.folder();
-        let Some(seen) = self.look(&folder)? else {
+        let Some(seen) = self.inspect(&folder)? else {
             return Ok(false);
         };
-        may_remove(seen).map_err(|why| SiteError::NotOurs {
+        may_remove(seen).map_err(|why| ScratchFolderError::NotOurs {
             path: folder.clone(),
             why,
         })?;
-        // The mark goes last: what an interruption leaves is still known as ours.
+        // Remove the marker last, so that the folder is still recognised after an interruption.
         for entry in fs::read_dir(&folder).at("list", &folder)? {
             let entry = entry.at("list", &folder)?;
             if entry.file_name() != MARK {
                 let path = entry.path();
-                let kind = entry.file_type().at("look at", &path)?;
+                let kind = entry.file_type().at("inspect", &path)?;
                 match kind.is_dir() {
                     true => fs::remove_dir_all(&path),
                     false => fs::remove_file(&path),
@@ -157,28 +146,28 @@ impl ScratchFolder {
         Ok(true)
     }
 
-    /// What is there now; `None`: nothing.
-    fn look(&self, folder: &Path) -> Result<Option<ObservedFolder>, SiteError> {
-        let there = match fs::symlink_metadata(folder) {
+    /// Inspects the folder, or returns `None` if it does not exist.
+    fn inspect(&self, folder: &Path) -> Result<Option<ObservedFolder>, ScratchFolderError> {
+        let metadata = match fs::symlink_metadata(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            there => there.at("look at", folder)?,
+            metadata => metadata.at("inspect", folder)?,
         };
-        let place = fs::symlink_metadata(&self.place).at("look at", &self.place)?;
-        let real = folder.canonicalize().at("look at", folder)?;
+        let parent = fs::symlink_metadata(&self.parent).at("inspect", &self.parent)?;
+        let real = folder.canonicalize().at("resolve", folder)?;
         let storage = match self.storage.canonicalize() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.storage.clone(),
-            storage => storage.at("look at", &self.storage)?,
+            storage => storage.at("resolve", &self.storage)?,
         };
         let (mut marked, mut empty) = (false, false);
-        if there.is_dir() {
+        if metadata.is_dir() {
             let first = fs::read_dir(folder).at("list", folder)?.next();
             empty = first.transpose().at("list", folder)?.is_none();
-            marked = says_so(&folder.join(MARK))?;
+            marked = is_valid_marker(&folder.join(MARK))?;
         }
         Ok(Some(ObservedFolder {
-            is_folder: there.is_dir(),
-            place_is_folder: place.is_dir(),
-            same_device: there.dev() == place.dev(),
+            is_folder: metadata.is_dir(),
+            place_is_folder: parent.is_dir(),
+            same_device: metadata.dev() == parent.dev(),
             meets_storage: real.starts_with(&storage) || storage.starts_with(&real),
             marked,
             empty,
@@ -186,11 +175,11 @@ impl ScratchFolder {
     }
 }
 
-fn says_so(mark: &Path) -> Result<bool, SiteError> {
+fn is_valid_marker(mark: &Path) -> Result<bool, ScratchFolderError> {
     match fs::symlink_metadata(mark) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        there => {
-            if !there.at("look at", mark)?.is_file() {
+        metadata => {
+            if !metadata.at("inspect", mark)?.is_file() {
                 return Ok(false);
             }
         }
@@ -220,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_made_and_removed_with_all_that_is_in_it() {
+    fn folder_is_created_and_removed_with_its_contents() {
         let (dir, site) = site();
         assert!(!site.clear().unwrap());
         assert!(site.free().unwrap() > 0);
@@ -228,7 +217,7 @@ mod tests {
             let folder = site.make().unwrap();
             fs::create_dir_all(folder.join("storage/collections/c")).unwrap();
             fs::write(folder.join("storage/raft_state.json"), "x").unwrap();
-            // A link in it goes, and not what it leads to.
+            // Removing the folder removes the symlink, not its target.
             symlink(dir.path().join("storage"), folder.join("link")).unwrap();
         }
         assert!(site.clear().unwrap());
@@ -237,22 +226,22 @@ mod tests {
     }
 
     #[test]
-    fn what_an_interruption_leaves_is_removed() {
+    fn folder_left_by_an_interruption_is_removed() {
         let (_dir, site) = site();
         fs::create_dir_all(site.folder()).unwrap();
-        assert!(site.clear().unwrap(), "made and not marked");
+        assert!(site.clear().unwrap(), "created but not marked");
         site.make().unwrap();
         assert!(site.clear().unwrap(), "all but the mark removed");
     }
 
     #[test]
-    fn what_is_not_ours_stays() {
+    fn foreign_folder_is_not_removed() {
         let (dir, site) = site();
         let refused = |why: NotScratch| match site.clear() {
-            Err(SiteError::NotOurs { why: found, .. }) => assert_eq!(found, why),
+            Err(ScratchFolderError::NotOurs { why: found, .. }) => assert_eq!(found, why),
             other => panic!("{other:?}"),
         };
-        // Somebody's files.
+        // Files of another program.
         fs::create_dir_all(site.folder()).unwrap();
         fs::write(site.folder().join("theirs"), "x").unwrap();
         refused(NotScratch::Unmarked);
@@ -266,13 +255,13 @@ mod tests {
         assert!(site.make().is_err());
         assert!(site.folder().join("theirs").exists());
         fs::remove_dir_all(site.folder()).unwrap();
-        // A link to the storage itself, with a mark in it.
+        // A symlink to the storage directory, which even holds a marker file.
         let storage = dir.path().join("storage");
         fs::write(storage.join(MARK), SAYS).unwrap();
         symlink(&storage, site.folder()).unwrap();
         refused(NotScratch::Folder);
         fs::remove_file(site.folder()).unwrap();
-        // The place is a link to a folder with such a folder.
+        // The parent is a symlink to a directory that contains a `scratch` folder.
         fs::remove_dir(dir.path().join("storage.proof")).unwrap();
         fs::create_dir_all(dir.path().join("elsewhere/scratch")).unwrap();
         symlink(

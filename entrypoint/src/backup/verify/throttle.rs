@@ -1,4 +1,4 @@
-//! Limits how fast backups are read for a verification. Nothing is read while a backup is made.
+//! Limits how fast backups are read for verification. Reads pause while a backup is running.
 
 use std::time::{Duration, Instant};
 
@@ -6,23 +6,22 @@ use tokio::sync::watch as channel;
 
 use crate::backup::worker::BackupCall;
 
-/// Bytes in a second. A verification is in no hurry, and the store has a throughput that all tasks
-/// share.
+/// The read limit in bytes per second. Verification is not urgent, and all tasks share the store's throughput.
 const RATE: u64 = 32 << 20;
-/// What was not used is not made up for beyond this.
+/// The most unused time that a reader may catch up on in a burst.
 const BURST: Duration = Duration::from_millis(100);
 
-/// Holds up who reads.
+/// A rate limiter for reading backup files.
 #[derive(Debug)]
 pub(crate) struct ReadThrottle {
-    /// Whether a backup is being made; `None`: nothing holds anybody up.
+    /// The running backup, if any. `None` disables throttling.
     calls: Option<channel::Receiver<Option<BackupCall>>>,
-    /// When the next piece may pass.
+    /// When the next read is allowed.
     next: Instant,
 }
 
 impl ReadThrottle {
-    /// One that lets everything pass.
+    /// A throttle without any limit.
     #[must_use]
     pub(crate) fn open() -> Self {
         Self {
@@ -31,7 +30,7 @@ impl ReadThrottle {
         }
     }
 
-    /// One that waits while there is a call.
+    /// A throttle that enforces [`RATE`] and pauses while `calls` holds a running backup.
     #[must_use]
     pub(crate) fn slow(calls: channel::Receiver<Option<BackupCall>>) -> Self {
         Self {
@@ -40,10 +39,10 @@ impl ReadThrottle {
         }
     }
 
-    /// Waits until so many bytes more may have been read.
+    /// Accounts for `bytes` read, and waits until reading may continue.
     pub(crate) async fn pass(&mut self, bytes: usize) {
         let Some(calls) = &mut self.calls else { return };
-        // When the rounds have ended nobody makes a backup here.
+        // A closed channel means that the reconcile loop has stopped, so no backup is running here.
         let _ = calls.wait_for(Option::is_none).await;
         let now = Instant::now();
         let took = Duration::from_secs_f64(bytes as f64 / RATE as f64);
@@ -61,19 +60,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn no_faster_than_the_rate() {
-        let (_calls, heard) = channel::channel(None);
-        let mut gate = ReadThrottle::slow(heard);
+    async fn reads_are_limited_to_the_rate() {
+        let (_calls, receiver) = channel::channel(None);
+        let mut throttle = ReadThrottle::slow(receiver);
         let began = Instant::now();
         for _ in 0..64 {
-            gate.pass(256 * 1024).await;
+            throttle.pass(256 * 1024).await;
         }
         let took = began.elapsed();
         assert!(took >= Duration::from_millis(390), "{took:?}");
     }
 
     #[tokio::test]
-    async fn nothing_passes_while_a_backup_is_made() {
+    async fn reads_pause_while_a_backup_is_running() {
         let call = BackupCall {
             backup: "20260228T091500Z".parse().unwrap(),
             generation: GenerationId {
@@ -82,11 +81,11 @@ mod tests {
             },
             peer: PeerId(1),
         };
-        let (calls, heard) = channel::channel(Some(call));
-        let mut gate = ReadThrottle::slow(heard);
-        let held = tokio::time::timeout(Duration::from_millis(50), gate.pass(1)).await;
+        let (calls, receiver) = channel::channel(Some(call));
+        let mut throttle = ReadThrottle::slow(receiver);
+        let held = tokio::time::timeout(Duration::from_millis(50), throttle.pass(1)).await;
         assert!(held.is_err());
         calls.send_replace(None);
-        gate.pass(1).await;
+        throttle.pass(1).await;
     }
 }

@@ -1,5 +1,4 @@
-//! Does the verifications that the leader's node report orders, one at a time, and reports how far
-//! they are.
+//! Runs the verifications that the leader assigns to this task, one at a time, and reports their progress.
 
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use qdrant_api::Client;
 use tokio::sync::watch as channel;
 
 use super::Parts;
-use super::read::{judged, read, records};
+use super::read::{check_and_confirm, read, records};
 use super::restore::{Restored, restore};
 use super::room;
 use super::scratch::{Program, Scratch};
@@ -33,33 +32,32 @@ use crate::log::chain;
 use crate::runtime::status::Board;
 use crate::store::Created;
 
-/// Between two looks at how much room there is.
-const MEASURE: Duration = Duration::from_secs(20);
-/// A room that differs by less is the same.
-const STEP: u64 = 64 << 20;
-/// A record is named after its second. This many seconds are tried.
-const NAMES: u64 = 5;
+/// The interval at which free disk and memory are measured.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(20);
+/// The reported capacity is rounded down to a multiple of this, so that small fluctuations do not change the report.
+const CAPACITY_STEP: u64 = 64 << 20;
+/// A record's file name is its time in seconds. On a name conflict, up to this many consecutive seconds are tried.
+const NAME_ATTEMPTS: u64 = 5;
 
-/// Does what is ordered.
+/// Runs the verifications assigned to this task.
 pub(crate) struct Verifier {
     backup_store: BackupStore,
-    /// Asks our own Qdrant.
+    /// The client for the local Qdrant.
     client: Client,
     task: TaskId,
     board: channel::Sender<Board>,
-    /// Whether a backup is being made.
+    /// The running backup, if any.
     calls: channel::Receiver<Option<BackupCall>>,
-    site: ScratchFolder,
+    scratch_folder: ScratchFolder,
     program: Program,
-    /// A chunk of the repository is read again after this.
+    /// How long a verified repository chunk may be skipped before it is read again.
     chunk_again: Duration,
 }
 
 impl Verifier {
-    /// One that has done nothing yet; `site` is where its scratch Qdrants live.
     pub(crate) fn new(
         parts: Parts,
-        site: ScratchFolder,
+        scratch_folder: ScratchFolder,
         program: Program,
         chunk_again: Duration,
     ) -> Self {
@@ -76,75 +74,79 @@ impl Verifier {
             task,
             board,
             calls,
-            site,
+            scratch_folder,
             program,
             chunk_again,
         }
     }
 
-    /// Does one order after the other, until the rounds end.
+    /// Runs assigned verifications one after another, until the reconcile loop stops.
     pub(crate) async fn run(self, orders: channel::Receiver<Option<VerificationOrder>>) {
         self.clear().await;
         tokio::select! {
-            () = self.obey(orders) => {}
+            () = self.run_orders(orders) => {}
             () = self.measure() => {}
         }
     }
 
-    async fn obey(&self, mut orders: channel::Receiver<Option<VerificationOrder>>) {
+    async fn run_orders(&self, mut orders: channel::Receiver<Option<VerificationOrder>>) {
         let mut done = None;
         loop {
             let order = orders.borrow_and_update().clone();
-            let over = async {
+            let withdrawn = async {
                 let same = |now: &Option<VerificationOrder>| *now == order;
                 orders.wait_for(|now| !same(now)).await.map(drop)
             };
             let Some(own) = order.clone().filter(|order| done.as_ref() != Some(order)) else {
-                if over.await.is_err() {
+                if withdrawn.await.is_err() {
                     return;
                 }
                 continue;
             };
-            self.say(&own, VerificationProgress::Working);
-            let stands = self.fulfil(&own, over).await;
-            if let VerificationProgress::Nothing(why) = &stands {
-                tracing::info!(event = events::VERIFICATION_WAITS, "{}: {why}", own.work);
+            self.report(&own, VerificationProgress::Working);
+            let progress = self.run_order(&own, withdrawn).await;
+            if let VerificationProgress::Nothing(why) = &progress {
+                tracing::info!(
+                    event = events::VERIFICATION_WAITS,
+                    "Verification ended without a result: {}: {why}",
+                    own.work
+                );
             }
-            self.say(&own, stands);
+            self.report(&own, progress);
             done = Some(own);
         }
     }
 
-    /// `over` ends when the order is taken back.
-    async fn fulfil<T>(
+    /// Runs one verification. `withdrawn` completes when the leader withdraws the order.
+    async fn run_order<T>(
         &self,
         order: &VerificationOrder,
-        over: impl Future<Output = T>,
+        withdrawn: impl Future<Output = T>,
     ) -> VerificationProgress {
-        let called_off = || VerificationProgress::Nothing("it was called off".to_owned());
-        tokio::pin!(over);
+        let cancelled = || VerificationProgress::Nothing("cancelled by the leader".to_owned());
+        tokio::pin!(withdrawn);
         match &order.work {
             Verification::Read { .. } => tokio::select! {
                 done = self.read(order) => answer(done),
-                _ = &mut over => called_off(),
+                _ = &mut withdrawn => cancelled(),
             },
             Verification::Restore { .. } => {
-                // Not broken off: one that is not complete yet could not be ended in order.
-                let scratch = Scratch::start(&self.site, &self.program).await;
+                // The start is not cancellable, because a half-started scratch Qdrant could not be cleaned up.
+                let scratch = Scratch::start(&self.scratch_folder, &self.program).await;
                 let scratch = match scratch {
                     Ok(scratch) => scratch,
                     Err(why) => return VerificationProgress::Nothing(chain(&why)),
                 };
-                let stands = tokio::select! {
+                let progress = tokio::select! {
                     biased;
-                    _ = &mut over => called_off(),
+                    _ = &mut withdrawn => cancelled(),
                     done = self.restore(order, &scratch) => answer(done),
                 };
-                // Whatever came of it, nothing of it stays.
+                // Stop the scratch Qdrant and remove its folder, whatever the outcome.
                 if let Err(why) = scratch.end().await {
                     tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(&why));
                 }
-                stands
+                progress
             }
         }
     }
@@ -156,14 +158,14 @@ impl Verifier {
             .expected_manifest(order.work.backup())
             .await?;
         let qdrant = self.client.version().await?;
-        let mut gate = ReadThrottle::slow(self.calls.clone());
+        let mut throttle = ReadThrottle::slow(self.calls.clone());
         let known = self.known(&manifest).await?;
         let reading = read(
             &self.backup_store,
             &manifest,
             &known,
             self.chunk_again,
-            &mut gate,
+            &mut throttle,
         )
         .await;
         let of = |level, checked| self.record(&manifest, level, &qdrant, checked);
@@ -174,7 +176,7 @@ impl Verifier {
             None => Ok(()),
             Some(first) => {
                 let all = reading.unread.len();
-                Err(anyhow!("{first} ({all} in all could not be looked at)"))
+                Err(anyhow!("{first} (unchecked in total: {all})"))
             }
         }
     }
@@ -185,22 +187,25 @@ impl Verifier {
             .backup_store
             .expected_manifest(order.work.backup())
             .await?;
-        let (there, file) = file_of(&manifest, &order.work)?;
+        let (collection, file) = file_of(&manifest, &order.work)?;
         let known = self.known(&manifest).await?;
-        let room = room::here(&self.site)?;
+        let room = room::here(&self.scratch_folder)?;
         if file.bytes > room {
-            bail!("it has {} bytes, there is room for {room}", file.bytes);
+            bail!(
+                "the shard has {} bytes, but this task can test-restore at most {room}",
+                file.bytes
+            );
         }
-        let mut gate = ReadThrottle::slow(self.calls.clone());
+        let mut throttle = ReadThrottle::slow(self.calls.clone());
         let qdrant = scratch.client().version().await?;
         let limit = memory_limit(room::free_memory()?);
         let restoring = restore(
             &self.backup_store,
             scratch,
             &manifest,
-            there,
+            collection,
             file,
-            &mut gate,
+            &mut throttle,
         );
         let restored = tokio::select! {
             biased;
@@ -215,21 +220,21 @@ impl Verifier {
             Restored::Judged(Comparison::Bad(why)) => (VerificationLevel::L2, Some(why)),
             Restored::Judged(Comparison::Unclear(why)) => bail!(why),
             Restored::OtherBytes => {
-                judged(
+                check_and_confirm(
                     &self.backup_store,
                     ListedFile {
                         backup: manifest.backup,
-                        collection: there,
+                        collection,
                         file,
                     },
                     None,
-                    &mut gate,
+                    &mut throttle,
                 )
                 .await?
             }
         };
         let checked = vec![CheckedFile {
-            index: there.index,
+            index: collection.index,
             shard: file.shard,
             wrong,
         }];
@@ -237,7 +242,7 @@ impl Verifier {
         self.put(&manifest, &known, record).await
     }
 
-    /// The backup with what earlier verifications have found.
+    /// Loads the backup's earlier verification records.
     async fn known(&self, manifest: &BackupManifest) -> Result<VerifiableBackup> {
         match self
             .backup_store
@@ -261,7 +266,7 @@ impl Verifier {
             format: FORMAT,
             backup: manifest.backup,
             level,
-            // Before it is written it gets the second in which that is done.
+            // A placeholder: `put` sets the real time just before it writes the record.
             at: manifest.ended,
             task: self.task.clone(),
             qdrant: qdrant.to_owned(),
@@ -269,7 +274,7 @@ impl Verifier {
         }
     }
 
-    /// Puts a record beside the backup, unless the backup is being deleted.
+    /// Stores a verification record in the backup's folder, unless the backup is being deleted.
     async fn put(
         &self,
         manifest: &BackupManifest,
@@ -280,25 +285,25 @@ impl Verifier {
             self.backup_store.deletion(manifest.backup).await?.is_none(),
             "the backup is being deleted"
         );
-        let earliest = known.time_for(&record, now().context("System time is out of range")?);
-        for seconds in 0..NAMES {
+        let earliest = known.time_for(&record, now().context("system time is out of range")?);
+        for seconds in 0..NAME_ATTEMPTS {
             record.at = earliest.plus(Duration::from_secs(seconds));
             match self.backup_store.create(&record).await {
                 Ok(Created::Ours) => {
-                    tell(manifest, &record);
+                    log_result(manifest, &record);
                     return Ok(());
                 }
-                // Another verification of this level has the name of this second.
+                // Another record of this level already has this timestamp.
                 Ok(Created::Exists(_)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
         Err(anyhow!(
-            "the store has a verification of every second that was tried"
+            "cannot store the verification record: every timestamp tried is already in use"
         ))
     }
 
-    fn say(&self, order: &VerificationOrder, stands: VerificationProgress) {
+    fn report(&self, order: &VerificationOrder, stands: VerificationProgress) {
         let answer = VerificationAnswer {
             order: order.clone(),
             stands,
@@ -308,45 +313,45 @@ impl Verifier {
         });
     }
 
-    /// Says how much room there is, as often as that changes.
+    /// Periodically measures the largest file that this task can test-restore, and publishes changes.
     async fn measure(&self) {
-        let mut said = None;
+        let mut last_logged = None;
         loop {
-            let site = self.site.clone();
-            let measured = tokio::task::spawn_blocking(move || room::here(&site)).await;
+            let scratch_folder = self.scratch_folder.clone();
+            let measured = tokio::task::spawn_blocking(move || room::here(&scratch_folder)).await;
             let measured = measured.map_err(anyhow::Error::from);
             let (room, why) = match measured.and_then(|room| room) {
-                Ok(room) => (room / STEP * STEP, None),
+                Ok(room) => (room / CAPACITY_STEP * CAPACITY_STEP, None),
                 Err(why) => (0, Some(format!("{why:#}"))),
             };
-            if why.is_some() && why != said {
+            if why.is_some() && why != last_logged {
                 let why = why.as_deref().unwrap_or_default();
                 tracing::info!(
                     event = events::VERIFICATION_SCRATCH,
-                    "nothing is restored here: {why}"
+                    "This task cannot run test restores: {why}"
                 );
             }
-            said = why;
+            last_logged = why;
             self.board.send_if_modified(|board| {
                 let known = &mut board.status.details.verification.room;
                 let changed = *known != room;
                 *known = room;
                 changed
             });
-            tokio::time::sleep(MEASURE).await;
+            tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     }
 
-    /// Removes what a scratch Qdrant left that died with us.
+    /// Removes the folder of a scratch Qdrant that was running when the entrypoint last exited.
     async fn clear(&self) {
-        let site = self.site.clone();
-        let cleared = tokio::task::spawn_blocking(move || site.clear()).await;
+        let scratch_folder = self.scratch_folder.clone();
+        let cleared = tokio::task::spawn_blocking(move || scratch_folder.clear()).await;
         match cleared {
             Ok(Ok(false)) => {}
             Ok(Ok(true)) => {
                 tracing::info!(
                     event = events::VERIFICATION_SCRATCH,
-                    "what an earlier one left was removed"
+                    "Removed the folder left by an earlier scratch Qdrant"
                 );
             }
             Ok(Err(why)) => tracing::warn!(event = events::VERIFICATION_SCRATCH, "{}", chain(&why)),
@@ -372,32 +377,32 @@ fn file_of<'a>(
         shard,
     } = work
     else {
-        bail!("it names no file");
+        bail!("the verification is not a test restore");
     };
-    let there = manifest
+    let collection = manifest
         .collections
         .iter()
-        .find(|there| there.index == *index);
-    let found = there.and_then(|there| {
-        let file = there.files.iter().find(|file| file.shard == *shard)?;
-        Some((there, file))
+        .find(|collection| collection.index == *index);
+    let found = collection.and_then(|collection| {
+        let file = collection.files.iter().find(|file| file.shard == *shard)?;
+        Some((collection, file))
     });
     found.with_context(|| format!("backup {backup} has no file of shard {shard} of {index}"))
 }
 
-fn tell(manifest: &BackupManifest, record: &VerificationRecord) {
+fn log_result(manifest: &BackupManifest, record: &VerificationRecord) {
     let (backup, level) = (record.backup, record.level);
     for checked in &record.checked {
         if let Some(wrong) = &checked.wrong {
-            let there = manifest
+            let collection = manifest
                 .collections
                 .iter()
-                .find(|there| there.index == checked.index);
-            let name = there.map_or("", |there| there.name.0.as_str());
+                .find(|collection| collection.index == checked.index);
+            let name = collection.map_or("", |collection| collection.name.0.as_str());
             let shard = checked.shard;
             tracing::error!(
                 event = events::VERIFICATION_FAILED,
-                "backup {backup}, shard {shard} of {name}, {level}: {wrong}"
+                "Backup {backup} failed {level} verification in shard {shard} of {name}: {wrong}"
             );
         }
     }
@@ -405,6 +410,6 @@ fn tell(manifest: &BackupManifest, record: &VerificationRecord) {
     let files = record.checked.len();
     tracing::info!(
         event = events::VERIFICATION_DONE,
-        "backup {backup}, {level}: {good} of {files} files are good"
+        "Verified backup {backup} at level {level}: {good} of {files} files are good"
     );
 }
