@@ -1,4 +1,4 @@
-//! Other names of collections.
+//! Collection aliases.
 //!
 //! Upstream: lib/storage/src/content_manager/collection_meta_ops.rs:40-105,
 //! lib/storage/src/content_manager/toc/collection_meta_ops.rs:309-348.
@@ -11,32 +11,31 @@ use crate::request::Request;
 use crate::shards::waiting;
 use crate::{Client, Error};
 
-/// Another name of a collection.
+/// An alternative name for a collection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Alias {
-    /// The other name.
+    /// The name of the alias.
     pub alias_name: String,
-    /// The collection.
+    /// The collection that the alias points to.
     pub collection_name: String,
 }
 
-/// One step of a change of aliases.
+/// One action in an alias update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub enum AliasChange {
-    /// Gives a collection another name, and takes it from the collection that had it.
+    /// Creates an alias, or repoints it if it already exists.
     #[serde(rename = "create_alias")]
     Create(Alias),
-    /// Takes a name away; one that nobody has is none the less taken.
+    /// Deletes an alias. Succeeds even if the alias does not exist.
     #[serde(rename = "delete_alias")]
     Delete {
-        /// The name.
+        /// The alias to delete.
         alias_name: String,
     },
 }
 
 impl Client {
-    /// `GET /aliases`: the other names of all collections, as the node has applied them, in no
-    /// particular order. The node asks nobody else.
+    /// `GET /aliases`: the aliases of all collections, in no particular order, from the node's local state.
     ///
     /// # Errors
     /// [`Error`].
@@ -45,14 +44,14 @@ impl Client {
         Ok(listing.aliases)
     }
 
-    /// `POST /collections/aliases`: takes these steps one after the other as one operation of
-    /// consensus, so that no request sees the state in between.
+    /// `POST /collections/aliases`: applies the changes in order as one Raft operation, so that no request sees an
+    /// intermediate state.
     ///
-    /// One operation, but not all or nothing: when Qdrant refuses a step, the steps before it stay.
+    /// There is no rollback: if Qdrant rejects a change, the earlier ones remain applied.
     ///
     /// # Errors
-    /// [`Error`]; 404 for a collection that is not there (an alias is none), 409 for the name of a
-    /// collection, 500 without a quorum.
+    /// [`Error`]; 404 if the target is not an existing collection (an alias cannot be a target), 409 if a collection
+    /// has the alias's name, 500 without a quorum.
     pub async fn set_aliases(
         &self,
         changes: &[AliasChange],

@@ -1,4 +1,4 @@
-//! From the bytes of a body to a value or the reason why not. Sends nothing.
+//! Parses a response body into a value or an error.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -6,18 +6,18 @@ use serde::de::DeserializeOwned;
 use crate::error::ErrorKind;
 use crate::lenient::shorten;
 
-/// How many bytes of a body are looked at for a message.
-const LOOKED_AT: usize = 4096;
+/// How many leading bytes of a body are considered for an error message.
+const MESSAGE_BYTES: usize = 4096;
 
-/// What Qdrant wraps around each result. `result` has to be there even when it is `null`, so that
-/// a stranger's empty object does not read as "nothing found".
+/// Qdrant's envelope around a result. `result` is required even if it is `null`, so that an empty object from an
+/// unrelated server is not mistaken for "not found".
 #[derive(Deserialize)]
 struct Envelope<T: DeserializeOwned> {
     #[serde(deserialize_with = "T::deserialize")]
     result: T,
 }
 
-/// What Qdrant wraps around each error.
+/// Qdrant's envelope around an error.
 #[derive(Deserialize)]
 struct ErrorEnvelope {
     status: ErrorStatus,
@@ -28,7 +28,7 @@ struct ErrorStatus {
     error: String,
 }
 
-/// The `result` of a success.
+/// Extracts `result` from a successful response.
 pub(crate) fn parse<T: DeserializeOwned>(code: u16, body: &[u8]) -> Result<T, ErrorKind> {
     serde_json::from_slice::<Envelope<T>>(body)
         .map(|envelope| envelope.result)
@@ -39,7 +39,7 @@ pub(crate) fn parse<T: DeserializeOwned>(code: u16, body: &[u8]) -> Result<T, Er
         })
 }
 
-/// What an answer that is not a success means.
+/// Classifies an unsuccessful response.
 pub(crate) fn refusal(code: u16, body: &[u8]) -> ErrorKind {
     let message = message(body);
     match code {
@@ -49,8 +49,8 @@ pub(crate) fn refusal(code: u16, body: &[u8]) -> ErrorKind {
     }
 }
 
-/// The message of an error body: Qdrant's own (src/actix/helpers.rs), or the start of whatever it
-/// is: refusals of the key are plain text (src/actix/auth.rs:169).
+/// Returns Qdrant's error message (src/actix/helpers.rs), or else the start of the body. Authentication errors are
+/// plain text (src/actix/auth.rs:169).
 fn message(body: &[u8]) -> String {
     match serde_json::from_slice::<ErrorEnvelope>(body) {
         Ok(envelope) => shorten(&envelope.status.error),
@@ -61,7 +61,7 @@ fn message(body: &[u8]) -> String {
 
 /// The start of a body as text.
 fn start_of(body: &[u8]) -> String {
-    let start = body.get(..LOOKED_AT).unwrap_or(body);
+    let start = body.get(..MESSAGE_BYTES).unwrap_or(body);
     shorten(&String::from_utf8_lossy(start))
 }
 

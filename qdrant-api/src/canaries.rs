@@ -1,7 +1,8 @@
-//! Tells the canaries, small collections that the entrypoint makes to try the cluster, from those of users.
+//! Distinguishes canaries, the small collections that the entrypoint creates to test the cluster, from user
+//! collections.
 //!
-//! A canary is on record in Qdrant's key map before it is created. The name alone hides nothing: a collection
-//! that is in no list is in no backup and is never repaired.
+//! A canary is recorded in the cluster metadata before it is created. A matching name alone never hides a collection,
+//! because a hidden collection is neither backed up nor repaired.
 
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -9,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use crate::request::Request;
 use crate::{Client, CreateCollection, Error, ErrorKind};
 
-/// Where the latest canaries are on record, in Qdrant's key map.
+/// The cluster metadata key that lists the most recent canaries.
 const KEY: &str = "entrypoint.canary";
 const FORMAT: u32 = 1;
 
-/// The latest canaries, the newest last.
+/// The names of the most recent canaries, newest last.
 #[derive(Serialize, Deserialize)]
 struct Record {
     format: u32,
@@ -21,8 +22,8 @@ struct Record {
 }
 
 impl Client {
-    /// The names of the users' collections, in no particular order. Canaries are left out here, once for
-    /// everybody, so that none is ever backed up, repaired or balanced: see [`Client::canaries`].
+    /// The names of all user collections, in no particular order. Canaries are filtered out here for all callers, so
+    /// that they are never backed up, repaired or rebalanced; see [`Client::canaries`].
     ///
     /// # Errors
     /// [`Error`].
@@ -30,13 +31,13 @@ impl Client {
         let mut all = self.all_collections().await?;
         // The record is read after the list, because it is written before the collection.
         if all.iter().any(|name| is_canary(name)) {
-            let canaries = self.proven_canaries().await?;
+            let canaries = self.valid_canary_names().await?;
             all.retain(|name| !canaries.contains(name));
         }
         Ok(all)
     }
 
-    /// The names of the canaries that there are: collections that exist for seconds, to try the cluster.
+    /// The names of the canary collections that currently exist. Each normally lives for a few seconds.
     ///
     /// # Errors
     /// [`Error`].
@@ -48,7 +49,7 @@ impl Client {
         // A Qdrant with the patch `hidden-canary` does not list them.
         let listed = self.all_collections().await?;
         let mut existing = Vec::new();
-        for name in self.proven_canaries().await? {
+        for name in self.valid_canary_names().await? {
             let request = Request::new(Method::GET, &["collections", &name, "exists"]);
             let exists = listed.contains(&name)
                 || match self.ask::<Existence>(request).await {
@@ -60,8 +61,8 @@ impl Client {
         Ok(existing)
     }
 
-    /// The recorded names that are names of canaries. An invalid record proves nothing.
-    async fn proven_canaries(&self) -> Result<Vec<String>, Error> {
+    /// Returns the recorded names that have the form of a canary's name. An invalid record counts as empty.
+    async fn valid_canary_names(&self) -> Result<Vec<String>, Error> {
         let mut recorded = match self.recorded_canaries().await {
             Err(error) if matches!(error.kind(), ErrorKind::Malformed { .. }) => Vec::new(),
             recorded => recorded?,
@@ -70,7 +71,7 @@ impl Client {
         Ok(recorded)
     }
 
-    /// Creates a canary without the strict mode that the owner may have made the default.
+    /// Creates a canary with strict mode disabled, overriding any configured default.
     ///
     /// # Errors
     /// [`Error`].
@@ -89,7 +90,7 @@ impl Client {
             .await
     }
 
-    /// The latest canaries on record, the newest last, whether or not they exist.
+    /// The most recently recorded canaries, newest last, whether or not they still exist.
     ///
     /// # Errors
     /// [`Error`].
@@ -99,7 +100,7 @@ impl Client {
         Ok(record.map_or_else(Vec::new, |record| record.collections))
     }
 
-    /// Puts these on record, instead of those that are; returns when this node has applied it.
+    /// Replaces the list of recorded canaries, and returns once this node has applied the change.
     ///
     /// # Errors
     /// [`Error`]; the write may still happen after a timeout.

@@ -1,5 +1,5 @@
-//! The client itself: owns how a request is sent, bounded in time and size, and the health calls.
-//! Must not retry and must not decide anything.
+//! The client: sends requests with limits on time and size, and implements the health checks. It never retries and
+//! makes no decisions.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use crate::request::Request;
 use crate::wire::{self, Broken, Connections, Tls, Wire};
 use crate::{ApiKey, BaseUrl, Error};
 
-/// Longest body held in memory, in bytes.
+/// The maximum size of a buffered response body, in bytes.
 const BODY_LIMIT: usize = 8 * 1024 * 1024;
 
 /// How long an unused connection is kept. Qdrant's server closes them after 5 s (the default of
 /// actix-web); staying below keeps requests off connections that are about to be closed.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 
-/// Asks one Qdrant node over REST.
+/// A client for one Qdrant node.
 ///
 /// Cheap to clone. Never uses a proxy, never follows a redirect, never retries.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: Wire,
-    /// For the port of the peers.
+    /// The HTTP/2 transport for the internal gRPC port.
     grpc: Wire,
     base: BaseUrl,
     api_key: Option<ApiKey>,
@@ -38,25 +38,25 @@ pub struct Client {
 #[error("cannot set up the HTTP client")]
 pub struct BuildError(#[source] rustls::Error);
 
-/// What `GET /readyz` said.
+/// The result of `GET /readyz`.
 ///
-/// Once ready, a node says so for the rest of its life, whatever happens to its shards or to
-/// consensus (src/common/health.rs:137-204), and it gets there only by being asked again.
+/// Qdrant only advances its readiness check when it is polled. Once ready, it stays ready for the life of the process,
+/// whatever happens to its shards or to consensus (src/common/health.rs:137-204).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Readiness {
-    /// 200: the shards of this node were healthy once.
+    /// 200: the node's shards were healthy at some point since it started.
     Ready,
-    /// 503, with the text of the answer.
+    /// 503, with the response text.
     NotReady(String),
 }
 
 impl Client {
-    /// A client for the node at `base`. `timeout` bounds each whole call, from connecting to the
-    /// last byte of the answer. `api_key` is left out where Qdrant needs none. Over TLS it trusts nobody.
+    /// Creates a client for the node at `base`. `timeout` covers each whole call, from connecting to the last byte of
+    /// the response. Pass no `api_key` if Qdrant requires none. The client trusts no TLS certificate; see
+    /// [`Client::with_tls`].
     ///
     /// # Errors
-    /// [`BuildError`] when the HTTP client cannot be set up, which says something about this
-    /// machine and nothing about the node.
+    /// [`BuildError`] if the HTTP client cannot be set up. This is a local problem, unrelated to the node.
     pub fn new(
         base: BaseUrl,
         api_key: Option<ApiKey>,
@@ -65,7 +65,7 @@ impl Client {
         Self::with_tls(base, api_key, timeout, None)
     }
 
-    /// The same with this TLS for nodes at `https`.
+    /// Like [`Client::new`], with TLS settings for `https` nodes.
     ///
     /// # Errors
     /// As [`Client::new`].
@@ -76,13 +76,13 @@ impl Client {
         tls: Option<&Tls>,
     ) -> Result<Self, BuildError> {
         let wire = |http2| {
-            let like = Connections {
+            let options = Connections {
                 connect: timeout,
                 idle: KEEP_IDLE,
                 spare: usize::MAX,
                 http2,
             };
-            Wire::new(like, tls).map_err(BuildError)
+            Wire::new(options, tls).map_err(BuildError)
         };
         Ok(Self {
             http: wire(false)?,
@@ -93,7 +93,7 @@ impl Client {
         })
     }
 
-    /// The same client with another bound for whole calls; connecting keeps the old bound.
+    /// Returns a clone with a different call timeout. The connect timeout is unchanged.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {
@@ -102,7 +102,7 @@ impl Client {
         }
     }
 
-    /// The same client for another node: its connections are kept in one pool.
+    /// Returns a client for another node that shares this client's settings and connection pool.
     #[must_use]
     pub fn at(&self, base: BaseUrl) -> Self {
         Self {
@@ -111,16 +111,16 @@ impl Client {
         }
     }
 
-    /// The node this client asks.
+    /// The address of the node.
     #[must_use]
     pub fn base(&self) -> &BaseUrl {
         &self.base
     }
 
-    /// `GET /readyz`, which needs no key.
+    /// `GET /readyz`, which needs no API key.
     ///
     /// # Errors
-    /// [`Error`] when the answer is neither 200 nor 503, or when there is none.
+    /// [`Error`] if there is no response, or its status is neither 200 nor 503.
     pub async fn readyz(&self) -> Result<Readiness, Error> {
         match self
             .send(Request::new(Method::GET, &["readyz"]).keyless())
@@ -136,17 +136,17 @@ impl Client {
         }
     }
 
-    /// `GET /healthz`, which needs no key: `Ok` means that the REST server answers, nothing more.
+    /// `GET /healthz`, which needs no API key. `Ok` only means that the REST server responds.
     ///
     /// # Errors
-    /// [`Error`] when the answer is not a success or when there is none.
+    /// [`Error`] if there is no successful response.
     pub async fn healthz(&self) -> Result<(), Error> {
         self.send(Request::new(Method::GET, &["healthz"]).keyless())
             .await
             .map(|_| ())
     }
 
-    /// `GET /metrics`, in the text format of Prometheus. The node looks at every shard for it.
+    /// `GET /metrics`, in Prometheus text format. The node inspects every shard to produce it.
     ///
     /// # Errors
     /// [`Error`].
@@ -155,13 +155,13 @@ impl Client {
         Ok(String::from_utf8_lossy(&answer.body).into_owned())
     }
 
-    /// Sends `request` and parses the `result` of a success.
+    /// Sends `request` and parses `result` from a successful response.
     pub(crate) async fn ask<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
         let answer = self.send(request).await?;
         answer::parse(answer.code, &answer.body).map_err(|kind| answer.asked.failed(kind))
     }
 
-    /// The version of the Qdrant that answers, such as `1.19.0`.
+    /// The node's Qdrant version, such as `1.19.0`.
     ///
     /// # Errors
     /// [`Error`].
@@ -171,7 +171,7 @@ impl Client {
         Ok(telemetry.app.version)
     }
 
-    /// Sends `request` and takes only `"result": true` for done.
+    /// Sends `request`, and succeeds only on `"result": true`.
     pub(crate) async fn ask_done(&self, request: Request) -> Result<(), Error> {
         let answer = self.send(request).await?;
         match answer::parse(answer.code, &answer.body) {
@@ -183,7 +183,7 @@ impl Client {
         }
     }
 
-    /// Sends `request` and returns the body of a success.
+    /// Sends `request` and returns the body of a successful response.
     pub(crate) async fn send(&self, request: Request) -> Result<Answer, Error> {
         let asked = self.asked(&request);
         match self.exchange(request).await {
@@ -192,8 +192,7 @@ impl Client {
         }
     }
 
-    /// Sends `request` and gives the answer of a success whose body is still to come. The timeout
-    /// bounds its head; the body may take as long as it takes.
+    /// Sends `request` and returns a successful response for streaming. The timeout covers only the headers.
     pub(crate) async fn begin(&self, request: Request) -> Result<(Asked, wire::Answer), Error> {
         let asked = self.asked(&request);
         let begun = async {
@@ -211,7 +210,7 @@ impl Client {
                 return Ok(answer.without_end());
             }
             let mut body = Vec::new();
-            // The status says enough: how its body ended does not change what it means.
+            // The status code determines the error, so a failure to read the body does not matter.
             let _ended = read_into(&mut body, &mut answer).await;
             Err(answer::refusal(code, &body))
         };
@@ -255,7 +254,7 @@ impl Client {
         let answer = self.ask_for(request, longest).await;
         let mut answer = answer.map_err(unreachable)?;
         let code = answer.code();
-        // How gRPC refuses: the status is 200, and there is no body.
+        // A gRPC error has HTTP status 200 and no body; its message is in a header.
         if let Some(message) = answer.header("grpc-message") {
             let message = String::from_utf8_lossy(message).into_owned();
             return Err(ErrorKind::Status { code, message });
@@ -263,21 +262,21 @@ impl Client {
         let mut body = Vec::new();
         let read = read_into(&mut body, &mut answer).await;
         if !(200..300).contains(&code) {
-            // The status says enough: how its body ended does not change what it means.
+            // The status code determines the error, so a failure to read the body does not matter.
             return Err(answer::refusal(code, &body));
         }
         read.map(|()| (code, body))
     }
 }
 
-/// The body of a success and what was asked for it.
+/// A successful response, with the request that it belongs to.
 pub(crate) struct Answer {
     pub(crate) asked: Asked,
     pub(crate) code: u16,
     pub(crate) body: Vec<u8>,
 }
 
-/// What an error has to say about its call.
+/// The request details that errors include.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     method: &'static str,
@@ -295,7 +294,7 @@ fn unreachable(source: Broken) -> ErrorKind {
     ErrorKind::Unreachable { source }
 }
 
-/// Reads a body piece by piece, so that no server can make this process hold more than the limit.
+/// Reads a body in chunks, so that a server cannot make this process buffer more than the limit.
 async fn read_into(body: &mut Vec<u8>, answer: &mut wire::Answer) -> Result<(), ErrorKind> {
     let code = answer.code();
     loop {

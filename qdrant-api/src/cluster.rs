@@ -1,4 +1,4 @@
-//! `GET /cluster` typed, and the calls that change the set of peers. Decides nothing about them.
+//! The typed response of `GET /cluster`, and the calls that change cluster membership.
 //!
 //! Upstream: lib/storage/src/types.rs:188-287 (shape), src/actix/api/cluster_api.rs (calls).
 
@@ -14,33 +14,33 @@ use crate::lenient;
 use crate::request::Request;
 use crate::{Client, Error};
 
-/// What one node says about its cluster. A local view: nothing in it was agreed on for the answer.
+/// One node's local view of its cluster. It is read without consensus, so it may be outdated.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(try_from = "Raw")]
 pub enum Cluster {
-    /// The node runs without a cluster.
+    /// Cluster mode is disabled.
     Disabled,
-    /// The node is part of a cluster, or about to be.
+    /// The node is part of a cluster, or is joining one.
     Enabled(ClusterInfo),
 }
 
-/// The view of a node that runs with a cluster.
+/// The cluster status of a node in cluster mode.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterInfo {
-    /// The id of the node itself.
+    /// The responding node's peer id.
     pub peer_id: u64,
-    /// The address book: every peer, dead or alive, voter or learner.
+    /// The URI of every peer, whether dead or alive, voter or learner.
     pub peers: BTreeMap<u64, PeerUri>,
-    /// Where the node stands in consensus.
+    /// The node's Raft status.
     pub raft: RaftInfo,
-    /// Whether the node takes part in consensus at all.
+    /// Whether the node's consensus thread is running.
     pub consensus_thread: ConsensusThread,
-    /// Failures to send to a peer, by its uri, since the last success. Never cleared when a peer
-    /// is removed, and mostly empty on a follower, which sends only to the leader.
+    /// Failed sends since the last success, by peer URI. Entries of removed peers are never cleared. Mostly empty on a
+    /// follower, which sends only to the leader.
     pub message_send_failures: BTreeMap<String, SendFailures>,
 }
 
-/// Where a node stands in consensus.
+/// A node's Raft status.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct RaftInfo {
     /// The current term.
@@ -49,30 +49,30 @@ pub struct RaftInfo {
     pub commit: u64,
     /// Entries that are committed but not yet applied here.
     pub pending_operations: u64,
-    /// The leader as this node believes; `None` when it knows of none (Qdrant says null or 0).
+    /// The leader according to this node; `None` if it knows of none (Qdrant reports null or 0).
     #[serde(default, deserialize_with = "leader")]
     pub leader: Option<u64>,
-    /// The role of this node, `None` before consensus has started. An isolated leader stays
-    /// `Leader` for ever.
+    /// The node's role; `None` before consensus has started. A partitioned leader keeps reporting `Leader`
+    /// indefinitely.
     #[serde(default)]
     pub role: Option<Role>,
-    /// Whether this node votes. Says nothing about the others.
+    /// Whether this node is a voter. Qdrant does not report this for other peers.
     pub is_voter: bool,
 }
 
-/// The role of a node in consensus.
+/// A node's Raft role.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "Value")]
 pub enum Role {
     /// Follows a leader.
     Follower,
-    /// Asks for votes.
+    /// Requests votes in an election.
     Candidate,
-    /// Leads.
+    /// Is the current leader.
     Leader,
-    /// Asks whether asking for votes makes sense.
+    /// Checks whether it could win an election before starting one (pre-vote).
     PreCandidate,
-    /// Something this client does not know.
+    /// A role that this client does not recognize.
     Unknown(String),
 }
 
@@ -80,41 +80,41 @@ pub enum Role {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "Value")]
 pub enum ConsensusThread {
-    /// It runs.
+    /// The thread is running.
     Working,
-    /// It ended: this node was removed from the cluster.
+    /// The thread stopped because this node was removed from the cluster.
     Stopped,
-    /// It ended with this error; Qdrant 1.19 starts it again by itself.
+    /// The thread stopped with this error. Qdrant 1.19 restarts it automatically.
     StoppedWithErr(String),
-    /// Nothing was said (then the text is empty), or something this client does not know.
+    /// The status was missing (the text is then empty), or is one that this client does not recognize.
     Unknown(String),
 }
 
-/// The uri of a peer as the address book has it.
+/// A peer's URI as `GET /cluster` lists it.
 ///
-/// Qdrant prints it with a trailing slash, and prints `/` for a peer whose address it does not
-/// know (the removed first peer, src/tonic/api/raft_api.rs:154-166).
+/// Qdrant adds a trailing slash, and reports just `/` for a peer whose address it does not know (a removed first peer,
+/// src/tonic/api/raft_api.rs:154-166).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerUri(String);
 
-/// Failures to send consensus messages to one uri since the last success.
+/// Failures to send Raft messages to one URI since the last success.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct SendFailures {
-    /// How many in a row.
+    /// The number of consecutive failures.
     pub count: u64,
-    /// The last error in Qdrant's words.
+    /// Qdrant's message for the latest failure.
     #[serde(default)]
     pub latest_error: Option<String>,
-    /// When that was, RFC 3339 on the node's clock.
+    /// The time of the latest failure, in RFC 3339 format, on the node's clock.
     #[serde(default)]
     pub latest_error_timestamp: Option<String>,
 }
 
 impl ClusterInfo {
-    /// True when this node is a leader that has committed its own entry into the address book.
+    /// Whether this node is the leader and has committed its own entry to the peer list.
     ///
-    /// This is when a first node can take others in (src/consensus.rs:594-597). It does not prove
-    /// that consensus still works: an isolated leader goes on saying the same.
+    /// From then on, a first node can accept joining peers (src/consensus.rs:594-597). It does not prove that consensus
+    /// still works, because a partitioned leader reports the same.
     #[must_use]
     pub fn leads_itself(&self) -> bool {
         self.raft.leader == Some(self.peer_id)
@@ -122,7 +122,7 @@ impl ClusterInfo {
             && self.peers.contains_key(&self.peer_id)
     }
 
-    /// The peer at `uri`, a trailing slash aside. `None` when `uri` is no address.
+    /// Finds the peer at `uri`, ignoring a trailing slash. Returns `None` if `uri` is not an address.
     #[must_use]
     pub fn peer_by_uri(&self, uri: &str) -> Option<u64> {
         self.peers
@@ -133,21 +133,20 @@ impl ClusterInfo {
 }
 
 impl PeerUri {
-    /// Takes the uri as it is written.
+    /// Wraps `uri` without normalizing it.
     #[must_use]
     pub fn new(uri: impl Into<String>) -> Self {
         Self(uri.into())
     }
 
-    /// The uri without its trailing slash, `None` when it is no address (empty or `/`).
+    /// The URI without its trailing slash; `None` if it is empty or just `/`.
     #[must_use]
     pub fn address(&self) -> Option<&str> {
         address(&self.0)
     }
 
-    /// True when both are the same address, a trailing slash and letter case aside (host names and
-    /// schemes have no case, and these uris hold nothing else). Never true of something that is
-    /// not an address.
+    /// Whether `uri` is the same address, ignoring a trailing slash and letter case (these URIs hold only a scheme,
+    /// host and port). Always false if either is not an address.
     #[must_use]
     pub fn is(&self, uri: &str) -> bool {
         match (self.address(), address(uri)) {
@@ -163,7 +162,7 @@ fn address(uri: &str) -> Option<&str> {
 }
 
 impl fmt::Display for PeerUri {
-    /// The uri as Qdrant writes it.
+    /// Formats the URI as Qdrant reports it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -178,16 +177,16 @@ impl Client {
         self.ask(Request::new(Method::GET, &["cluster"])).await
     }
 
-    /// Removes a peer from the cluster and waits up to `timeout_secs` (at least 1) for this node
-    /// to have applied that; the call may take the client's timeout on top.
+    /// Removes a peer from the cluster, and waits up to `timeout_secs` (at least 1) for this node to apply that. The
+    /// client's timeout is added on top.
     ///
-    /// Qdrant checks almost nothing here (src/actix/api/cluster_api.rs:75-111): an unknown id is a
-    /// success, a living peer deletes its data, the last voter can be removed, and with `force`
-    /// every replica on the peer is dropped even if it is the last copy. Callers must know better.
+    /// Qdrant checks almost nothing (src/actix/api/cluster_api.rs:75-111): an unknown id succeeds, a live peer deletes
+    /// its data, the last voter can be removed, and `force` drops all of the peer's replicas, even a shard's last one.
+    /// The caller must check that the removal is safe.
     ///
     /// # Errors
-    /// [`Error`]; status 400 without `force` while the peer holds replicas, 405 when the node runs
-    /// without a cluster, 500 when the removal was not applied in time and may still come.
+    /// [`Error`]; 400 without `force` if the peer holds replicas, 405 if cluster mode is disabled, 500 if the removal
+    /// was not applied in time (it may still take effect).
     pub async fn remove_peer(
         &self,
         peer_id: u64,
@@ -202,9 +201,8 @@ impl Client {
         self.ask_done(request).await
     }
 
-    /// Asks this node to fetch consensus state anew from the leader. Repairs lagging metadata
-    /// only, never data. Success means only that it was asked for: a leader, or a node without one,
-    /// drops the request.
+    /// Makes this node request a Raft snapshot from the leader. That repairs outdated metadata, never data. Success
+    /// only means that the request was accepted: a leader, or a node without one, drops it.
     ///
     /// # Errors
     /// [`Error`].
@@ -214,8 +212,7 @@ impl Client {
     }
 }
 
-/// The answer as it is written. Not a tagged enum of serde: that would buffer the map and then
-/// fail to read its keys as numbers.
+/// The wire format. A serde tagged enum would buffer the map and then fail to parse its keys as numbers.
 #[derive(Deserialize)]
 struct Raw {
     status: String,
@@ -264,7 +261,7 @@ impl TryFrom<Raw> for Cluster {
     }
 }
 
-/// Qdrant says null before consensus has started and 0 when no leader is known.
+/// Qdrant reports null before consensus has started, and 0 if no leader is known.
 fn leader<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     Ok(Option::<u64>::deserialize(deserializer)?.filter(|leader| *leader != 0))
 }
@@ -329,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_are_found_with_and_without_the_slash_but_never_by_no_address() {
+    fn peers_are_found_with_or_without_a_trailing_slash_but_not_by_an_empty_uri() {
         let info = info(
             "7",
             2,
@@ -344,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn the_consensus_thread_may_say_anything() {
+    fn any_consensus_thread_status_is_parsed() {
         let thread = |text: &str| serde_json::from_str::<ConsensusThread>(text).unwrap();
         let working =
             r#"{"consensus_thread_status":"working","last_update":"2026-11-22T00:00:00Z"}"#;
@@ -365,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn an_enabled_cluster_without_its_facts_is_an_error() {
+    fn an_enabled_cluster_without_required_fields_is_an_error() {
         for body in [
             r#"{"status":"enabled"}"#,
             r#"{"status":"sideways"}"#,

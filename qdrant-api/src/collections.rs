@@ -1,4 +1,4 @@
-//! Collections, their shards and replicas, typed. Decides nothing about them.
+//! Types and calls for collections, their shards and their replicas.
 //!
 //! Upstream: lib/collection/src/operations/types.rs:215-433, lib/collection/src/config.rs:93-150,
 //! lib/collection/src/shards/replica_set/replica_set_state.rs:100-133.
@@ -14,72 +14,70 @@ use crate::lenient;
 use crate::request::Request;
 use crate::{Client, Error};
 
-/// Where the shards of a collection are, as one node has applied it so far.
+/// The placement of a collection's shards, as one node has applied it so far.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct CollectionCluster {
-    /// The id of the node that answers.
+    /// The responding node's peer id.
     pub peer_id: u64,
-    /// How many shards there are, those without any replica included; Qdrant lists none for these.
+    /// The number of shards, including those without any replica, which Qdrant does not list.
     pub shard_count: Option<usize>,
-    /// Replicas on the node that answers. May be empty for a moment while it takes in a snapshot
-    /// of consensus.
+    /// The replicas on the responding node. May be briefly empty while the node applies a Raft snapshot.
     pub local_shards: Vec<LocalShard>,
     /// Replicas on all other nodes, dead or alive.
     pub remote_shards: Vec<RemoteShard>,
-    /// Transfers under way.
+    /// The shard transfers in progress.
     #[serde(rename = "shard_transfers")]
     pub transfers: Vec<ShardTransfer>,
-    /// Changes of the number of shards that are under way; Qdrant leaves the list out when it does
-    /// not offer them.
+    /// The resharding operations in progress. Qdrant omits the list if it does not offer resharding.
     #[serde(default, rename = "resharding_operations")]
     pub reshardings: Option<Vec<Value>>,
 }
 
-/// A replica on the node that answers.
+/// A replica on the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct LocalShard {
-    /// Which shard.
+    /// The shard that this is a replica of.
     pub shard_id: u32,
-    /// Its key, with custom sharding.
+    /// The shard key, with custom sharding.
     #[serde(default)]
     pub shard_key: Option<ShardKey>,
-    /// Points in it, approximately.
+    /// The approximate number of points.
     pub points_count: u64,
-    /// Its state as consensus has it.
+    /// The replica's state in Raft.
     pub state: ReplicaState,
 }
 
 /// A replica on another node.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct RemoteShard {
-    /// Which shard.
+    /// The shard that this is a replica of.
     pub shard_id: u32,
-    /// Its key, with custom sharding.
+    /// The shard key, with custom sharding.
     #[serde(default)]
     pub shard_key: Option<ShardKey>,
-    /// Where it is.
+    /// The peer that holds the replica.
     pub peer_id: u64,
-    /// Its state as consensus has it.
+    /// The replica's state in Raft.
     pub state: ReplicaState,
 }
 
-/// One replica, local or remote alike.
+/// A local or remote replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replica<'a> {
-    /// Which shard.
+    /// The shard that this is a replica of.
     pub shard_id: u32,
-    /// Where it is.
+    /// The peer that holds the replica.
     pub peer_id: u64,
-    /// Its state as consensus has it.
+    /// The replica's state in Raft.
     pub state: &'a ReplicaState,
 }
 
 /// A transfer of one shard between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct ShardTransfer {
-    /// Which shard.
+    /// The source shard.
     pub shard_id: u32,
-    /// The shard it becomes, when that is another one (resharding and `replicate_points`).
+    /// The target shard, if it differs from the source (resharding and `replicate_points`).
     #[serde(default)]
     pub to_shard_id: Option<u32>,
     /// The source's peer id.
@@ -88,42 +86,42 @@ pub struct ShardTransfer {
     pub to: u64,
     /// True when the source keeps its replica, false when the shard moves.
     pub sync: bool,
-    /// How, such as `snapshot`.
+    /// The transfer method, such as `snapshot`.
     #[serde(default)]
     pub method: Option<String>,
-    /// Progress in Qdrant's words, on the two nodes concerned only.
+    /// Qdrant's progress text, which only the source and the target report.
     #[serde(default)]
     pub comment: Option<String>,
 }
 
-/// The state of a replica as consensus has it. A dead node's replicas stay `Active` until a write
+/// A replica's state in Raft. A dead node's replicas stay `Active` until a write
 /// to them fails.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "Value")]
 pub enum ReplicaState {
     /// Complete and in use.
     Active,
-    /// A write to it failed.
+    /// A write to the replica failed.
     Dead,
-    /// Being filled.
+    /// Receiving data from a transfer.
     Partial,
-    /// Its collection is being created.
+    /// The collection is being created.
     Initializing,
-    /// Takes writes, serves no reads.
+    /// Accepts writes but serves no reads.
     Listener,
     /// Used by Qdrant 1.7 and 1.8 only.
     PartialSnapshot,
     /// Being recovered from another node.
     Recovery,
-    /// Being filled by resharding up.
+    /// Receiving points from a resharding that adds a shard.
     Resharding,
-    /// Being filled by resharding down; complete itself.
+    /// Receiving points from a resharding that removes a shard; its own data is complete.
     ReshardingScaleDown,
-    /// Active for readers, being filled for writers.
+    /// Serves reads like `Active`, but handles writes like `Partial`.
     ActiveRead,
-    /// Being recovered by hand.
+    /// Being recovered from a snapshot at a user's request.
     ManualRecovery,
-    /// Something this client does not know; not active.
+    /// A state that this client does not recognize; it does not count as active.
     Unknown(String),
 }
 
@@ -131,26 +129,26 @@ pub enum ReplicaState {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "RawInfo")]
 pub struct CollectionInfo {
-    /// The colour Qdrant gives it.
+    /// The collection's health status.
     pub status: CollectionStatus,
-    /// Points, approximately, when Qdrant says.
+    /// The approximate number of points, if Qdrant reports it.
     pub points_count: Option<u64>,
-    /// What it was created with.
+    /// The sharding and replication parameters.
     pub params: CollectionParams,
 }
 
-/// How many shards and replicas a collection is meant to have. It may have fewer replicas.
+/// A collection's configured sharding and replication. The actual number of replicas may be lower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub struct CollectionParams {
-    /// Shards.
+    /// The number of shards.
     pub shard_number: u32,
-    /// Replicas of each shard.
+    /// The desired number of replicas of each shard.
     pub replication_factor: u32,
-    /// Replicas that have to take a write for it to succeed.
+    /// The number of replicas that must acknowledge a write.
     pub write_consistency_factor: u32,
 }
 
-/// The colour of a collection.
+/// A collection's health status.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "Value")]
 pub enum CollectionStatus {
@@ -162,50 +160,50 @@ pub enum CollectionStatus {
     Grey,
     /// Some operations failed.
     Red,
-    /// Something this client does not know.
+    /// A status that this client does not recognize.
     Unknown(String),
 }
 
-/// What to create a collection with. `None` leaves the choice to the node.
+/// The parameters for a new collection. `None` uses the node's default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct CreateCollection {
-    /// The one unnamed vector of each point.
+    /// The configuration of the collection's single unnamed vector.
     pub vectors: VectorParams,
-    /// Shards.
+    /// The number of shards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard_number: Option<u32>,
-    /// Replicas of each shard.
+    /// The number of replicas of each shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<u32>,
-    /// Replicas that have to take a write for it to succeed.
+    /// The number of replicas that must acknowledge a write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write_consistency_factor: Option<u32>,
 }
 
-/// The form of a vector.
+/// The configuration of a dense vector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct VectorParams {
-    /// Dimensions.
+    /// The number of dimensions.
     pub size: u64,
-    /// What "near" means.
+    /// The distance metric.
     pub distance: Distance,
 }
 
-/// What "near" means.
+/// A distance metric for vectors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum Distance {
-    /// Angle.
+    /// Cosine similarity.
     Cosine,
-    /// Straight line.
+    /// Euclidean distance.
     Euclid,
     /// Dot product.
     Dot,
-    /// Sum of differences.
+    /// Manhattan distance.
     Manhattan,
 }
 
 impl ShardTransfer {
-    /// Whether it is `replicate_points`, which copies a tenant from a shared shard key to one of its own.
+    /// Whether this is a `replicate_points` transfer, which copies a tenant from a shared shard key to a dedicated one.
     #[must_use]
     pub fn is_promotion(&self) -> bool {
         self.to_shard_id.is_some() && self.method.as_deref() == Some("stream_records")
@@ -213,8 +211,8 @@ impl ShardTransfer {
 }
 
 impl CollectionCluster {
-    /// Takes out the shards that `replicate_points` is filling, and gives their keys. Until they are Active, what
-    /// they get is in the shard that it comes from as well.
+    /// Removes the shards that `replicate_points` is still filling, and returns their keys. Until such a shard is
+    /// Active, all of its data is also in the source shard.
     pub fn take_promoted(&mut self) -> Vec<ShardKey> {
         let promotions = self
             .transfers
@@ -226,7 +224,7 @@ impl CollectionCluster {
         ids.retain(|id| {
             !self
                 .replicas()
-                .any(|copy| copy.shard_id == *id && copy.state.is_active())
+                .any(|replica| replica.shard_id == *id && replica.state.is_active())
         });
         let keys = ids
             .iter()
@@ -240,7 +238,7 @@ impl CollectionCluster {
         keys
     }
 
-    /// Whether the number of its shards is being changed.
+    /// Whether a resharding operation is in progress.
     pub fn is_resharding(&self) -> bool {
         self.reshardings.iter().flatten().next().is_some()
             || self
@@ -272,7 +270,7 @@ impl CollectionCluster {
         keyed.collect()
     }
 
-    /// All replicas of all shards, those of the answering node first.
+    /// All replicas of all shards, local ones first.
     pub fn replicas(&self) -> impl Iterator<Item = Replica<'_>> {
         let local = self.local_shards.iter().map(|shard| Replica {
             shard_id: shard.shard_id,
@@ -289,13 +287,13 @@ impl CollectionCluster {
 }
 
 impl ReplicaState {
-    /// True of `Active` alone: complete, and nothing special going on.
+    /// Whether the state is exactly `Active`.
     #[must_use]
     pub fn is_active(&self) -> bool {
         matches!(self, Self::Active)
     }
 
-    /// True when Qdrant serves reads from it.
+    /// Whether Qdrant serves reads from a replica in this state.
     #[must_use]
     pub fn is_readable(&self) -> bool {
         matches!(
@@ -318,7 +316,7 @@ impl Client {
             .collect())
     }
 
-    /// Where the shards of `collection` are.
+    /// Returns the placement of the shards of `collection`.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such collection.
@@ -330,7 +328,7 @@ impl Client {
         .await
     }
 
-    /// What `collection` is.
+    /// Returns the status, point count and parameters of `collection`.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such collection.
@@ -339,13 +337,12 @@ impl Client {
             .await
     }
 
-    /// What the collections were created with, as the node itself knows it: unlike
-    /// [`Client::collection_info`] it asks no holder of any shard, so dead ones cost nothing
-    /// (lib/collection/src/collection/telemetry.rs: shards are looked at from level 3 on). A collection
-    /// whose parameters cannot be read is left out.
+    /// Returns the parameters of all collections from the node's local state. Unlike [`Client::collection_info`], it
+    /// queries no replicas, so dead peers do not delay it (telemetry only inspects shards from level 3 on,
+    /// lib/collection/src/collection/telemetry.rs). Collections with unparsable parameters are omitted.
     ///
     /// # Errors
-    /// [`Error`]. It waits while another question of the same kind, such as for metrics, is answered.
+    /// [`Error`]. The request blocks while Qdrant serves another telemetry or metrics request.
     pub async fn collection_params(&self) -> Result<BTreeMap<String, CollectionParams>, Error> {
         let request = Request::new(Method::GET, &["telemetry"]).query("details_level", 2);
         let telemetry: Telemetry = self.ask(request).await?;
@@ -357,8 +354,8 @@ impl Client {
         Ok(collections.into_iter().filter_map(params).collect())
     }
 
-    /// Creates `collection`. Qdrant waits up to 10 s for every replica to become active and then
-    /// reports success all the same (lib/storage/src/dispatcher.rs:161-247).
+    /// Creates `collection`. Qdrant waits up to 10 s for all replicas to become active, and reports success even if
+    /// they have not (lib/storage/src/dispatcher.rs:161-247).
     ///
     /// # Errors
     /// [`Error`]; 409 when it exists already; 500 without a quorum, after 10 s.
@@ -491,16 +488,19 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_being_filled_is_no_resharding_and_no_shard_yet() {
+    fn a_tenant_promotion_is_not_resharding_and_its_target_is_excluded() {
         let filled = r#"{"peer_id":1,"shard_count":2,
             "local_shards":[{"shard_id":1,"shard_key":"all","points_count":9,"state":"Active"}],
             "remote_shards":[{"shard_id":2,"shard_key":7,"peer_id":2,"state":"Partial"}],
             "shard_transfers":[{"shard_id":1,"to_shard_id":2,"from":1,"to":2,"sync":true,"method":"stream_records"}]}"#;
         let read = |text: &str| serde_json::from_str::<CollectionCluster>(text).unwrap();
-        let mut there = read(filled);
-        assert!(!there.is_resharding());
-        assert_eq!(there.take_promoted(), [ShardKey::Number(7)]);
-        assert_eq!((there.shard_count, there.replicas().count()), (Some(1), 1));
+        let mut cluster = read(filled);
+        assert!(!cluster.is_resharding());
+        assert_eq!(cluster.take_promoted(), [ShardKey::Number(7)]);
+        assert_eq!(
+            (cluster.shard_count, cluster.replicas().count()),
+            (Some(1), 1)
+        );
         for (old, new) in [("Partial", "Active"), ("stream_", "resharding_stream_")] {
             assert_eq!(read(&filled.replace(old, new)).take_promoted(), []);
         }

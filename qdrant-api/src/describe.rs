@@ -1,5 +1,5 @@
-//! What a collection is, completely enough to be made again: its configuration as Qdrant prints it,
-//! its payload indexes, its shard keys. Decides nothing about them; `recreate.rs` turns them round.
+//! Describes a collection completely enough to recreate it: its configuration, payload indexes and shard keys.
+//! `recreate.rs` turns a description back into requests.
 //!
 //! Upstream: lib/collection/src/operations/types.rs:171-260, lib/segment/src/types.rs:454-477,
 //! lib/segment/src/data_types/index.rs, src/common/update.rs:305-310,917-974.
@@ -15,25 +15,24 @@ use crate::request::Request;
 use crate::shards::waiting;
 use crate::{Client, CollectionParams, Error, UpdateResult};
 
-/// A collection as it was made, without what it holds. Two that are equal in this hold the same
-/// points in the same way.
+/// A collection's definition, without its data. Collections with equal descriptions store points in the same way.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(try_from = "RawDescription")]
 pub struct Description {
-    /// `config` as Qdrant prints it, to be kept as it is.
+    /// The `config` object exactly as Qdrant returns it.
     pub config: Value,
-    /// The part of it that this project reads.
+    /// The fields of `config` that this project uses.
     pub params: CollectionParams,
-    /// Payload indexes by the path of their field, as Qdrant writes such paths.
+    /// The payload indexes by field path, in Qdrant's path syntax.
     pub indexes: BTreeMap<String, PayloadIndex>,
 }
 
-/// What a payload index was made with.
+/// The definition of a payload index.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PayloadIndex {
-    /// Its type, such as `keyword`.
+    /// The index type, such as `keyword`.
     pub data_type: String,
-    /// Its parameters, the type among them; none when it was made from the type alone.
+    /// The index parameters, including the type; `None` if the index was created from the type alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub params: Option<Value>,
 }
@@ -42,14 +41,14 @@ pub struct PayloadIndex {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum ShardKey {
-    /// A number.
+    /// An integer key.
     Number(u64),
-    /// A word.
+    /// A string key.
     Keyword(String),
 }
 
 impl PayloadIndex {
-    /// What makes an equal index: the `field_schema` of [`Client::create_index`].
+    /// Returns the `field_schema` with which [`Client::create_index`] creates an identical index.
     #[must_use]
     pub fn schema(&self) -> Value {
         let by_type = || Value::String(self.data_type.clone());
@@ -58,13 +57,11 @@ impl PayloadIndex {
 }
 
 impl Description {
-    /// Where this collection and another one are not the same, as paths such as
-    /// `config.hnsw_config.m`; empty when they are described equal.
+    /// Returns the paths at which the two descriptions differ, such as `config.hnsw_config.m`.
     ///
-    /// What creation does not know Qdrant drops without a word, so whoever makes a collection again
-    /// should describe it afterwards and ask here. A field that is null counts as one that is not
-    /// there. Numbers are compared as `f32`: a description that came from another node passed
-    /// through one (lib/api/src/grpc/conversions.rs, `search_max_oversampling`).
+    /// Qdrant silently ignores unknown fields when it creates a collection, so check a recreated collection with this.
+    /// A null field equals a missing one. Floats are compared as `f32`, because a description that came from another
+    /// node has passed through that type (lib/api/src/grpc/conversions.rs, `search_max_oversampling`).
     #[must_use]
     pub fn differences(&self, other: &Self) -> Vec<String> {
         let indexes = |of: &Self| {
@@ -75,7 +72,7 @@ impl Description {
         differ("config", &self.config, &other.config, &mut found);
         let (ours, theirs) = (indexes(self), indexes(other));
         differ("payload_schema", &ours, &theirs, &mut found);
-        // Given anew to each collection; telemetry prints it.
+        // Every collection gets a new UUID, which telemetry includes in the configuration.
         found.retain(|path| path != "config.uuid");
         found
     }
@@ -116,23 +113,22 @@ impl fmt::Display for ShardKey {
 }
 
 impl Client {
-    /// `GET /collections/{c}`: what `collection` was made with.
+    /// `GET /collections/{c}`: the definition of `collection`.
     ///
-    /// The node asks one replica of every shard, its own ones first, and each that is dead costs
-    /// time: ask it with a timeout. An index that is being built may not be listed yet, and one that
-    /// only some segments have is. Of these the configuration alone is known to the node itself
-    /// (`GET /telemetry?details_level=2`). The indexes are in telemetry from level 4 on, per segment
-    /// and only of shards that the node holds, which costs more than this call on a healthy cluster.
+    /// The node queries one replica of each shard, local ones first, and each dead replica adds a delay, so use a
+    /// timeout. An index that is still being built may be missing; it is listed once any segment has it. Telemetry is
+    /// no alternative: level 2 has only the configuration, and level 4 lists indexes per segment and only for local
+    /// shards, which costs more than this call on a healthy cluster.
     ///
     /// # Errors
-    /// [`Error`]; 404 when there is no such collection, 500 when a shard has no replica that answers.
+    /// [`Error`]; 404 when there is no such collection, 500 when a shard has no reachable replica.
     pub async fn describe_collection(&self, collection: &str) -> Result<Description, Error> {
         self.ask(Request::new(Method::GET, &["collections", collection]))
             .await
     }
 
-    /// `GET /collections/{c}/shards`: the keys of a collection with custom sharding, in no
-    /// particular order; `None` with automatic sharding. The node asks nobody else.
+    /// `GET /collections/{c}/shards`: the shard keys of a collection with custom sharding, in no particular order, from
+    /// the node's local state. Returns `None` with automatic sharding.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such collection.
@@ -143,14 +139,12 @@ impl Client {
         Ok(keys.map(|keys| keys.into_iter().map(|named| named.key).collect()))
     }
 
-    /// `PUT /collections/{c}/index`: makes a payload index, or makes it anew when the field has one
-    /// of another kind. `schema` is what [`PayloadIndex::schema`] gives. With `wait` the answer comes
-    /// when every replica that takes writes has built it, which takes long in a large collection;
-    /// make indexes before points are there.
+    /// `PUT /collections/{c}/index`: creates a payload index, replacing one of a different kind on the same field.
+    /// `schema` comes from [`PayloadIndex::schema`]. With `wait`, the call returns once every writable replica has
+    /// built the index. That is slow for a large collection, so create indexes before loading points.
     ///
     /// # Errors
-    /// [`Error`]; 404 when there is no such collection, 400 for a schema or a path that Qdrant does
-    /// not know, 500 without a quorum.
+    /// [`Error`]; 404 when there is no such collection, 400 for an invalid schema or path, 500 without a quorum.
     pub async fn create_index(
         &self,
         collection: &str,
@@ -174,7 +168,7 @@ struct RawDescription {
 
 #[derive(Deserialize)]
 struct Keys {
-    /// Left out with automatic sharding.
+    /// Omitted with automatic sharding.
     #[serde(default)]
     shard_keys: Option<Vec<Key>>,
 }
@@ -210,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_is_made_again_from_what_is_shown_of_it() {
+    fn an_index_schema_is_derived_from_its_description() {
         let integer = json!({"type": "integer", "lookup": true, "range": null});
         let schema = json!({
             "a": {"data_type": "keyword", "points": 3},
@@ -222,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_without_its_indexes_is_none() {
+    fn an_incomplete_description_is_rejected() {
         for body in [
             json!({"config": {"params": params()}}),
             json!({"payload_schema": {}}),

@@ -1,4 +1,4 @@
-//! What can go wrong with one call: owns the error type, decides nothing about it.
+//! The error type for calls to Qdrant.
 
 use std::error::Error as StdError;
 use std::{fmt, io};
@@ -6,7 +6,7 @@ use std::{fmt, io};
 use crate::BaseUrl;
 use crate::wire::Broken;
 
-/// A call that gave no usable answer: what was asked, of whom, and what happened.
+/// A failed call: the request, the node that it was sent to, and what went wrong.
 #[derive(Debug)]
 pub struct Error {
     method: &'static str,
@@ -15,36 +15,36 @@ pub struct Error {
     kind: ErrorKind,
 }
 
-/// What happened to a call.
+/// The ways in which a call can fail.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// No HTTP answer came: refused, timed out, reset, or the other side does not speak HTTP.
-    #[error("no answer")]
+    /// No HTTP response arrived: the connection was refused, timed out or was reset, or the server does not speak HTTP.
+    #[error("no response")]
     Unreachable {
-        /// What the HTTP client saw.
+        /// The transport error.
         #[source]
         source: Broken,
     },
-    /// The answer did not begin in time.
-    #[error("no answer within {} ms", limit.as_millis())]
+    /// The response headers did not arrive in time.
+    #[error("no response within {} ms", limit.as_millis())]
     Late {
-        /// For how long it was waited.
+        /// The timeout that expired.
         limit: std::time::Duration,
     },
-    /// HTTP 401: the key is missing or wrong. Somebody is alive there.
+    /// HTTP 401: the API key is missing or wrong. The server is alive.
     #[error("unauthorized (401): {message}")]
     Unauthorized {
-        /// What the server said, shortened.
+        /// The server's message, truncated.
         message: String,
     },
-    /// HTTP 403: the key may not do this, or the node is locked against it.
+    /// HTTP 403: the API key lacks the permission, or the node is locked against this operation.
     #[error("forbidden (403): {message}")]
     Forbidden {
-        /// What the server said, shortened.
+        /// The server's message, truncated.
         message: String,
     },
-    /// Any other answer that is not a success.
+    /// Any other unsuccessful response.
     #[error("status {code}: {message}")]
     Status {
         /// The HTTP status code.
@@ -52,27 +52,27 @@ pub enum ErrorKind {
         /// `status.error` of the body, or else the start of the body.
         message: String,
     },
-    /// A success whose body is not what Qdrant answers here.
-    #[error("status {code}, but the body is not as expected: {start:?}")]
+    /// A successful status with a body that is not Qdrant's response to this call.
+    #[error("status {code} with an unexpected body: {start:?}")]
     Malformed {
         /// The HTTP status code.
         code: u16,
-        /// The start of the body, shortened.
+        /// The start of the body.
         start: String,
-        /// What the parser found.
+        /// The parse error.
         #[source]
         source: serde_json::Error,
     },
-    /// A gRPC answer that does not hold the message that was asked for.
-    #[error("the answer is not the message that was asked for")]
+    /// A gRPC response that does not contain the expected message.
+    #[error("the gRPC response does not contain the expected message")]
     NotTheMessage,
-    /// A success whose `result` is `false` where only `true` means done.
+    /// A successful status with `"result": false`, for a call that must return `true`.
     #[error("status {code}, but the result is false")]
     NotDone {
         /// The HTTP status code.
         code: u16,
     },
-    /// The body was longer than this client is willing to hold.
+    /// The body exceeded the client's size limit.
     #[error("status {code}, but the body is longer than {limit} bytes")]
     TooLarge {
         /// The HTTP status code.
@@ -80,25 +80,25 @@ pub enum ErrorKind {
         /// The limit in bytes.
         limit: usize,
     },
-    /// The answer began and then broke off or timed out.
-    #[error("status {code}, but the body broke off")]
+    /// The connection failed or timed out while the body was being read.
+    #[error("status {code}, but reading the body failed")]
     Interrupted {
         /// The HTTP status code.
         code: u16,
-        /// What the HTTP client saw.
+        /// The transport error.
         #[source]
         source: Broken,
     },
-    /// A name that cannot be one segment of a URL path; nothing was sent.
-    #[error("{name:?} cannot be part of a URL: empty, \".\" and \"..\" are not names")]
+    /// A name is not usable as a URL path segment; nothing was sent.
+    #[error("{name:?} cannot be part of a URL: a name must not be empty, \".\" or \"..\"")]
     BadName {
-        /// The name that was given.
+        /// The rejected name.
         name: String,
     },
-    /// The body could not be written as JSON; nothing was sent.
-    #[error("the body cannot be written as JSON")]
+    /// The request body could not be encoded as JSON; nothing was sent.
+    #[error("cannot encode the request body as JSON")]
     Encode {
-        /// What the serializer found.
+        /// The serialization error.
         #[source]
         source: serde_json::Error,
     },
@@ -114,7 +114,7 @@ impl Error {
         }
     }
 
-    /// What happened.
+    /// What went wrong.
     #[must_use]
     pub fn kind(&self) -> &ErrorKind {
         &self.kind
@@ -132,13 +132,13 @@ impl Error {
         &self.path
     }
 
-    /// The node that was asked.
+    /// The node that the request was sent to.
     #[must_use]
     pub fn base(&self) -> &BaseUrl {
         &self.base
     }
 
-    /// The HTTP status code, when any HTTP answer came.
+    /// The HTTP status code, if a response arrived.
     #[must_use]
     pub fn code(&self) -> Option<u16> {
         match self.kind {
@@ -157,23 +157,23 @@ impl Error {
         }
     }
 
-    /// True when any HTTP answer came, even a refusal or nonsense: the address is in use.
+    /// Whether any HTTP response arrived, even an error or an invalid one, which shows that the address is in use.
     ///
-    /// False means only that no answer came this time, not that nobody is there.
+    /// False only means that this request got no response, not that the address is unused.
     #[must_use]
     pub fn is_somebody_alive(&self) -> bool {
         self.code().is_some()
     }
 
-    /// True when the host answered that nothing listens on the port.
+    /// Whether the connection was refused, which means that nothing listens on the port.
     #[must_use]
     pub fn is_connect_refused(&self) -> bool {
         matches!(&self.kind, ErrorKind::Unreachable { source } if source.is_io(io::ErrorKind::ConnectionRefused))
     }
 
-    /// True when time ran out: while connecting, while waiting for the answer, or within its body.
+    /// Whether the call timed out while connecting, waiting for the response, or reading its body.
     ///
-    /// A request that timed out may still have been carried out.
+    /// A request that timed out may still have been executed.
     #[must_use]
     pub fn is_timeout(&self) -> bool {
         match &self.kind {
@@ -185,7 +185,7 @@ impl Error {
         }
     }
 
-    /// True when the answer was 404: no such collection, or no such call in this version.
+    /// Whether the status was 404: the collection does not exist, or this Qdrant version lacks the endpoint.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.code() == Some(404)
@@ -203,7 +203,7 @@ impl fmt::Display for Error {
 }
 
 impl StdError for Error {
-    /// The cause below the kind: the kind itself is already part of `Display`.
+    /// Skips the kind, which is already part of `Display`, and returns its source.
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         self.kind.source()
     }

@@ -1,9 +1,8 @@
-//! What tells a collection from another one of the same name: its uuid, and what was written into its
-//! own metadata when it was created. Decides nothing.
+//! Distinguishes collections of the same name by their UUID and by the metadata that they were created with.
 //!
 //! Upstream: lib/collection/src/config.rs (`uuid`, `metadata`), lib/collection/src/telemetry.rs,
 //! lib/storage/src/content_manager/collection_meta_ops.rs (`CreateCollection::metadata`,
-//! `UpdateCollection::metadata`: merged, and null takes a field away).
+//! `UpdateCollection::metadata`: updates are merged, and null deletes a field).
 
 use std::collections::BTreeMap;
 
@@ -15,13 +14,13 @@ use crate::request::Request;
 use crate::shards::waiting;
 use crate::{Client, Error, Recreation};
 
-/// A collection beyond its name.
+/// The properties that identify a collection apart from its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CollectionIdentity {
-    /// Given anew to each collection when it is created, the same on every node. `None` of one that
-    /// was made before Qdrant had them (1.13).
+    /// Generated when the collection is created, and the same on every node. `None` for collections created before
+    /// Qdrant 1.13.
     pub uuid: Option<String>,
-    /// Its own metadata.
+    /// The collection's metadata.
     pub metadata: BTreeMap<String, Value>,
 }
 
@@ -50,8 +49,7 @@ struct Config {
 }
 
 impl Recreation {
-    /// Has the collection carry `value` under `key` in its metadata from the moment of its creation, or
-    /// nothing under it.
+    /// Sets `key` in the metadata that the collection is created with, or removes it if `value` is `None`.
     pub fn mark(&mut self, key: &str, value: Option<&str>) {
         let Some(create) = self.create.as_object_mut() else {
             return;
@@ -70,8 +68,7 @@ impl Recreation {
 }
 
 impl Client {
-    /// What tells each collection from others, as the node itself has applied it; it asks nobody
-    /// (`GET /telemetry?details_level=2`).
+    /// Returns the identity of each collection from the node's local state (`GET /telemetry?details_level=2`).
     ///
     /// # Errors
     /// [`Error`].
@@ -88,11 +85,11 @@ impl Client {
             metadata: config.metadata.unwrap_or_default(),
         };
         Ok(all
-            .map(|there| (there.id, identity(there.config)))
+            .map(|collection| (collection.id, identity(collection.config)))
             .collect())
     }
 
-    /// Takes `key` out of the metadata of `collection`; one that is not there is none the less taken.
+    /// Removes `key` from the metadata of `collection`. Succeeds even if the key does not exist.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such collection, 500 without a quorum.

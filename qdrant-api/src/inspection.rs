@@ -1,4 +1,4 @@
-//! What a node's telemetry says about its own health, its limits and the snapshots it recovers.
+//! Reads a node's health, limits and running snapshot recoveries from its telemetry.
 //!
 //! Upstream: src/common/telemetry_ops, lib/collection/src/shards/replica_set/telemetry.rs.
 
@@ -11,22 +11,22 @@ use serde::Deserialize;
 use crate::request::Request;
 use crate::{Client, Error};
 
-/// A replica that is being loaded holds up the whole answer.
+/// A short timeout, because one replica that is being loaded blocks the whole response.
 const WAIT_SECS: u64 = 2;
-/// What Qdrant puts in the place of a replica that it could not load.
+/// The variant name that Qdrant reports for a replica that it could not load.
 const PLACEHOLDER: &str = "dummy shard";
 
-/// The state of each replica, by collection, shard and peer, in Qdrant's words.
+/// Qdrant's name for the state of each replica, by collection, shard and peer.
 pub type ReplicaStates = BTreeMap<String, BTreeMap<u32, BTreeMap<u64, String>>>;
 
 /// One node's view of itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeInspection {
-    /// It runs in recovery mode.
+    /// The node runs in recovery mode.
     pub recovery_mode: bool,
-    /// All replicas of the cluster, as it has applied them.
+    /// The states of all replicas in the cluster, as this node has applied them.
     pub replicas: ReplicaStates,
-    /// Collection and shard of its own replicas that it has not loaded, whatever their state.
+    /// The local replicas that are not loaded, whatever their state, as (collection, shard).
     pub unloaded: BTreeSet<(String, u32)>,
 }
 
@@ -81,7 +81,7 @@ struct Snapshots {
 }
 
 impl Client {
-    /// This node's view of itself. It asks no other node.
+    /// Returns this node's view of itself, without querying other nodes.
     ///
     /// # Errors
     /// [`Error`], also while a replica is being loaded.
@@ -117,7 +117,7 @@ impl Client {
 
     async fn own_telemetry(&self, level: u8) -> Result<Telemetry, Error> {
         let request = Request::new(Method::GET, &["telemetry"]).query("details_level", level);
-        // Otherwise Qdrant goes on for a minute after our timeout and blocks all other telemetry.
+        // Without this, Qdrant keeps working for a minute after the client times out, blocking all other telemetry.
         let request = request.query("timeout", WAIT_SECS);
         let client = self.with_timeout(Duration::from_secs(WAIT_SECS + 1));
         client.ask(request).await

@@ -1,27 +1,27 @@
-//! The API key: owns the secret and keeps it out of logs. Must not print it anywhere.
+//! A wrapper for the API key that keeps it out of logs.
 
 use std::fmt;
 
 use http::HeaderValue;
 
-/// A Qdrant API key that never shows itself in `Debug`.
+/// A Qdrant API key that is redacted in `Debug` output.
 ///
-/// Qdrant takes it in the header `api-key`. Two keys cannot be compared with `==`, which would tell
-/// by its duration how much of a guess was right.
+/// Qdrant expects it in the `api-key` header. The type does not implement `==`, because the comparison's timing would
+/// reveal how much of a guess is correct.
 #[derive(Clone)]
 pub struct ApiKey {
     secret: String,
     header: HeaderValue,
 }
 
-/// Why a text cannot be an API key. Never contains the text.
+/// Why a string is not a valid API key. The error never contains the string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidApiKey {
-    /// The text is empty; Qdrant 1.19 treats an empty key as no key at all, so give none instead.
-    #[error("the API key is empty; leave it out when no key is wanted")]
+    /// The string is empty, which Qdrant 1.19 treats as no key at all.
+    #[error("the API key is empty; leave it unset to run without a key")]
     Empty,
-    /// The text has a character that cannot travel in an HTTP header, or a space at either end.
-    #[error("the API key may hold only printable ASCII without spaces at its ends")]
+    /// The string has a character that is invalid in an HTTP header, or a leading or trailing space.
+    #[error("the API key must be printable ASCII without leading or trailing spaces")]
     NotAHeaderValue,
 }
 
@@ -51,7 +51,7 @@ impl ApiKey {
         self.header.clone()
     }
 
-    /// The secret itself, for comparing or for handing on. Do not log it.
+    /// Returns the secret, for comparing it or passing it on. Do not log it.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.secret

@@ -1,11 +1,11 @@
-//! Reading values whose set grows with Qdrant: owns how an unknown one is kept as text.
+//! Keeps values that newer Qdrant versions may introduce, such as unknown enum variants, as bounded text.
 
 use serde_json::Value;
 
-/// Longest text kept of something unknown, in characters.
-const KEPT: usize = 300;
+/// The maximum length of such a text, in characters.
+const MAX_CHARS: usize = 300;
 
-/// The text of a value that no variant stands for: a string as it is, anything else as JSON.
+/// Returns an unrecognized value as text: a string as it is, anything else as JSON.
 pub(crate) fn unknown(value: &Value) -> String {
     match value {
         Value::String(text) => shorten(text),
@@ -13,9 +13,9 @@ pub(crate) fn unknown(value: &Value) -> String {
     }
 }
 
-/// At most the first 300 characters, with a mark when something was cut.
+/// Truncates `text` to 300 characters, appending an ellipsis if it was longer.
 pub(crate) fn shorten(text: &str) -> String {
-    match text.char_indices().nth(KEPT) {
+    match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
         None => text.to_owned(),
     }
@@ -29,7 +29,7 @@ mod tests {
     fn long_texts_are_cut_between_characters() {
         assert_eq!(shorten("short"), "short");
         let cut = shorten(&"ü".repeat(5000));
-        assert_eq!(cut.chars().count(), KEPT + 1);
+        assert_eq!(cut.chars().count(), MAX_CHARS + 1);
         assert!(cut.ends_with("ü…"), "{cut}");
     }
 }

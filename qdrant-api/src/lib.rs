@@ -1,12 +1,11 @@
-//! The few Qdrant REST calls this project uses, typed.
+//! A typed client for the Qdrant API calls that this project uses.
 //!
-//! [`Client`] asks one node and gives typed answers; it decides nothing, retries nothing and keeps
-//! no state between calls. Everything it can learn is either a value or an [`Error`] that names
-//! what was asked and of whom, so that callers can tell "nobody listens" from "somebody refused".
+//! [`Client`] talks to one node. It makes no decisions, never retries and keeps no state between calls. Each call
+//! returns a value or an [`Error`] that names the request and the node, so that callers can distinguish an unreachable
+//! node from a rejected request.
 //!
-//! Parsing is tolerant where Qdrant grows (unknown fields, unknown states become `Unknown`) and
-//! strict where a missing field would read as "nothing there": a list of replicas that is absent
-//! is an error, not an empty list.
+//! Parsing is lenient where Qdrant evolves: unknown fields are ignored, and unknown states become `Unknown`. It is
+//! strict where a missing field could be mistaken for an empty one: an absent list of replicas is an error.
 
 mod aliases;
 mod answer;

@@ -1,8 +1,8 @@
-//! The cluster's own key-value map: `/cluster/metadata/keys`. Owns the calls, not what is stored.
+//! Calls for the cluster metadata, Qdrant's replicated key-value map at `/cluster/metadata/keys`.
 //!
 //! Upstream: src/actix/api/cluster_api.rs:113-199, since Qdrant 1.11, not in its OpenAPI file.
-//! Writes go through consensus and the last one wins: there is no compare-and-set. Reads are what
-//! this node has applied so far.
+//! Writes go through Raft and the last one wins; there is no compare-and-set. Reads return what the node has applied so
+//! far.
 
 use http::Method;
 use serde_json::Value;
@@ -14,16 +14,16 @@ impl Client {
     /// All keys that this node knows, in no particular order.
     ///
     /// # Errors
-    /// [`Error`]; status 405 when the node runs without a cluster.
+    /// [`Error`]; 405 if cluster mode is disabled.
     pub async fn metadata_keys(&self) -> Result<Vec<String>, Error> {
         self.ask(Request::new(Method::GET, &["cluster", "metadata", "keys"]))
             .await
     }
 
-    /// The value of `key` on this node, `None` when it has none (or not yet).
+    /// The value of `key` on this node; `None` if it is absent or has not been applied here yet.
     ///
     /// # Errors
-    /// [`Error`]; status 405 when the node runs without a cluster.
+    /// [`Error`]; 405 if cluster mode is disabled.
     pub async fn metadata_key(&self, key: &str) -> Result<Option<Value>, Error> {
         self.ask(Request::new(
             Method::GET,
@@ -34,9 +34,9 @@ impl Client {
 
     /// Sets `key`; `null` deletes it.
     ///
-    /// With `wait` the answer comes after the write was applied on this node, which proves that
-    /// consensus commits; Qdrant gives up after 10 s, so the client's timeout should be longer to
-    /// hear about it. Without `wait` success means only that the write was proposed.
+    /// With `wait`, the call returns once this node has applied the write, which proves that Raft can commit. Qdrant
+    /// times out after 10 s, so the client's timeout must be longer to receive that error. Without `wait`, success only
+    /// means that the write was proposed.
     ///
     /// # Errors
     /// [`Error`]; the write may still happen after a timeout.

@@ -1,4 +1,4 @@
-//! Properties of the parser: no body makes it panic, and fields that Qdrant may add change nothing.
+//! Property tests for the parser: no body causes a panic, and fields that Qdrant may add are ignored.
 
 use std::fmt::Debug;
 
@@ -25,10 +25,10 @@ const BODIES: &[&str] = &[
     r#"{"status":{"error":"Waiting for consensus operation commit failed."},"time":10.0}"#,
 ];
 
-/// Objects whose keys are data: a field added there would be a peer or a uri, or payload.
+/// Objects whose keys are data (peer ids, URIs or payload fields), so that an added field changes their meaning.
 const KEYED_BY_DATA: &[&str] = &["peers", "message_send_failures", "payload"];
 
-/// Reads a body as everything this crate reads. Panics only if the parser does.
+/// Parses `body` as each response type. Panics only if the parser does.
 fn parse_as_everything(body: &[u8]) -> Vec<String> {
     fn shown<T: DeserializeOwned + Debug>(body: &[u8]) -> String {
         match answer::parse::<T>(200, body) {
@@ -51,7 +51,7 @@ fn parse_as_everything(body: &[u8]) -> Vec<String> {
     ]
 }
 
-/// Any JSON, with numbers that no integer type holds and strings that mean something to Qdrant.
+/// Generates arbitrary JSON, including non-integer numbers and strings that are meaningful to Qdrant.
 fn any_json() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),
@@ -72,7 +72,7 @@ fn any_json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Every value inside `value`, itself included.
+/// Calls `act` on every value inside `value`, and on `value` itself.
 fn for_each_value(value: &mut Value, name: &str, act: &mut impl FnMut(&mut Value, &str)) {
     match value {
         Value::Object(map) => {
@@ -158,7 +158,7 @@ proptest! {
 }
 
 #[test]
-fn every_body_is_understood_as_what_it_is() {
+fn every_successful_sample_body_is_parsed() {
     let understood = |body: &str| {
         let body = body.as_bytes();
         [

@@ -1,4 +1,4 @@
-//! Points: the few calls that a writer and a reader in tests and rehearsals need.
+//! Basic calls for writing, reading and counting points.
 //!
 //! Upstream: src/actix/api/update_api.rs:32, retrieve_api.rs:132-194, count_api.rs,
 //! src/actix/api/read_params.rs, lib/collection/src/operations/types.rs:435-486.
@@ -14,17 +14,17 @@ use crate::lenient;
 use crate::request::Request;
 use crate::{Client, Error};
 
-/// What a point carries besides its vector.
+/// The JSON fields that a point holds besides its vectors.
 pub type Payload = serde_json::Map<String, Value>;
 
 /// A point to write.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Point {
-    /// Its id; an existing point with the same id is replaced.
+    /// The point's id. An existing point with the same id is replaced.
     pub id: PointId,
-    /// Its one unnamed vector.
+    /// The point's single unnamed vector.
     pub vector: Vec<f32>,
-    /// What else it carries.
+    /// The point's payload.
     pub payload: Payload,
 }
 
@@ -32,18 +32,18 @@ pub struct Point {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum PointId {
-    /// A number.
+    /// An integer id.
     Num(u64),
-    /// A UUID in one of its written forms.
+    /// A UUID in any of its text formats.
     Uuid(String),
 }
 
 /// A point as it was read, without its vector.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Record {
-    /// Its id.
+    /// The point's id.
     pub id: PointId,
-    /// What else it carries, when it carries anything.
+    /// The point's payload, if it has one.
     #[serde(default)]
     pub payload: Option<Payload>,
 }
@@ -58,57 +58,57 @@ pub struct Page {
     pub next_page_offset: Option<PointId>,
 }
 
-/// How a write relates to other writes.
+/// Qdrant's write ordering guarantee, which selects the peer that orders a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteOrdering {
-    /// Any node orders it (Qdrant's default).
+    /// Any node forwards the write, without ordering (Qdrant's default).
     Weak,
-    /// The alive peer with the highest id orders it.
+    /// The live replica with the highest peer id orders writes.
     Medium,
-    /// The listed peer with the highest id orders it, even if it is dead.
+    /// The replica with the highest peer id orders writes, even if it is dead.
     Strong,
 }
 
-/// How many of the listed replicas a read has to ask.
+/// How many replicas a read queries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadConsistency {
-    /// More than half, answering with what all of those have.
+    /// Queries a majority, and returns the points that all of them have.
     Majority,
-    /// All, answering with what more than half of them have.
+    /// Queries all replicas, and returns the points that a majority has.
     Quorum,
-    /// All, answering with what all of them have.
+    /// Queries all replicas, and returns the points that all of them have.
     All,
-    /// This many.
+    /// Queries this many replicas.
     Factor(NonZeroU32),
 }
 
-/// What became of a write.
+/// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct UpdateResult {
-    /// Its number in the log of one shard, when Qdrant says.
+    /// The operation's number in one shard's WAL, if Qdrant reports it.
     #[serde(default)]
     pub operation_id: Option<u64>,
-    /// How far it got.
+    /// Whether the write has been applied.
     pub status: UpdateStatus,
 }
 
-/// How far a write got.
+/// The progress of a write when Qdrant responded.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "Value")]
 pub enum UpdateStatus {
-    /// Logged, not applied yet: the answer without `wait`.
+    /// Written to the WAL but not applied yet. This is the status without `wait`.
     Acknowledged,
     /// Applied.
     Completed,
-    /// Logged, not applied in time.
+    /// Written to the WAL but not applied within the timeout.
     WaitTimeout,
-    /// Something this client does not know.
+    /// A status that this client does not recognize.
     Unknown(String),
 }
 
 impl Client {
-    /// Writes `points`. With `wait`, success and [`UpdateStatus::Completed`] mean applied on
-    /// every replica that takes writes.
+    /// Writes `points`. With `wait`, [`UpdateStatus::Completed`] means that every writable replica has applied the
+    /// write.
     ///
     /// # Errors
     /// [`Error`]; the write may have happened, on some or all replicas, after a 500 or a timeout.
@@ -128,7 +128,7 @@ impl Client {
         self.ask(request).await
     }
 
-    /// Counts points; without `exact` an estimate.
+    /// Counts the points in a collection. Without `exact`, the result is an estimate.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such collection.
@@ -143,16 +143,16 @@ impl Client {
         Ok(counted.count)
     }
 
-    /// Counts the points of the copy of one shard that this node holds, each once; nobody else is
-    /// asked (src/actix/api/local_shard_api.rs:158). The node collects their ids for it.
+    /// Counts the distinct points in this node's replica of a shard, without querying other nodes
+    /// (src/actix/api/local_shard_api.rs:158). The node collects all point ids to do so.
     ///
     /// # Errors
-    /// [`Error`]; 500 when it holds no copy of that shard.
+    /// [`Error`]; 500 if the node holds no replica of the shard.
     pub async fn count_local(&self, collection: &str, shard: u32) -> Result<u64, Error> {
         self.count_copy(collection, shard, true).await
     }
 
-    /// The same, or the node's estimate.
+    /// Like [`Client::count_local`], but returns an estimate unless `exact` is set.
     ///
     /// # Errors
     /// As [`Client::count_local`].
@@ -204,7 +204,7 @@ impl Client {
     }
 }
 
-/// A request that reads, with the consistency it asks for.
+/// Builds a read request with an optional consistency level.
 fn read(segments: &[&str], consistency: Option<ReadConsistency>) -> Request {
     let request = Request::new(Method::POST, segments);
     match consistency {
@@ -241,7 +241,7 @@ impl From<Value> for UpdateStatus {
 }
 
 impl fmt::Display for WriteOrdering {
-    /// As Qdrant's query parameter writes it.
+    /// Formats the value for Qdrant's query parameter.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Weak => "weak",
@@ -252,7 +252,7 @@ impl fmt::Display for WriteOrdering {
 }
 
 impl fmt::Display for ReadConsistency {
-    /// As Qdrant's query parameter writes it.
+    /// Formats the value for Qdrant's query parameter.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Majority => f.write_str("majority"),

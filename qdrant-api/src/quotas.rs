@@ -1,4 +1,4 @@
-//! `/quotas`: the limits of memory and disk for the whole cluster, since Qdrant 1.19.
+//! `/quotas`: cluster-wide memory and disk limits, available since Qdrant 1.19.
 
 use http::Method;
 use serde::Deserialize;
@@ -13,7 +13,7 @@ struct Quotas {
 }
 
 impl Client {
-    /// The quotas in effect. The node asks all others what they use.
+    /// Returns the quotas in effect. The node queries all peers for their usage.
     ///
     /// # Errors
     /// [`Error`]; 404 from an older Qdrant.
@@ -22,7 +22,7 @@ impl Client {
         Ok(quotas.config)
     }
 
-    /// Sets them. It ends the consensus of every older Qdrant in the cluster for good.
+    /// Sets the quotas. This permanently stops consensus on every older Qdrant in the cluster.
     ///
     /// # Errors
     /// [`Error`]; 500 without a quorum.

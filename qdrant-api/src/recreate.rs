@@ -1,12 +1,10 @@
-//! From the description of a collection to the requests that make an equal one. Pure, but for the
-//! three requests at the end.
+//! Turns a collection's description into the requests that recreate it, and sends them.
 //!
-//! What Qdrant prints and what it takes are not the same: the parameters lie one level higher, the
-//! optimizers have another name and say "auto" where null is printed, and how reads fan out can only
-//! be set afterwards (lib/storage/src/content_manager/collection_meta_ops.rs:112-204,
-//! lib/collection/src/operations/types.rs:171-185, lib/collection/src/config.rs:88-142,
-//! lib/collection/src/operations/config_diff.rs). Fields that it does not know Qdrant drops without a
-//! word, so those are refused here.
+//! Qdrant's output format differs from its input format: `params` moves to the top level, the optimizer section has
+//! another name and needs "auto" instead of null, and read fan-out can only be set by a later update
+//! (lib/storage/src/content_manager/collection_meta_ops.rs:112-204, lib/collection/src/operations/types.rs:171-185,
+//! lib/collection/src/config.rs:88-142, lib/collection/src/operations/config_diff.rs). Qdrant silently ignores unknown
+//! fields, so they are rejected here.
 
 use http::Method;
 use serde_json::{Map, Value, json};
@@ -15,7 +13,7 @@ use crate::request::Request;
 use crate::shards::waiting;
 use crate::{Client, Description, Error};
 
-/// Parameters that creation takes under the same name.
+/// Parameters that the create request accepts under the same name.
 const PARAMS: [&str; 8] = [
     "vectors",
     "sparse_vectors",
@@ -26,9 +24,9 @@ const PARAMS: [&str; 8] = [
     "on_disk_payload",
     "payload",
 ];
-/// Parameters that only a change of an existing collection takes.
-const CHANGED: [&str; 2] = ["read_fan_out_factor", "read_fan_out_delay_ms"];
-/// Sections that creation takes under the same name.
+/// Parameters that can only be set by updating an existing collection.
+const UPDATE_ONLY_PARAMS: [&str; 2] = ["read_fan_out_factor", "read_fan_out_delay_ms"];
+/// Sections that the create request accepts under the same name.
 const SECTIONS: [&str; 5] = [
     "hnsw_config",
     "wal_config",
@@ -37,36 +35,34 @@ const SECTIONS: [&str; 5] = [
     "metadata",
 ];
 
-/// More requests in a minute than anybody makes.
+/// A rate limit, in requests per minute, that is never reached.
 const UNLIMITED: u32 = 1_000_000_000;
 
-/// What makes a collection like one that was described. Indexes and shard keys are not part of it.
+/// The request bodies that recreate a described collection, except for its indexes and shard keys.
 ///
-/// What the described collection left open, the nodes that make it decide by their own
-/// configuration.
+/// Settings that the description leaves unset take the defaults of the nodes that create the collection.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Recreation {
-    /// The body of `PUT /collections/{c}`. May be changed before it is used, for example to have
-    /// other replicas.
+    /// The body of `PUT /collections/{c}`. Callers may modify it, for example to change the replication factor.
     pub create: Value,
-    /// The body of `PATCH /collections/{c}` that follows, when there is anything to say.
+    /// The body of the following `PATCH /collections/{c}`, if one is needed.
     pub change: Option<Value>,
-    /// Its strict mode, when it has one: what its owner limits. It is created with all of that lifted, because
-    /// filling and comparing it would be refused as well; see [`Client::limit_collection`].
+    /// The collection's strict mode, if any. The collection is created with these limits lifted, because they would
+    /// also block restoring and verifying its data; see [`Client::limit_collection`].
     pub limits: Option<Value>,
 }
 
 /// Why a description cannot be turned into a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CannotRecreate {
-    /// It has what this program does not know how to ask for.
-    #[error("the collection cannot be made again, as nothing is known of {}", fields.join(", "))]
+    /// The description has settings that this version cannot recreate.
+    #[error("cannot recreate the collection: unsupported settings {}", fields.join(", "))]
     Unknown {
         /// Paths below `config`.
         fields: Vec<String>,
     },
-    /// It lacks something, or has it in another form.
-    #[error("the collection cannot be made again, as its description has no usable {field}")]
+    /// A required setting is missing or has an unexpected type.
+    #[error("cannot recreate the collection: {field} is missing or invalid in its description")]
     Unusable {
         /// The path below `config`.
         field: String,
@@ -74,20 +70,20 @@ pub enum CannotRecreate {
 }
 
 impl Recreation {
-    /// Reads `config` as `GET /collections/{c}` or telemetry print it.
+    /// Builds the requests from `config`, as returned by `GET /collections/{c}` or by telemetry.
     ///
     /// # Errors
-    /// [`CannotRecreate`], with everything that is unknown.
+    /// [`CannotRecreate`], listing all unknown settings.
     pub fn of(config: &Value) -> Result<Self, CannotRecreate> {
         let config = object(Some(config), "config")?;
         let params = object(config.get("params"), "params")?;
         let mut create = Map::new();
         let mut change = Map::new();
         let mut unknown = Vec::new();
-        for (name, value) in set(params) {
+        for (name, value) in non_null(params) {
             let into = match name.as_str() {
                 name if PARAMS.contains(&name) => &mut create,
-                name if CHANGED.contains(&name) => &mut change,
+                name if UPDATE_ONLY_PARAMS.contains(&name) => &mut change,
                 _ => {
                     unknown.push(format!("params.{name}"));
                     continue;
@@ -95,9 +91,9 @@ impl Recreation {
             };
             into.insert(name.clone(), value.clone());
         }
-        for (name, value) in set(config) {
+        for (name, value) in non_null(config) {
             match name.as_str() {
-                // The uuid is given anew to every collection.
+                // Qdrant generates a new UUID for every collection.
                 "params" | "uuid" => {}
                 "optimizer_config" => {
                     let optimizers = optimizers(object(Some(value), name)?);
@@ -133,16 +129,16 @@ impl Recreation {
 }
 
 impl Description {
-    /// What makes a collection like this one, without its indexes.
+    /// Returns the requests that recreate this collection, without its indexes.
     ///
     /// # Errors
-    /// [`CannotRecreate`], with everything that is unknown.
+    /// [`CannotRecreate`], listing all unknown settings.
     pub fn recreation(&self) -> Result<Recreation, CannotRecreate> {
         Recreation::of(&self.config)
     }
 }
 
-/// Of strict mode, Qdrant heeds the rates also when it is not enabled.
+/// Disables strict mode and raises its rate limits, which Qdrant enforces even when strict mode is disabled.
 fn lift(limits: &mut Value) {
     for (name, lifted) in [
         ("enabled", json!(false)),
@@ -155,9 +151,9 @@ fn lift(limits: &mut Value) {
     }
 }
 
-/// Without a limit of threads null is printed, which creation would read as "as configured".
+/// Qdrant reports an unlimited thread count as null, but on creation null means the node's default.
 fn optimizers(printed: &Map<String, Value>) -> Value {
-    let mut taken: Map<String, Value> = set(printed)
+    let mut taken: Map<String, Value> = non_null(printed)
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
     taken
@@ -166,8 +162,8 @@ fn optimizers(printed: &Map<String, Value>) -> Value {
     Value::Object(taken)
 }
 
-/// The fields that are not null; null is how Qdrant prints and reads what was left open.
-fn set(fields: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
+/// Returns the fields that are not null. Qdrant uses null for settings that are unset.
+fn non_null(fields: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
     fields.iter().filter(|(_, value)| !value.is_null())
 }
 
@@ -182,13 +178,12 @@ fn object<'a>(
 }
 
 impl Client {
-    /// Creates `collection` like one that was described: the body may have anything that Qdrant
-    /// takes. Qdrant waits for every replica to become active, `timeout_secs` at most, and then
-    /// reports success all the same.
+    /// Creates `collection` from a [`Recreation`]. Qdrant waits up to `timeout_secs` for all replicas to become active,
+    /// and reports success even if they have not.
     ///
     /// # Errors
-    /// [`Error`]; 409 when it exists already, 400 when an alias has the name, 500 without a quorum.
-    /// When the second of two requests fails the collection is there and lacks what that one says.
+    /// [`Error`]; 409 if it already exists, 400 if an alias has the name, 500 without a quorum. If the follow-up
+    /// `PATCH` fails, the collection exists without those settings.
     pub async fn create_collection_from(
         &self,
         collection: &str,
@@ -205,7 +200,7 @@ impl Client {
         self.ask_done(waiting(change, timeout_secs)).await
     }
 
-    /// The last step of making a collection again: the limits that its owner has set hold from now on.
+    /// Re-applies the collection's strict mode, as the last step of recreating it.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such collection, 500 without a quorum.
@@ -228,13 +223,13 @@ impl Client {
 mod tests {
     use super::*;
 
-    /// As Qdrant 1.19.0 prints a collection that sets a little of everything.
+    /// Qdrant 1.19.0's output for a collection with settings in every section.
     fn printed() -> Value {
         serde_json::from_str(include_str!("../tests/golden/config.json")).unwrap()
     }
 
     #[test]
-    fn everything_that_is_printed_is_asked_for() {
+    fn every_reported_setting_is_recreated() {
         let wanted: Value =
             serde_json::from_str(include_str!("../tests/golden/recreation.json")).unwrap();
         let made = Recreation::of(&printed()).unwrap();
@@ -255,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_left_open_stays_open() {
+    fn unset_settings_stay_unset() {
         let config = json!({
             "params": {
                 "vectors": {}, "shard_number": 1, "replication_factor": 1,
@@ -279,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_is_named_and_not_dropped() {
+    fn unknown_settings_are_reported_and_not_dropped() {
         let mut config = printed();
         config["params"]["sparkle"] = json!(3);
         config["tier_config"] = json!({"cold": true});
@@ -287,13 +282,12 @@ mod tests {
         let refused = Recreation::of(&config).unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "the collection cannot be made again, as nothing is known of params.sparkle, \
-             tier_config"
+            "cannot recreate the collection: unsupported settings params.sparkle, tier_config"
         );
     }
 
     #[test]
-    fn a_description_that_lacks_something_is_refused() {
+    fn an_invalid_required_setting_is_rejected() {
         for (path, field) in [
             ("/params", "params"),
             ("/params/vectors", "params.vectors"),

@@ -1,8 +1,8 @@
-//! Calls that concern exactly one replica: a page of its points, its update queue, and overwriting its points
+//! Calls that address exactly one replica: reading a page of its points or its update queue, and overwriting its points
 //! with another replica's.
 //!
-//! They need a client [for the internal port](Client::at). REST also has a page of one replica, but Qdrant takes
-//! several times as long to write its vectors as JSON.
+//! They need a client [for the internal port](Client::at). REST can also scroll one replica, but encoding the vectors
+//! as JSON takes Qdrant several times as long.
 
 use std::num::NonZeroU32;
 
@@ -16,7 +16,7 @@ const POINTS: &str = "qdrant.PointsInternal";
 /// Consecutive points of one replica, with payloads and vectors.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReplicaPage {
-    /// In order of their ids.
+    /// The points, ordered by id.
     pub points: Vec<WholePoint>,
     /// The first id of the next page; `None` after the last page.
     pub next_page_offset: Option<PointId>,
@@ -24,7 +24,7 @@ pub struct ReplicaPage {
     pub bytes: usize,
 }
 
-/// What a replica has accepted but does not show to readers yet.
+/// The writes that a replica has accepted but that are not visible to readers yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UpdateQueue {
     /// Operations that are in the write-ahead log and wait to be applied.
@@ -33,7 +33,7 @@ pub struct UpdateQueue {
     pub deferred_points: u64,
 }
 
-/// Points as one replica held them. They stay in Qdrant's encoding, so no number is rounded on the way.
+/// Points read from one replica. They stay in Qdrant's encoding, so that no number is rounded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredPoints {
     present: Vec<messages::PointStruct>,
@@ -42,8 +42,8 @@ pub struct StoredPoints {
 }
 
 impl Client {
-    /// Reads up to `limit` points of this node's replica, from `offset` on. It costs one unit of strict mode's
-    /// `read_rate_limit`, whatever the limit; its `max_query_limit` does not apply.
+    /// Reads up to `limit` points of this node's replica, starting at `offset`. Each call costs one unit of strict
+    /// mode's `read_rate_limit`, regardless of `limit`; `max_query_limit` does not apply.
     ///
     /// # Errors
     /// [`Error`]; also when the node holds no replica of the shard.
@@ -105,9 +105,9 @@ impl Client {
             .await
     }
 
-    /// Makes these points on this node's replica what they were on the replica that they were read from, and
-    /// deletes those that were absent there. No other replica is written and no clock advances, so this
-    /// overwrites a write that arrived in between.
+    /// Overwrites these points on this node's replica with the values that were read, and deletes those that the source
+    /// did not have. No other replica is written and no clock advances, so a write that arrived after the read is
+    /// overwritten.
     ///
     /// # Errors
     /// [`Error`]; some or all of the points may have been written.
@@ -178,7 +178,7 @@ fn stored(
     let mut present = Vec::new();
     for point in response.result {
         let id = point.id?;
-        // An id that was not asked for in this spelling would be written and then deleted.
+        // Fail on an id that does not match a requested one exactly: it would be written and then deleted.
         absent.swap_remove(absent.iter().position(|asked| *asked == id)?);
         present.push(messages::PointStruct {
             id: Some(id),

@@ -1,4 +1,4 @@
-//! One request before it is sent: owns percent-encoding and what goes into path, query and body.
+//! Builds a request's percent-encoded path, its query and its body.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::error::ErrorKind;
 
-/// One request to a node, without the node.
+/// A request that is not yet bound to a node.
 pub(crate) struct Request {
     pub(crate) method: http::Method,
     /// Percent-encoded, with its leading slash.
@@ -15,12 +15,12 @@ pub(crate) struct Request {
     /// Percent-encoded, empty when there is none.
     pub(crate) query: String,
     pub(crate) body: Option<Vec<u8>>,
-    /// Time the answer may take on top of the client's timeout.
+    /// Added to the client's timeout for this request.
     pub(crate) extra_time: Duration,
     pub(crate) keyless: bool,
-    /// A call of gRPC, which is another HTTP.
+    /// Send the request as gRPC over HTTP/2.
     pub(crate) grpc: bool,
-    /// Why this must not be sent.
+    /// An error from building the request, which prevents it from being sent.
     invalid: Option<ErrorKind>,
 }
 
@@ -84,26 +84,26 @@ impl Request {
 
     /// Sends this one message as a gRPC call.
     pub(crate) fn grpc(mut self, message: &[u8]) -> Self {
-        // Not compressed; its length; itself.
+        // gRPC framing: a zero compression flag, the length, and the message.
         let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
         self.body = Some([&[0][..], &length.to_be_bytes(), message].concat());
         self.grpc = true;
         self
     }
 
-    /// Gives the answer this much more time than the client's timeout.
+    /// Extends the client's timeout for this request by `time`.
     pub(crate) fn extra_time(mut self, time: Duration) -> Self {
         self.extra_time = time;
         self
     }
 
-    /// Leaves the API key out.
+    /// Sends the request without the API key.
     pub(crate) fn keyless(mut self) -> Self {
         self.keyless = true;
         self
     }
 
-    /// The request if it may be sent, or why not.
+    /// Returns the request, or the error that occurred while building it.
     pub(crate) fn checked(mut self) -> Result<Self, ErrorKind> {
         match self.invalid.take() {
             Some(kind) => Err(kind),
@@ -111,7 +111,7 @@ impl Request {
         }
     }
 
-    /// The method as a static text, as errors keep it.
+    /// The method name for errors.
     pub(crate) fn method_name(&self) -> &'static str {
         match self.method {
             http::Method::GET => "GET",
@@ -123,7 +123,7 @@ impl Request {
         }
     }
 
-    /// Path and query in one text, as errors show it.
+    /// The path and query for errors.
     pub(crate) fn path_and_query(&self) -> String {
         if self.query.is_empty() {
             return self.path.clone();

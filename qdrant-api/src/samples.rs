@@ -1,8 +1,8 @@
-//! Reading single points whole, with payload and vectors, from the copy that a node holds, and an exact
-//! search among some of them: what a restored shard is compared by.
+//! Calls for verifying a restored shard by sampling: reading full points from a node's local replica, and exact search
+//! among given points.
 //!
 //! Upstream: src/actix/api/local_shard_api.rs (retrieve, scroll), src/actix/api/query_api.rs,
-//! lib/api/src/rest/schema.rs (`ScoredPoint`, which alone of all answers has a point's version).
+//! lib/api/src/rest/schema.rs (`ScoredPoint`, the only response that includes a point's version).
 
 use std::num::NonZeroU32;
 
@@ -14,48 +14,48 @@ use crate::points::Page;
 use crate::request::Request;
 use crate::{Client, Error, PointId, ShardKey};
 
-/// A point with all that it holds.
+/// A point with its payload and vectors.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct WholePoint {
-    /// Its id.
+    /// The point's id.
     pub id: PointId,
-    /// Its payload as Qdrant prints it; null when it has none.
+    /// The payload as Qdrant returns it; null if there is none.
     #[serde(default)]
     pub payload: Value,
-    /// Its vectors as Qdrant prints them: a list for the one without a name, else an object by names.
+    /// The vectors as Qdrant returns them: an array for the unnamed vector, otherwise an object keyed by name.
     #[serde(default)]
     pub vector: Value,
 }
 
-/// A point that a search has found.
+/// A search result.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Scored {
-    /// Its id.
+    /// The point's id.
     pub id: PointId,
-    /// How near it is, by the distance of the vector.
+    /// The score under the vector's distance metric.
     pub score: f64,
-    /// The number of the last operation that changed it, in the copy that answered.
+    /// The number of the last operation that changed the point on the responding replica.
     pub version: u64,
 }
 
-/// What is searched for, and where.
+/// The parameters of an exact search.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Nearest<'a> {
-    /// The vector that is searched with.
+    /// The query vector.
     pub vector: &'a Value,
-    /// The name of the vector that is searched; `None` for the one without a name.
+    /// The name of the vector to search; `None` for the unnamed vector.
     pub using: Option<&'a str>,
-    /// Only these are found.
+    /// The ids to which the search is restricted.
     pub among: &'a [PointId],
-    /// Only in the shards of this key, with custom sharding.
+    /// The shard key to which the search is restricted, with custom sharding.
     pub key: Option<&'a ShardKey>,
 }
 
 impl Client {
-    /// Reads points of the copy of one shard that this node holds; those that do not exist are left out.
+    /// Reads points from this node's replica of a shard, omitting those that do not exist.
     ///
     /// # Errors
-    /// [`Error`]; 404 when there is no such collection, 500 when the node holds no copy of that shard.
+    /// [`Error`]; 404 when there is no such collection, 500 when the node holds no replica of the shard.
     pub async fn retrieve_local(
         &self,
         collection: &str,
@@ -67,8 +67,7 @@ impl Client {
             .await
     }
 
-    /// The ids of up to `limit` points of the copy of one shard that this node holds, in order, from
-    /// `offset` on.
+    /// Returns up to `limit` point ids from this node's replica of a shard, in order, starting at `offset`.
     ///
     /// # Errors
     /// As [`Client::retrieve_local`].
@@ -91,7 +90,7 @@ impl Client {
         Ok(page.points.into_iter().map(|point| point.id).collect())
     }
 
-    /// Searches exactly, without any index, among some points. A node asks its own copy first.
+    /// Runs an exact search, bypassing the index, among the given points. The node prefers its local replica.
     ///
     /// # Errors
     /// [`Error`]; 400 for a vector that the collection does not have, or where strict mode forbids it.

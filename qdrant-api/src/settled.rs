@@ -1,4 +1,4 @@
-//! The copies of all collections in which nothing is under way, in one question.
+//! Reads the replicas of all idle collections in one request.
 //!
 //! Upstream: lib/collection/src/collection/telemetry.rs, lib/collection/src/shards/replica_set/telemetry.rs.
 
@@ -12,13 +12,13 @@ use serde::de::IgnoredAny;
 use crate::request::Request;
 use crate::{Client, CollectionParams, Error, ReplicaState};
 
-/// One copy that is being loaded holds up the whole answer.
+/// A short timeout, because one replica that is being loaded blocks the whole response.
 const WAIT_SECS: u64 = 2;
 
-/// A collection without a transfer or a resharding, of which each shard has copies and all are Active.
+/// An idle collection: it has no transfer or resharding, every shard has replicas, and all of them are Active.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettledCollection {
-    /// What it was created with.
+    /// The sharding and replication parameters.
     pub params: CollectionParams,
     /// The peers that hold each shard.
     pub holders: BTreeMap<u32, BTreeSet<u64>>,
@@ -57,17 +57,17 @@ struct Shard {
 }
 
 impl Client {
-    /// The settled collections by name, as this node has applied them. It asks no other node. All others are left
-    /// out: [`Client::collection_cluster`] tells of them.
+    /// Returns the idle collections by name, from the node's local state. Use [`Client::collection_cluster`] for the
+    /// others, which are omitted.
     ///
     /// # Errors
-    /// [`Error`]. Also while a copy is being loaded here, or a slow question for metrics is answered.
+    /// [`Error`]; also while a local replica is being loaded, or a slow metrics request is being served.
     pub async fn settled_collections(&self) -> Result<BTreeMap<String, SettledCollection>, Error> {
         let request = Request::new(Method::GET, &["telemetry"]).query("details_level", 3);
-        // Qdrant would go on for a minute after we have given up, and hold up all other telemetry meanwhile.
+        // Without this, Qdrant keeps working for a minute after the client times out, blocking all other telemetry.
         let request = request.query("timeout", WAIT_SECS);
-        let patient = self.with_timeout(Duration::from_secs(WAIT_SECS + 1));
-        let telemetry: Telemetry = patient.ask(request).await?;
+        let client = self.with_timeout(Duration::from_secs(WAIT_SECS + 1));
+        let telemetry: Telemetry = client.ask(request).await?;
         let all = telemetry.collections.collections.into_iter();
         Ok(all.filter_map(Collection::settled).collect())
     }
@@ -90,7 +90,7 @@ impl Collection {
 impl Shard {
     fn holders(self) -> Option<(u32, BTreeSet<u64>)> {
         let states = self.replicate_states;
-        // Consensus can list a copy on this node that is not here.
+        // Raft can list a replica on this node that does not exist locally.
         let present = self.remote.len() + usize::from(self.local.is_some());
         let active = states.values().all(|state| *state == ReplicaState::Active);
         (active && present > 0 && present == states.len())
@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    /// As v1.19.0 answers; what is not read is left out.
+    /// A v1.19.0 response, reduced to the fields that are parsed.
     fn answer() -> Value {
         json!({
             "id": "c",
@@ -122,21 +122,27 @@ mod tests {
 
     #[test]
     fn a_settled_collection_names_its_holders() {
-        let (name, there) = settled(&answer()).unwrap();
-        assert_eq!((name.as_str(), there.params.replication_factor), ("c", 2));
-        assert_eq!(there.holders, BTreeMap::from([(0, BTreeSet::from([1, 2]))]));
+        let (name, collection) = settled(&answer()).unwrap();
+        assert_eq!(
+            (name.as_str(), collection.params.replication_factor),
+            ("c", 2)
+        );
+        assert_eq!(
+            collection.holders,
+            BTreeMap::from([(0, BTreeSet::from([1, 2]))])
+        );
     }
 
     #[test]
-    fn whatever_moves_is_missing_or_is_not_said_is_left_out() {
-        let no_copy = json!({"id": 0, "remote": [], "replicate_states": {}});
+    fn a_changing_or_incompletely_reported_collection_is_omitted() {
+        let no_replica = json!({"id": 0, "remote": [], "replicate_states": {}});
         for (at, value) in [
             ("/transfers", json!([{}])),
             ("/transfers", Value::Null),
             ("/resharding", json!([{}])),
             ("/resharding", Value::Null),
             ("/shards", Value::Null),
-            ("/shards/0", no_copy),
+            ("/shards/0", no_replica),
             ("/shards/0/local", Value::Null),
             ("/shards/0/replicate_states/2", json!("Dead")),
             ("/shards/0/replicate_states/2", json!("OfALaterRelease")),

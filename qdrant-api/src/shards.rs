@@ -1,8 +1,7 @@
-//! `POST /collections/{c}/cluster`: changes of where the copies of a shard are; and the one number
-//! of a collection that says how many there should be.
+//! Changes replica placement (`POST /collections/{c}/cluster`), the replication factor and shard keys.
 //!
-//! Each goes through consensus. Success means that it was proposed and applied on the answering
-//! node; a transfer has only begun then. `timeout_secs` is how long Qdrant waits for that.
+//! Each change goes through Raft. Success means that the responding node has applied it, for which Qdrant waits up to
+//! `timeout_secs`. A transfer has then only started.
 
 use std::time::Duration;
 
@@ -15,24 +14,24 @@ use crate::describe::ShardKey;
 use crate::error::Error;
 use crate::request::Request;
 
-/// The way of a copy.
+/// Identifies a shard transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Route {
-    /// The shard.
+    /// The shard to transfer.
     pub shard_id: u32,
-    /// The peer that has the data.
+    /// The source peer.
     pub from: u64,
-    /// The peer that gets it.
+    /// The target peer.
     pub to: u64,
 }
 
-/// How Qdrant carries a shard (lib/collection/src/shards/transfer/mod.rs, `ShardTransferMethod`).
+/// How Qdrant transfers a shard (lib/collection/src/shards/transfer/mod.rs, `ShardTransferMethod`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransferMethod {
     /// Point by point; the target builds its own indexes.
     StreamRecords,
-    /// As files.
+    /// As a snapshot of the shard's files.
     Snapshot,
 }
 
@@ -51,13 +50,12 @@ impl Route {
 }
 
 impl Client {
-    /// Begins to make a copy of a shard on another peer; the source keeps its own. Without a method it is
-    /// `storage.shard_transfer_method` of this node, or else files.
+    /// Starts replicating a shard to another peer; the source keeps its replica. The default method is this node's
+    /// `storage.shard_transfer_method`, or else a snapshot. An existing replica on the target is replaced.
     ///
     /// # Errors
-    /// [`Error`]; 400 for a peer that is not there, 422 for a shard that does not exist or a route to
-    /// itself, 500 without a quorum. A peer that holds the shard already is no error: its copy is made
-    /// anew.
+    /// [`Error`]; 400 for an unknown peer, 422 for an unknown shard or if source and target are the same, 500 without a
+    /// quorum.
     pub async fn replicate_shard(
         &self,
         collection: &str,
@@ -69,8 +67,7 @@ impl Client {
         self.change_shards(collection, &body, timeout_secs).await
     }
 
-    /// Begins to move a copy of a shard to another peer. For a moment both are Active; then the
-    /// source's is dropped.
+    /// Starts moving a replica to another peer. Both replicas are briefly Active before the source's is dropped.
     ///
     /// # Errors
     /// As [`Client::replicate_shard`].
@@ -85,7 +82,7 @@ impl Client {
         self.change_shards(collection, &body, timeout_secs).await
     }
 
-    /// Ends a transfer that is under way and begins it anew by another method.
+    /// Restarts a running transfer with a different method.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such transfer, 400 when it has this method already.
@@ -100,8 +97,8 @@ impl Client {
         self.change_shards(collection, &body, timeout_secs).await
     }
 
-    /// Ends a transfer that is under way. The half copy at the target of a move is dropped; that of a
-    /// replication stays listed as Dead.
+    /// Aborts a running transfer. The partial replica on the target is dropped for a move, and stays listed as Dead for
+    /// a replication.
     ///
     /// # Errors
     /// [`Error`]; 404 when there is no such transfer.
@@ -111,7 +108,7 @@ impl Client {
         route: Route,
         timeout_secs: u64,
     ) -> Result<(), Error> {
-        // One into another shard is found only by the number of that shard.
+        // Qdrant finds a transfer into a different shard only if the request names the target shard.
         let transfers = self.collection_cluster(collection).await?.transfers;
         let same = transfers
             .iter()
@@ -126,11 +123,11 @@ impl Client {
         self.change_shards(collection, &body, timeout_secs).await
     }
 
-    /// Forgets the copy of a shard on a peer, and deletes it when that peer lives. Qdrant itself
-    /// refuses the last Active one.
+    /// Drops a peer's replica of a shard, and deletes its data if the peer is alive. Qdrant refuses to drop the last
+    /// Active replica.
     ///
     /// # Errors
-    /// [`Error`]; 400 for the last Active copy, or a peer that is not there or holds none.
+    /// [`Error`]; 400 for the last Active replica, an unknown peer, or a peer without a replica.
     pub async fn drop_replica(
         &self,
         collection: &str,
@@ -142,8 +139,7 @@ impl Client {
         self.change_shards(collection, &body, timeout_secs).await
     }
 
-    /// Sets how many copies a collection is meant to have. Qdrant changes the number and nothing
-    /// else.
+    /// Sets a collection's replication factor. Qdrant only stores the number; it does not add or drop replicas.
     ///
     /// # Errors
     /// [`Error`].
@@ -158,12 +154,12 @@ impl Client {
         self.ask_done(waiting(request, timeout_secs)).await
     }
 
-    /// `PUT /collections/{c}/shards`: gives a collection with custom sharding a key and so many new
-    /// shards for it, numbered on from its highest one (lib/collection/src/collection/sharding_keys.rs).
-    /// Everything else is as the collection has it.
+    /// `PUT /collections/{c}/shards`: adds a shard key with `shards` new shards to a collection with custom sharding.
+    /// Their ids follow the highest existing one (lib/collection/src/collection/sharding_keys.rs), and all other
+    /// settings are the collection's.
     ///
     /// # Errors
-    /// [`Error`]; 400 for a key that is there already or a collection that is sharded by itself.
+    /// [`Error`]; 400 if the key already exists or the collection uses automatic sharding.
     pub async fn create_shard_key(
         &self,
         collection: &str,
@@ -175,7 +171,7 @@ impl Client {
             .await
     }
 
-    /// The same with a replication factor of the key's own.
+    /// Like [`Client::create_shard_key`], with a replication factor for this key.
     ///
     /// # Errors
     /// As [`Client::create_shard_key`].
@@ -193,10 +189,10 @@ impl Client {
         self.ask_done(waiting(request, timeout_secs)).await
     }
 
-    /// `POST /collections/{c}/shards/delete`: takes a key away with all its shards and their data.
+    /// `POST /collections/{c}/shards/delete`: deletes a shard key with all its shards and their data.
     ///
     /// # Errors
-    /// [`Error`]; 400 for a key that is not there.
+    /// [`Error`]; 400 if the key does not exist.
     pub async fn delete_shard_key(
         &self,
         collection: &str,
@@ -220,7 +216,7 @@ impl Client {
     }
 }
 
-/// Has Qdrant wait so long, and us with it.
+/// Sets Qdrant's timeout for the request, and extends the client's timeout by the same amount.
 pub(crate) fn waiting(request: Request, timeout_secs: u64) -> Request {
     let timeout_secs = timeout_secs.max(1);
     request

@@ -1,4 +1,4 @@
-//! How large shards are, as their holders estimate.
+//! Reads the estimated shard sizes from the cluster's telemetry.
 //!
 //! Upstream: src/actix/api/cluster_api.rs (`get_cluster_telemetry`, since Qdrant 1.17),
 //! src/common/telemetry_ops/distributed_telemetry.rs.
@@ -35,11 +35,11 @@ struct Sized {
 }
 
 impl Client {
-    /// About how many bytes the vectors and payloads of each shard take, by its collection and number: the
-    /// most that any of its holders says. A shard of which none says it is left out.
+    /// Returns the approximate size in bytes of each shard's vectors and payloads, by collection and shard id. The size
+    /// is the largest that any replica reports; shards without a reported size are omitted.
     ///
     /// # Errors
-    /// [`Error`]. Qdrant asks every peer for it, and waits for seconds for one that does not answer.
+    /// [`Error`]. Qdrant queries every peer, and waits several seconds for an unreachable one.
     pub async fn shard_sizes(&self) -> Result<BTreeMap<String, BTreeMap<u32, u64>>, Error> {
         let request = Request::new(Method::GET, &["cluster", "telemetry"]);
         let telemetry: Telemetry = self.ask(request.query("details_level", 3)).await?;
@@ -49,14 +49,14 @@ impl Client {
 
 impl Telemetry {
     fn sizes(self) -> BTreeMap<String, BTreeMap<u32, u64>> {
-        let bytes = |there: &Sized| {
-            let payloads = there.payloads_size_bytes?;
-            Some(there.vectors_size_bytes?.saturating_add(payloads))
+        let bytes = |replica: &Sized| {
+            let payloads = replica.payloads_size_bytes?;
+            Some(replica.vectors_size_bytes?.saturating_add(payloads))
         };
         let shard = |shard: Shard| Some((shard.id, shard.replicas.iter().filter_map(bytes).max()?));
         let collections = self.collections.into_iter();
-        let sized = collections.map(|(name, there)| {
-            let shards = there.shards.into_iter().filter_map(shard);
+        let sized = collections.map(|(name, collection)| {
+            let shards = collection.shards.into_iter().filter_map(shard);
             (name, shards.collect())
         });
         sized.collect()
@@ -67,7 +67,7 @@ impl Telemetry {
 mod tests {
     use super::*;
 
-    /// As v1.19.0 answers; what the sizes do not need is left out.
+    /// A v1.19.0 response, reduced to the fields that matter here.
     const ANSWER: &str = r#"{"collections": {"two": {"id": "two", "shards": [
         {"id": 0, "replicas": [
             {"peer_id": 1, "state": "Active", "vectors_size_bytes": 496, "payloads_size_bytes": 4992},
@@ -75,7 +75,7 @@ mod tests {
         {"id": 1, "replicas": [{"peer_id": 3, "state": "Dead"}]}]}}}"#;
 
     #[test]
-    fn a_shard_is_as_large_as_its_largest_copy_and_unknown_where_nobody_says_it() {
+    fn a_shard_has_the_size_of_its_largest_replica_and_is_omitted_without_one() {
         let telemetry: Telemetry = serde_json::from_str(ANSWER).unwrap();
         let expected = BTreeMap::from([("two".to_owned(), BTreeMap::from([(0, 5488)]))]);
         assert_eq!(telemetry.sizes(), expected);

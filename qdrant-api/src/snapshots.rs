@@ -1,4 +1,4 @@
-//! Snapshots of single shards: one as a stream, and a replica recovered from such a file.
+//! Shard snapshots: streaming one from a node, and recovering a replica from one.
 //!
 //! Upstream: src/actix/api/snapshot_api.rs (`stream_shard_snapshot`, `recover_shard_snapshot`),
 //! src/common/snapshots.rs.
@@ -16,38 +16,38 @@ use crate::error::{Error, ErrorKind};
 use crate::request::Request;
 use crate::wire::Answer;
 
-/// A shard on its way: a tar archive of what it held when the stream began, without its log.
+/// A streamed shard snapshot: a tar archive of the shard's data at the start of the stream, without its WAL.
 ///
-/// Qdrant answers 200 before it knows whether the archive will be whole, and ends the body early
-/// without a sign when it is not: what came counts only when it has been read back. Dropping this
-/// ends the stream; while nobody reads it, Qdrant holds the segments of the shard, for five minutes
-/// at most (shards/shard_holder/mod.rs, `SNAPSHOT_STREAM_WRITE_IDLE_TIMEOUT`).
+/// Qdrant returns 200 before it knows whether the archive will be complete, and silently truncates the body on failure,
+/// so the caller must validate the archive. Dropping this ends the stream. While the stream is not read, Qdrant holds
+/// on to the shard's segments for up to five minutes (shards/shard_holder/mod.rs,
+/// `SNAPSHOT_STREAM_WRITE_IDLE_TIMEOUT`).
 #[derive(Debug)]
 pub struct ShardStream {
     asked: Asked,
     answer: Answer,
 }
 
-/// The version of each file that somebody has already, by segment and path in it.
+/// The versions of the files that the caller already has, by segment and relative path.
 pub type KnownFiles = BTreeMap<(String, String), u64>;
 
 /// The files of a segment (segment/src/data_types/manifest.rs).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct SegmentManifest {
-    /// The name of its folder.
+    /// The name of the segment's directory.
     pub segment_id: String,
     segment_version: u64,
-    /// A file without a version has that of the segment.
+    /// A file without its own version has the segment's version.
     file_versions: BTreeMap<String, Option<u64>>,
 }
 
 impl SegmentManifest {
-    /// The paths of its files, relative to the segment's folder.
+    /// The paths of the segment's files, relative to its directory.
     pub fn files(&self) -> impl Iterator<Item = &str> {
         self.file_versions.keys().map(String::as_str)
     }
 
-    /// The version of a file; `None`: this is another segment, or it has no such file.
+    /// The version of a file; `None` if the manifest is for another segment or does not list the file.
     #[must_use]
     pub fn version(&self, segment: &str, file: &str) -> Option<u64> {
         let own = self
@@ -58,22 +58,22 @@ impl SegmentManifest {
     }
 }
 
-/// From where a replica is to be recovered.
+/// The snapshot from which a replica is recovered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
-    /// An `http://` address that gives the archive.
+    /// The `http://` URL from which Qdrant downloads the snapshot.
     pub location: String,
-    /// The SHA-256 of the whole file, in hex; another one is refused before anything is changed.
+    /// The file's SHA-256 in hex. Qdrant rejects a mismatch before it changes anything.
     pub sha256: Option<String>,
-    /// Sent with the request for the file.
+    /// The API key that Qdrant sends with the download request.
     pub api_key: Option<String>,
 }
 
 impl ShardStream {
-    /// The next piece; `None` when the body has ended, whole or not. Waits without bound.
+    /// Returns the next chunk, or `None` at the end of the body, even if the archive is truncated. Has no timeout.
     ///
     /// # Errors
-    /// [`ErrorKind::Interrupted`] when the connection broke off.
+    /// [`ErrorKind::Interrupted`] if the connection failed.
     pub async fn piece(&mut self) -> Result<Option<Bytes>, Error> {
         let code = self.answer.code();
         let piece = self.answer.piece().await;
@@ -85,12 +85,13 @@ impl ShardStream {
 }
 
 impl Client {
-    /// `GET /collections/{c}/shards/{s}/snapshot`: begins to stream the replica of the node that
-    /// answers. The client's timeout holds for the beginning of the answer alone.
+    /// `GET /collections/{c}/shards/{s}/snapshot`: starts streaming this node's replica. The client's timeout covers
+    /// only the response headers.
+    ///
+    /// Qdrant also streams a replica that is not Active, so check its state before and after.
     ///
     /// # Errors
-    /// [`Error`]; 404 for no such collection or shard, 400 when the node holds no replica of it. A
-    /// replica that is not Active is streamed all the same: look before and after.
+    /// [`Error`]; 404 for an unknown collection or shard, 400 if the node holds no replica of it.
     pub async fn stream_shard(
         &self,
         collection: &str,
@@ -107,8 +108,8 @@ impl Client {
         Ok(ShardStream { asked, answer })
     }
 
-    /// `POST …/snapshot/partial/create`: the same without the known files that have not changed. Each segment
-    /// begins with its [`SegmentManifest`].
+    /// `POST …/snapshot/partial/create`: like [`Client::stream_shard`], but omits the `known` files that have not
+    /// changed. Each segment begins with its [`SegmentManifest`].
     ///
     /// # Errors
     /// As [`Client::stream_shard`].
@@ -118,8 +119,8 @@ impl Client {
         shard_id: u32,
         known: &KnownFiles,
     ) -> Result<ShardStream, Error> {
-        // A segment that no shard has. To its own manifest Qdrant answers 304 at once, though acknowledged
-        // writes may still wait in its queue; for a stream it applies them first.
+        // Add a dummy segment, so that the manifest never matches. On a match Qdrant returns 304 at once, even with
+        // acknowledged writes still queued; before streaming, it applies them.
         let mut manifest = BTreeMap::from([("", SegmentManifest::default())]);
         for ((segment, file), version) in known {
             let own = manifest.entry(segment).or_default();
@@ -138,15 +139,14 @@ impl Client {
         Ok(ShardStream { asked, answer })
     }
 
-    /// `PUT /collections/{c}/shards/{s}/snapshots/recover` with priority `no_sync`: the node replaces
-    /// what its replica holds by the file and becomes Active, without regard to other replicas. The
-    /// answer comes when the data is in place and before consensus has its state. May take as long as
-    /// `longest` beyond the client's timeout.
+    /// `PUT /collections/{c}/shards/{s}/snapshots/recover` with priority `no_sync`: replaces this node's replica with
+    /// the snapshot and makes it Active, ignoring other replicas. Returns once the data is in place, before Raft has
+    /// the new state. `longest` is added to the client's timeout.
     ///
-    /// On a node without a replica of the shard this adds one: ask holders alone.
+    /// On a node without a replica of the shard this adds one, so call it only on nodes that hold the shard.
     ///
     /// # Errors
-    /// [`Error`]; 400 for a file that cannot be fetched, has another hash or is no archive.
+    /// [`Error`]; 400 if the file cannot be downloaded, has the wrong checksum or is not an archive.
     pub async fn recover_shard(
         &self,
         collection: &str,

@@ -1,4 +1,4 @@
-//! The address of one node: owns the check that it is `http://host:port`, or `https`, and no more.
+//! A node's base URL, validated to have only a scheme, host and port.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,43 +12,42 @@ use ::url::Url;
 #[derive(Clone, PartialEq, Eq)]
 pub struct BaseUrl(Url);
 
-/// Why a text is not an address this client can use.
+/// Why a string is not a valid base URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidBaseUrl {
     /// The text is not a URL.
     #[error("{text:?} is not a URL of the form http://host:port")]
     NotAUrl {
-        /// What was given.
+        /// The rejected string.
         text: String,
     },
     /// The scheme is neither `http` nor `https`.
     #[error("the scheme {scheme:?} is not supported, only http and https are")]
     NotHttp {
-        /// The scheme that was given.
+        /// The rejected scheme.
         scheme: String,
     },
     /// The URL has a user, a path, a query or a fragment.
-    #[error("the URL of a node has only a host and a port, found more than that")]
+    #[error("a node's URL must not have a user, path, query or fragment")]
     MoreThanAnAddress,
 }
 
 impl BaseUrl {
-    /// Its port; `None` only for a URL without one that is known for its scheme.
+    /// The explicit port, or else the scheme's default.
     #[must_use]
     pub fn port(&self) -> Option<u16> {
         self.0.port_or_known_default()
     }
 
-    /// Another node, which is talked to in the same way.
+    /// Returns the URL of another node, with the same scheme.
     ///
     /// # Errors
-    /// None for an address; as [`BaseUrl::from_str`].
+    /// As [`BaseUrl::from_str`], which does not fail for an ordinary socket address.
     pub fn elsewhere(&self, address: SocketAddr) -> Result<Self, InvalidBaseUrl> {
         format!("{}://{address}", self.0.scheme()).parse()
     }
 
-    /// The URL of one path and query on this node. Both are already percent-encoded; an empty
-    /// query is none.
+    /// Returns the URL for `path` and `query`, which must already be percent-encoded. An empty query is omitted.
     pub(crate) fn url(&self, path: &str, query: &str) -> Url {
         let mut url = self.0.clone();
         url.set_path(path);
@@ -64,7 +63,7 @@ impl FromStr for BaseUrl {
         let not_a_url = || InvalidBaseUrl::NotAUrl {
             text: text.to_owned(),
         };
-        // A user or password in the text must not reach the message, so look for one first.
+        // Check for credentials first, so that they never appear in an error message.
         if text.contains('@') {
             return Err(InvalidBaseUrl::MoreThanAnAddress);
         }

@@ -1,5 +1,4 @@
-//! How a request gets to a server and its answer back: HTTP over TCP, and over TLS where the URL says `https`. Owns
-//! connections and deadlines. Never uses a proxy, never follows a redirect.
+//! The HTTP transport: connections, TLS for `https` URLs, and deadlines. It never uses a proxy or follows a redirect.
 
 use std::error::Error as StdError;
 use std::io;
@@ -20,39 +19,39 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tower_service::Service;
 
-/// After about so long without a sign of life on the network a connection is broken.
-const SILENCE: Duration = Duration::from_secs(30);
+/// A connection counts as broken after about this long without any packet from the other side.
+const DEAD_CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 type BoxError = Box<dyn StdError + Send + Sync>;
 
-/// Whom TLS trusts, and as whom it speaks.
+/// Client-side TLS settings: the trusted roots and the client's identity.
 #[derive(Debug, Clone)]
 pub struct Tls {
-    /// The whole of it, but for the protocols (ALPN).
+    /// The rustls configuration, without ALPN protocols.
     pub config: Arc<ClientConfig>,
-    /// A server that speaks no TLS is asked without.
+    /// Fall back to plain HTTP if the server does not speak TLS.
     pub or_plain: bool,
 }
 
-/// What connections are like.
+/// Connection and pooling options.
 #[derive(Debug, Clone, Copy)]
 pub struct Connections {
-    /// How long connecting may take.
+    /// The connect timeout.
     pub connect: Duration,
-    /// How long an unused one is kept.
+    /// How long an idle connection is kept.
     pub idle: Duration,
-    /// How many unused ones are kept to each server.
+    /// The maximum number of idle connections per server.
     pub spare: usize,
-    /// They speak HTTP/2 from the first byte, as gRPC wants it.
+    /// Use HTTP/2 with prior knowledge, as gRPC requires.
     pub http2: bool,
 }
 
 impl Connections {
-    /// A new one for each request, whose own time is the limit for connecting as well.
+    /// Options without pooling: each request opens a new connection, within the request's own timeout.
     #[must_use]
     pub const fn single() -> Self {
         Self {
-            connect: SILENCE,
+            connect: DEAD_CONNECTION_TIMEOUT,
             idle: Duration::ZERO,
             spare: 0,
             http2: false,
@@ -60,34 +59,34 @@ impl Connections {
     }
 }
 
-/// Sends requests on connections that are kept. Cheap to clone.
+/// An HTTP client with a connection pool. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Wire(legacy::Client<Dialer, Full<Bytes>>);
 
-/// Why no answer came, or not all of it.
+/// Why no complete response arrived.
 #[derive(Debug, thiserror::Error)]
 pub enum Broken {
-    /// Time ran out.
-    #[error("time ran out")]
+    /// The deadline passed.
+    #[error("timed out")]
     Late,
-    /// There is no connection.
+    /// The connection could not be established.
     #[error(transparent)]
     Connect(legacy::Error),
-    /// It broke off, or what came is not HTTP.
+    /// The connection failed, or the response is not HTTP.
     #[error(transparent)]
     Exchange(legacy::Error),
-    /// The body broke off.
+    /// The connection failed while the body was being read.
     #[error(transparent)]
     Body(hyper::Error),
-    /// This can be no request; nothing was sent.
+    /// The request is invalid; nothing was sent.
     #[error(transparent)]
     Request(http::Error),
 }
 
-/// The one that was asked answers in plain text.
+/// The server responded to a TLS handshake in plain text.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "it speaks no TLS and this task nothing else: to switch TLS on, roll out ENTRYPOINT_MIXED_TLS=true first"
+    "the server does not speak TLS, which this task requires; to enable TLS, roll out ENTRYPOINT_MIXED_TLS=true first"
 )]
 struct NoTls;
 
@@ -106,73 +105,73 @@ impl Tls {
 }
 
 impl Wire {
-    /// Sets it up; without `tls` no server is trusted over TLS.
+    /// Creates a client. Without `tls`, no TLS certificate is trusted.
     ///
     /// # Errors
-    /// The TLS library has no version of the protocol to offer.
-    pub fn new(like: Connections, tls: Option<&Tls>) -> Result<Self, rustls::Error> {
-        let nobody;
+    /// The TLS library supports none of the default protocol versions.
+    pub fn new(options: Connections, tls: Option<&Tls>) -> Result<Self, rustls::Error> {
+        let untrusting;
         let tls = match tls {
             Some(tls) => tls,
             None => {
-                nobody = Tls::trusting(RootCertStore::empty())?;
-                &nobody
+                untrusting = Tls::trusting(RootCertStore::empty())?;
+                &untrusting
             }
         };
         let plain = match tls.or_plain {
             true => Plain::Retry,
             false => Plain::Explain,
         };
-        Ok(Self::dialing(like, tls, plain))
+        Ok(Self::dialing(options, tls, plain))
     }
 
-    /// Sets it up for servers with a publicly trusted certificate, such as those of AWS.
+    /// Creates a client for servers with publicly trusted certificates, such as AWS endpoints.
     ///
     /// # Errors
     /// As [`Wire::new`].
-    pub fn public(like: Connections) -> Result<Self, rustls::Error> {
+    pub fn public(options: Connections) -> Result<Self, rustls::Error> {
         let roots = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
-        Ok(Self::dialing(like, &Tls::trusting(roots)?, Plain::Fail))
+        Ok(Self::dialing(options, &Tls::trusting(roots)?, Plain::Fail))
     }
 
-    fn dialing(like: Connections, tls: &Tls, plain: Plain) -> Self {
+    fn dialing(options: Connections, tls: &Tls, plain: Plain) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(like.connect));
-        // An answer may take hours, and a host that is gone says nothing.
-        tcp.set_keepalive(Some(SILENCE / 2));
-        tcp.set_keepalive_interval(Some(SILENCE / 2));
+        tcp.set_connect_timeout(Some(options.connect));
+        // A response can take hours, so use TCP keepalives to detect a host that has disappeared.
+        tcp.set_keepalive(Some(DEAD_CONNECTION_TIMEOUT / 2));
+        tcp.set_keepalive_interval(Some(DEAD_CONNECTION_TIMEOUT / 2));
         tcp.set_keepalive_retries(Some(3));
-        tcp.set_tcp_user_timeout(Some(SILENCE));
+        tcp.set_tcp_user_timeout(Some(DEAD_CONNECTION_TIMEOUT));
         let secure = HttpsConnectorBuilder::new()
             .with_tls_config(ClientConfig::clone(&tls.config))
             .https_or_http();
-        let secure = match like.http2 {
+        let secure = match options.http2 {
             true => secure.enable_http2().wrap_connector(tcp),
             false => secure.enable_http1().wrap_connector(tcp),
         };
         let dialer = Dialer {
             secure,
             plain,
-            limit: like.connect,
+            limit: options.connect,
         };
         let client = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(like.idle)
-            .pool_max_idle_per_host(like.spare)
-            .http2_only(like.http2)
+            .pool_idle_timeout(options.idle)
+            .pool_max_idle_per_host(options.spare)
+            .http2_only(options.http2)
             .build(dialer);
         Self(client)
     }
 
-    /// Sends `request` and gives the beginning of its answer. All of it must be there `within` this time.
+    /// Sends `request` and returns once the headers have arrived. The deadline `within` also covers the body.
     ///
     /// # Errors
     /// [`Broken`].
     pub async fn send(&self, request: Request<Bytes>, within: Duration) -> Result<Answer, Broken> {
         let end = Instant::now().checked_add(within);
-        let answer = by(end, self.0.request(request.map(Full::new))).await?;
+        let answer = until(end, self.0.request(request.map(Full::new))).await?;
         match answer {
             Ok(response) => Ok(Answer { response, end }),
             Err(error) if error.is_connect() => Err(Broken::Connect(error)),
@@ -181,14 +180,14 @@ impl Wire {
     }
 }
 
-async fn by<T>(end: Option<Instant>, work: impl Future<Output = T>) -> Result<T, Broken> {
+async fn until<T>(end: Option<Instant>, work: impl Future<Output = T>) -> Result<T, Broken> {
     match end {
         Some(end) => timeout_at(end, work).await.map_err(|_| Broken::Late),
         None => Ok(work.await),
     }
 }
 
-/// An answer whose body is still to come.
+/// A response whose body has not been read yet.
 #[derive(Debug)]
 pub struct Answer {
     response: Response<Incoming>,
@@ -202,14 +201,14 @@ impl Answer {
         self.response.status().as_u16()
     }
 
-    /// What its head says under this name.
+    /// The value of a response header.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         let value = self.response.headers().get(name)?;
         Some(value.as_bytes())
     }
 
-    /// Its status and all of its headers.
+    /// The status and all headers.
     #[must_use]
     pub fn head(&self) -> http::response::Parts {
         let (mut head, ()) = Response::new(()).into_parts();
@@ -218,29 +217,29 @@ impl Answer {
         head
     }
 
-    /// The same, and its body may take as long as it takes.
+    /// Removes the deadline for reading the body.
     #[must_use]
     pub fn without_end(self) -> Self {
         Self { end: None, ..self }
     }
 
-    /// The next piece of the body; `None` at its end.
+    /// Returns the next chunk of the body, or `None` at its end.
     ///
     /// # Errors
     /// [`Broken`].
     pub async fn piece(&mut self) -> Result<Option<Bytes>, Broken> {
         loop {
-            let Some(frame) = by(self.end, self.response.frame()).await? else {
+            let Some(frame) = until(self.end, self.response.frame()).await? else {
                 return Ok(None);
             };
-            // Anything else is what follows a body.
+            // Other frames are trailers, which are ignored.
             if let Ok(piece) = frame.map_err(Broken::Body)?.into_data() {
                 return Ok(Some(piece));
             }
         }
     }
 
-    /// All that is left of the body; `None` where that is more than `longest` bytes.
+    /// Reads the rest of the body. Returns `None` if it exceeds `longest` bytes.
     ///
     /// # Errors
     /// [`Broken`].
@@ -257,19 +256,19 @@ impl Answer {
 }
 
 impl Broken {
-    /// Nothing was heard: there was no connection, or time ran out.
+    /// Whether the request timed out, could not connect, or was never sent.
     #[must_use]
     pub fn is_silence(&self) -> bool {
         matches!(self, Self::Late | Self::Connect(_) | Self::Request(_))
     }
 
-    /// Time ran out, while connecting or after.
+    /// Whether the request timed out, during or after connecting.
     #[must_use]
     pub fn is_timeout(&self) -> bool {
         matches!(self, Self::Late) || self.is_io(io::ErrorKind::TimedOut)
     }
 
-    /// Whether the system gave this reason.
+    /// Whether any cause is an I/O error of this kind.
     #[must_use]
     pub fn is_io(&self, kind: io::ErrorKind) -> bool {
         let mut all = causes(self).filter_map(|cause| cause.downcast_ref::<io::Error>());
@@ -277,13 +276,13 @@ impl Broken {
     }
 }
 
-/// The error itself and everything below it.
+/// Iterates over an error and all its causes.
 fn causes<'a>(
     error: &'a (dyn StdError + 'static),
 ) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
     std::iter::successors(Some(error), |cause| {
         let cause: &'a (dyn StdError + 'static) = *cause;
-        // An error of the system that holds another one skips it.
+        // `io::Error::source` skips the wrapped error, so unwrap it explicitly.
         match cause
             .downcast_ref::<io::Error>()
             .and_then(io::Error::get_ref)
@@ -294,20 +293,20 @@ fn causes<'a>(
     })
 }
 
-/// Connects.
+/// Opens connections, with a timeout and an optional fallback to plain HTTP.
 #[derive(Debug, Clone)]
 struct Dialer {
     secure: HttpsConnector<HttpConnector>,
     plain: Plain,
-    /// For the name lookup, TCP and the TLS handshake together.
+    /// The timeout for the DNS lookup, the TCP connect and the TLS handshake together.
     limit: Duration,
 }
 
-/// What happens when a server answers TLS in plain text.
+/// What to do when a server responds to a TLS handshake in plain text.
 #[derive(Debug, Clone, Copy)]
 enum Plain {
     Retry,
-    /// It is a task of ours: say how TLS is switched on.
+    /// The server is another task, so fail with instructions for enabling TLS.
     Explain,
     Fail,
 }
@@ -363,18 +362,18 @@ fn without_tls(to: &Uri) -> Result<Uri, http::Error> {
 mod tests {
     use super::*;
 
-    /// Callers repeat any request that was never sent, so this must not look like a late answer.
+    /// Callers retry requests that were never sent, so this must be distinguishable from a response timeout.
     #[tokio::test]
     async fn a_stalled_tls_handshake_is_a_failure_to_connect() {
-        let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let like = Connections {
+        let unresponsive = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let options = Connections {
             connect: Duration::from_millis(50),
             ..Connections::single()
         };
-        let request = Request::get(format!("https://{}/", mute.local_addr().unwrap()));
-        let wire = Wire::public(like).unwrap();
+        let request = Request::get(format!("https://{}/", unresponsive.local_addr().unwrap()));
+        let wire = Wire::public(options).unwrap();
         let error = wire
-            .send(request.body(Bytes::new()).unwrap(), SILENCE)
+            .send(request.body(Bytes::new()).unwrap(), DEAD_CONNECTION_TIMEOUT)
             .await
             .unwrap_err();
         assert!(

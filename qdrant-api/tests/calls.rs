@@ -1,4 +1,4 @@
-//! Each call against a small server that answers as Qdrant does: what is sent, what is read.
+//! Checks the requests and the response parsing of each call against a mock Qdrant.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -101,7 +101,7 @@ async fn readiness_is_only_200_or_503() {
 }
 
 #[tokio::test]
-async fn metadata_keys_are_encoded_and_told_apart_from_absence() {
+async fn metadata_keys_are_encoded_and_an_absent_key_is_none() {
     let (client, seen) = fake_result(Value::Null).await;
     assert_eq!(client.metadata_key("az/7").await.unwrap(), None);
     assert_eq!(call(&seen), "GET /cluster/metadata/keys/az%2F7");
@@ -130,7 +130,7 @@ async fn metadata_keys_are_encoded_and_told_apart_from_absence() {
 }
 
 #[tokio::test]
-async fn peers_are_removed_as_asked_and_only_true_is_done() {
+async fn peer_removal_succeeds_only_on_a_true_result() {
     let (client, seen) = fake_result(json!(true)).await;
     client.remove_peer(77, true, 0).await.unwrap();
     assert_eq!(call(&seen), "DELETE /cluster/peer/77?force=true&timeout=1");
@@ -190,7 +190,7 @@ async fn collections_and_their_shards() {
 }
 
 #[tokio::test]
-async fn a_collection_with_the_name_of_a_canary_is_a_users_unless_it_is_on_record() {
+async fn a_collection_named_like_a_canary_is_hidden_only_if_it_is_recorded() {
     let (canary, users) = (
         "entrypoint-canary-00000000000000aa",
         "entrypoint-canary-00000000000000bb",
@@ -214,12 +214,12 @@ async fn a_collection_with_the_name_of_a_canary_is_a_users_unless_it_is_on_recor
         let hidden = client.canaries().await.unwrap();
         assert_eq!(hidden.len() + visible.len(), 3, "{record}");
     }
-    // Without an answer nobody knows which are the users': the list is not given without them.
+    // If the record cannot be read, the call fails rather than guess which collections are canaries.
     let client = answering(&[("/collections", &all)]).await;
     assert_eq!(client.collections().await.unwrap_err().code(), Some(404));
 }
 
-/// A node that answers these paths with these results, and no others.
+/// A mock node that serves only these paths, with these results.
 async fn answering(results: &[(&str, &Value)]) -> Client {
     let mut server = axum::Router::new();
     for (path, result) in results {
@@ -229,11 +229,11 @@ async fn answering(results: &[(&str, &Value)]) -> Client {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, server).await });
-    fake::client(address, fake::PATIENCE)
+    fake::client(address, fake::TIMEOUT)
 }
 
 #[tokio::test]
-async fn what_collections_were_created_with_is_asked_of_the_node_alone() {
+async fn collection_parameters_come_from_local_telemetry() {
     let params = json!({
         "shard_number": 2, "replication_factor": 3, "write_consistency_factor": 1,
         "vectors": { "size": 4, "distance": "Dot" },

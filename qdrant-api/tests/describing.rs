@@ -1,5 +1,4 @@
-//! The calls that describe a collection and make it again, against a small server that answers as
-//! Qdrant does: what is sent, what is read.
+//! Checks the calls that describe and recreate a collection against a mock Qdrant.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -45,7 +44,7 @@ async fn a_collection_is_described_with_its_indexes() {
 }
 
 #[tokio::test]
-async fn shard_keys_are_words_or_numbers_or_none() {
+async fn shard_keys_are_strings_or_numbers_or_absent() {
     let (client, seen) =
         fake_result(json!({ "shard_keys": [{ "key": "eu" }, { "key": 7 }] })).await;
     let keys = client.shard_keys("a").await.unwrap();
@@ -63,7 +62,7 @@ async fn shard_keys_are_words_or_numbers_or_none() {
 }
 
 #[tokio::test]
-async fn indexes_are_made() {
+async fn indexes_are_created() {
     let (client, seen) = fake_result(json!({ "operation_id": 7, "status": "completed" })).await;
     let schema = json!({ "type": "integer", "range": false });
     let done = client.create_index("a", "b.c[]", &schema, true, 9).await;
@@ -75,7 +74,7 @@ async fn indexes_are_made() {
 }
 
 #[tokio::test]
-async fn a_collection_is_made_again_by_one_request_or_two() {
+async fn a_collection_is_recreated_with_one_or_two_requests() {
     let (client, seen) = fake_result(json!(true)).await;
     let mut with = Recreation {
         create: json!({ "vectors": {} }),
@@ -91,7 +90,7 @@ async fn a_collection_is_made_again_by_one_request_or_two() {
     assert_eq!(call(&seen), "PATCH /collections/a?timeout=9");
     assert_eq!(seen.lock().unwrap().body, with.change);
 
-    // Nothing is asked for a collection without limits.
+    // No request is sent for a collection without strict mode.
     client.limit_collection("b", &with, 9).await.unwrap();
     assert_eq!(call(&seen), "PATCH /collections/a?timeout=9");
     with.limits = Some(json!({ "enabled": true }));

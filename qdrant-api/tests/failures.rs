@@ -1,4 +1,4 @@
-//! What the client makes of refusals, strangers, silence and nobody.
+//! How the client reports error responses, unrelated servers, timeouts and closed ports.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -11,13 +11,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use fake::{PATIENCE, call, client, fake, fake_result, fake_with_headers};
+use fake::{TIMEOUT, call, client, fake, fake_result, fake_with_headers};
 use qdrant_api::{Error, ErrorKind};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 
-/// A server that accepts connections and does with each what `act` says.
+/// A TCP server that runs `act` on each connection.
 async fn raw<F, A>(act: F) -> SocketAddr
 where
     F: Fn(tokio::net::TcpStream) -> A + Send + 'static,
@@ -60,7 +60,7 @@ async fn names_that_would_change_the_call_are_never_sent() {
 }
 
 #[tokio::test]
-async fn refusals_say_what_whom_and_why() {
+async fn errors_name_the_request_the_node_and_the_reason() {
     let body =
         r#"{"status":{"error":"Cannot remove peer 7 as there are shards on it"},"time":0.1}"#;
     let (client, _) = fake(400, body).await;
@@ -94,7 +94,7 @@ async fn refusals_say_what_whom_and_why() {
 }
 
 #[tokio::test]
-async fn strangers_are_alive_but_malformed() {
+async fn an_unrelated_server_counts_as_alive_with_a_malformed_response() {
     for body in ["", "{}", "<html>hello</html>", "[1]", r#"{"result":null}"#] {
         let (client, _) = fake(200, body).await;
         let error = client.cluster().await.unwrap_err();
@@ -107,7 +107,7 @@ async fn strangers_are_alive_but_malformed() {
         assert_eq!(chain.len(), 2, "{chain:?}");
         assert!(
             !chain[0].contains(&chain[1]),
-            "a cause is told once: {chain:?}"
+            "each cause appears only once: {chain:?}"
         );
     }
 }
@@ -126,7 +126,7 @@ async fn redirects_are_not_followed() {
     assert_eq!(
         seen.lock().unwrap().api_key,
         None,
-        "the key must not travel on"
+        "the API key must not be forwarded"
     );
 }
 
@@ -150,21 +150,21 @@ async fn bodies_are_bounded() {
 
 #[tokio::test]
 async fn a_closed_port_is_refused_and_not_a_timeout() {
-    // Bound and not listening: a released port could go to another test.
+    // Keep the port bound without listening: another test could take a released port.
     let closed = TcpSocket::new_v4().unwrap();
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = closed.local_addr().unwrap();
-    let error = client(address, PATIENCE).cluster().await.unwrap_err();
+    let error = client(address, TIMEOUT).cluster().await.unwrap_err();
     assert!(error.is_connect_refused(), "{:?}", chain(&error));
     assert!(!error.is_timeout() && !error.is_somebody_alive());
     assert_eq!(
         error.to_string(),
-        format!("GET /cluster at http://{address}: no answer")
+        format!("GET /cluster at http://{address}: no response")
     );
 }
 
 #[tokio::test]
-async fn silence_is_a_timeout_and_nobody() {
+async fn no_response_is_a_timeout_and_does_not_count_as_alive() {
     let address = raw(|stream| async move {
         std::future::pending::<()>().await;
         drop(stream);
@@ -179,7 +179,7 @@ async fn silence_is_a_timeout_and_nobody() {
 }
 
 #[tokio::test]
-async fn a_body_that_stalls_is_a_timeout_of_somebody() {
+async fn a_stalled_body_is_a_timeout_and_counts_as_alive() {
     let address = raw(|mut stream| async move {
         let mut request = [0; 1024];
         let _ = stream.read(&mut request).await;
@@ -206,7 +206,7 @@ async fn something_that_is_not_http_is_unreachable() {
         let _ = stream.write_all(b"220 mail ready\r\n").await;
     })
     .await;
-    let error = client(address, PATIENCE).cluster().await.unwrap_err();
+    let error = client(address, TIMEOUT).cluster().await.unwrap_err();
     assert!(
         matches!(error.kind(), ErrorKind::Unreachable { .. }),
         "{error:?}"
@@ -222,7 +222,7 @@ async fn a_removal_may_take_its_own_timeout_on_top() {
         if !request.starts_with(b"DELETE") {
             std::future::pending::<()>().await;
         }
-        // Later than the client's own timeout, well within that of the removal.
+        // Longer than the client's timeout, but well within the removal's.
         tokio::time::sleep(Duration::from_millis(600)).await;
         let body = r#"{"result":true,"status":"ok","time":0.1}"#;
         let length = body.len();

@@ -1,4 +1,4 @@
-//! The client against the real Qdrant, when `QDRANT_BIN` names its binary.
+//! Tests the client against a real Qdrant, if `QDRANT_BIN` points to its binary.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -23,7 +23,7 @@ use qdrant_api::{
 use serde_json::json;
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const KEY: &str = "a key of this test";
 
 /// A running Qdrant with its own directory; killed when dropped.
@@ -38,11 +38,10 @@ impl Qdrant {
     /// Starts the binary on free ports of a loopback address of its own.
     fn start(binary: &Path, cluster: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        // On 127.0.0.1 any other program could take a port between our finding it free and
-        // Qdrant's listening on it.
+        // On 127.0.0.1, another program could take a port before Qdrant binds it.
         let [.., high, low] = std::process::id().to_be_bytes();
         let host = Ipv4Addr::new(127, if cluster { 81 } else { 82 }, high, low.clamp(1, 254));
-        // All three are held until all are known, so that they differ.
+        // Hold all three ports at once, so that they differ.
         let held = [0; 3].map(|port| TcpListener::bind((host, port)).unwrap());
         let [rest, grpc, p2p] = held.each_ref().map(|held| held.local_addr().unwrap());
         drop(held);
@@ -75,19 +74,19 @@ impl Qdrant {
 
     fn client(&self, key: Option<&str>) -> Client {
         let key = key.map(|key| ApiKey::new(key).unwrap());
-        // Longer than the 10 s after which Qdrant gives up on consensus, to hear about it.
+        // Longer than Qdrant's 10 s consensus timeout, so that its error reaches the client.
         Client::new(self.rest.try_into().unwrap(), key, Duration::from_secs(15)).unwrap()
     }
 
-    /// Asks again until `look` finds what it wants, and shows the last state if it never does.
-    async fn eventually<T, F, A>(&mut self, what: &str, mut look: F) -> T
+    /// Retries `check` until it succeeds. On timeout or if Qdrant exits, panics with the last error and the log.
+    async fn eventually<T, F, A>(&mut self, what: &str, mut check: F) -> T
     where
         F: FnMut() -> A,
         A: Future<Output = anyhow::Result<T>>,
     {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
-            let last = match look().await {
+            let last = match check().await {
                 Ok(found) => return found,
                 Err(last) => last,
             };
@@ -106,7 +105,7 @@ impl Qdrant {
 
 impl Drop for Qdrant {
     fn drop(&mut self) {
-        // Errors mean that it is gone already.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -119,11 +118,11 @@ fn enabled(cluster: Result<Cluster, Error>) -> anyhow::Result<ClusterInfo> {
     }
 }
 
-/// The binary, or a line that says that nothing was tested.
+/// Returns the binary's path, or prints that the test is skipped.
 fn binary() -> Option<std::path::PathBuf> {
     let binary = std::env::var_os("QDRANT_BIN").map(Into::into);
     if binary.is_none() {
-        // Written past the test harness, which would hide it; a failure to write is no failure.
+        // Write directly to stderr, because the test harness would capture `eprintln!`.
         let _ = writeln!(std::io::stderr(), "skipped: QDRANT_BIN is not set");
     }
     binary
@@ -163,9 +162,9 @@ async fn every_call_against_a_cluster_of_one() {
             }
         })
         .await;
-    // A leader has nobody to recover from; Qdrant drops the request and answers true.
+    // A leader has no peer to recover from, so Qdrant drops the request but returns true.
     client.recover().await.unwrap();
-    // An id that no peer has: Qdrant answers true.
+    // Qdrant also returns true for an unknown peer id.
     client
         .remove_peer(info.peer_id.wrapping_add(1), false, 10)
         .await
@@ -174,18 +173,18 @@ async fn every_call_against_a_cluster_of_one() {
     collection(&mut qdrant, &client, "a collection", info.peer_id).await;
 }
 
-/// What a client without the right key gets.
+/// Checks the responses to a client with a missing or wrong API key.
 async fn refusals(qdrant: &Qdrant) {
     for key in [None, Some("another key")] {
-        let stranger = qdrant.client(key);
-        let error = stranger.cluster().await.unwrap_err();
+        let unauthorized = qdrant.client(key);
+        let error = unauthorized.cluster().await.unwrap_err();
         assert!(
             matches!(error.kind(), ErrorKind::Unauthorized { .. }),
             "{error:?}"
         );
         assert!(error.is_somebody_alive());
-        stranger.healthz().await.unwrap();
-        assert!(stranger.readyz().await.is_ok());
+        unauthorized.healthz().await.unwrap();
+        assert!(unauthorized.readyz().await.is_ok());
     }
 }
 
@@ -336,7 +335,7 @@ async fn a_node_without_a_cluster_says_so() {
 
     let rest = qdrant.rest;
     drop(qdrant);
-    // The connection that was kept may break first; a new one is refused.
+    // The pooled connection may fail first; a new one is then refused.
     client.cluster().await.unwrap_err();
     let error = client.cluster().await.unwrap_err();
     assert!(error.is_connect_refused(), "{rest}: {error:?}");

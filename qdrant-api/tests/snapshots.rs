@@ -1,5 +1,4 @@
-//! Streams of shards: that a body which ends or breaks off is told apart, that silence is bounded,
-//! and what is asked for.
+//! Shard snapshots: the requests, complete and interrupted streams, and timeouts.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -10,7 +9,7 @@ mod fake;
 
 use std::time::{Duration, Instant};
 
-use fake::{PATIENCE, call, client, fake, fake_result};
+use fake::{TIMEOUT, call, client, fake, fake_result};
 use qdrant_api::{ErrorKind, Recovery, ShardStream};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -25,7 +24,7 @@ async fn all(mut stream: ShardStream) -> Result<Vec<u8>, qdrant_api::Error> {
 }
 
 #[tokio::test]
-async fn a_stream_gives_the_body_longer_than_any_other_answer_may_be() {
+async fn a_stream_is_not_subject_to_the_body_limit() {
     let body = vec![7_u8; 20 << 20];
     let (client, seen) = fake(200, body.clone()).await;
     let stream = client.stream_shard("a b", 3).await.unwrap();
@@ -35,7 +34,7 @@ async fn a_stream_gives_the_body_longer_than_any_other_answer_may_be() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_no_stream() {
+async fn an_error_response_is_not_streamed() {
     let error = json!({"status": {"error": "Wrong input: Shard 0 is not a local shard"}});
     let (client, _) = fake(400, error.to_string()).await;
     let error = client.stream_shard("c", 0).await.unwrap_err();
@@ -46,11 +45,11 @@ async fn a_refusal_is_no_stream() {
 }
 
 #[tokio::test]
-async fn a_stream_that_breaks_off_is_an_error_and_one_that_does_not_begin_is_late() {
+async fn an_interrupted_stream_is_an_error_and_missing_headers_time_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
-        let mut silent = Vec::new();
+        let mut stalled = Vec::new();
         for connection in 0.. {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = [0; 4096];
@@ -60,11 +59,11 @@ async fn a_stream_that_breaks_off_is_an_error_and_one_that_does_not_begin_is_lat
                 let head = "HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nten bytes.";
                 stream.write_all(head.as_bytes()).await.unwrap();
             } else {
-                silent.push(stream);
+                stalled.push(stream);
             }
         }
     });
-    let broken = client(address, PATIENCE).stream_shard("c", 0).await;
+    let broken = client(address, TIMEOUT).stream_shard("c", 0).await;
     let error = all(broken.unwrap()).await.unwrap_err();
     assert!(
         matches!(error.kind(), ErrorKind::Interrupted { code: 200, .. }),
@@ -75,11 +74,11 @@ async fn a_stream_that_breaks_off_is_an_error_and_one_that_does_not_begin_is_lat
     let late = client(address, short).stream_shard("c", 0).await;
     let error = late.unwrap_err();
     assert!(matches!(error.kind(), ErrorKind::Late { limit } if *limit == short));
-    assert!(began.elapsed() < PATIENCE);
+    assert!(began.elapsed() < TIMEOUT);
 }
 
 #[tokio::test]
-async fn a_recovery_says_where_the_file_is_and_takes_only_done_for_done() {
+async fn a_recovery_sends_the_location_and_succeeds_only_on_a_true_result() {
     let from = Recovery {
         location: "http://127.0.0.1:6336/file".to_owned(),
         sha256: Some("ab".repeat(32)),

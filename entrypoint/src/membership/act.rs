@@ -1,5 +1,5 @@
-//! Carries out the action of one round. Every action can be repeated. Before a destructive one disk
-//! and store are read again and `planner::destruction` is asked.
+//! Executes the action that an iteration decided on. Every action is idempotent. Before a destructive action, the disk
+//! and the store are read again and checked with `planner::destruction`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,70 +17,58 @@ use crate::qdrant::metadata::{self, MetadataError};
 use crate::qdrant::{Qdrant, QdrantError, Start};
 use crate::store::records::{Depth, StoreRecordError, StoreRecords};
 
-/// What the planner asks a claimant to write down.
-pub(crate) struct Succession<'a> {
-    /// The number to claim.
+/// The contents of a quorum recovery claim.
+pub(crate) struct RecoveryClaim<'a> {
+    /// The generation number to claim.
     pub(crate) number: u64,
-    /// The generation whose majority is lost.
+    /// The generation that has lost its quorum.
     pub(crate) previous: &'a GenerationId,
-    /// Who goes on.
+    /// The peers that continue in the new generation.
     pub(crate) survivors: &'a BTreeMap<PeerId, TaskId>,
-    /// Who is silent.
+    /// The unreachable peers.
     pub(crate) missing: &'a BTreeSet<PeerId>,
-    /// The last entry that is known here to be committed.
+    /// The local commit index.
     pub(crate) commit: u64,
-    /// Whose data has not changed while others went on.
+    /// The peers whose data is outdated, because other peers kept accepting writes without them.
     pub(crate) behind: &'a BTreeSet<PeerId>,
 }
 
-/// Why an action was not carried out. The next round decides anew.
+/// Why an action failed. The next iteration decides again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ActError {
-    /// The local disk.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The store.
     #[error(transparent)]
     Ledger(#[from] StoreRecordError),
-    /// Our Qdrant.
     #[error(transparent)]
     Qdrant(#[from] QdrantError),
-    /// Qdrant's REST interface.
-    #[error("ask Qdrant")]
+    #[error("request to Qdrant failed")]
     Rest(#[source] Box<qdrant_api::Error>),
-    /// The cluster identity was not written.
-    #[error("write into Qdrant's key map")]
+    #[error("cannot write the cluster metadata")]
     Metadata(#[from] MetadataError),
-    /// Qdrant did not take the request for a Raft snapshot.
-    #[error("request a Raft snapshot")]
+    #[error("Qdrant did not accept the request for a Raft snapshot")]
     RaftSnapshot(#[source] Box<qdrant_api::Error>),
-    /// What an action needs was not there any more.
+    /// A precondition of the action no longer holds.
     #[error("{0}")]
-    Gone(&'static str),
-    /// What cannot be undone was refused when it looked again.
-    #[error("not done: {0}")]
+    Precondition(&'static str),
+    /// The safety check just before an irreversible step failed.
+    #[error("refused by a safety check: {0}")]
     Refused(Refused),
-    /// The store is another service's.
-    #[error("the store was just taken by service {0:?}")]
+    #[error("the store was just taken by service {0:?}; each service needs its own store")]
     Taken(String),
 }
 
-/// What actions work on.
+/// The resources that actions operate on.
 pub(crate) struct ActionRunner<'a> {
-    /// Our disk.
     pub disk: &'a Disk,
-    /// The store.
     pub ledger: &'a mut StoreRecords,
-    /// Our Qdrant.
     pub qdrant: &'a mut Qdrant,
-    /// Our service.
     pub service: &'a str,
-    /// Our stack.
     pub stack: Option<&'a str>,
 }
 
 impl ActionRunner<'_> {
-    /// Carries out `action`, decided upon `seen`.
+    /// Executes `action`. `seen` is the observation that it was decided on.
     pub(crate) async fn act(
         &mut self,
         action: &Action,
@@ -105,7 +93,7 @@ impl ActionRunner<'_> {
                 commit,
                 behind,
             } => {
-                let wanted = Succession {
+                let wanted = RecoveryClaim {
                     number: *number,
                     previous,
                     survivors,
@@ -116,12 +104,17 @@ impl ActionRunner<'_> {
                 self.claim_recovery(label, wanted).await
             }
             Action::RepeatClaim => {
-                let label = label.ok_or(ActError::Gone("the data label is gone"))?;
+                let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
                 self.write_claim(label.clone()).await
             }
             Action::Abandon { number, why } => {
                 if self.ledger.abandon(*number, why).await?.is_none() {
-                    tracing::info!(event = events::ABANDONED, generation = number, why);
+                    tracing::info!(
+                        event = events::ABANDONED,
+                        generation = number,
+                        why,
+                        "Abandoned the claim to generation {number}"
+                    );
                 }
                 Ok(())
             }
@@ -129,7 +122,7 @@ impl ActionRunner<'_> {
             Action::Settle(formed) => self.settle(formed),
             Action::StartFounder => Ok(self.qdrant.start(Start::Found).await?),
             Action::StartMember => {
-                self.let_go(seen).await?;
+                self.clear_hold(seen).await?;
                 match self.disk.follow_address(self.qdrant.uri()) {
                     Err(DiskError::Mixed { .. }) if self.qdrant.may_differ_in_tls() => {}
                     followed => followed?,
@@ -152,7 +145,8 @@ impl ActionRunner<'_> {
                 tracing::info!(
                     event = events::PUBLISHED,
                     generation = formed.generation.number,
-                    complete = formed.complete
+                    complete = formed.complete,
+                    "Published the cluster identity in the cluster metadata"
                 );
                 Ok(())
             }
@@ -171,25 +165,26 @@ impl ActionRunner<'_> {
         }
     }
 
-    /// Identity first, then our own data label, then the claim: whatever is lost in between is
-    /// found again from the data label, and a claim that lands late is still ours.
+    /// Writes the store identity, the local data label and the claim, in that order. After a crash the data label shows
+    /// how to continue, and a delayed write of the claim is still recognized as this task's.
     async fn claim(
         &mut self,
         number: u64,
         previous: Option<&GenerationId>,
         mode: ClaimMode,
     ) -> Result<(), ActError> {
-        let word = || uuid::Uuid::new_v4().simple().to_string();
+        let random_id = || uuid::Uuid::new_v4().simple().to_string();
         let generation = GenerationId {
             number,
-            token: Token(word()),
+            token: Token(random_id()),
         };
         let restore = mode == ClaimMode::Restore;
-        let label = DataLabel::founding(StoreId(word()), generation, previous.cloned(), restore);
+        let label =
+            DataLabel::founding(StoreId(random_id()), generation, previous.cloned(), restore);
         self.write_claim(label).await
     }
 
-    /// Writes the claim of this data label, the data label first.
+    /// Writes `label` to the disk, then the claim that it describes to the store.
     pub(crate) async fn write_claim(&mut self, mut label: DataLabel) -> Result<(), ActError> {
         let identity = self
             .ledger
@@ -199,13 +194,15 @@ impl ActionRunner<'_> {
             return Err(ActError::Taken(identity.service));
         }
         if label.stage != Stage::Founding && identity.store_id != label.store_id {
-            return Err(ActError::Gone("the store is another cluster's"));
+            return Err(ActError::Precondition(
+                "the store belongs to another cluster",
+            ));
         }
         label.store_id = identity.store_id;
         self.disk.write_label(&label)?;
         let (generation, previous) = label
             .claims()
-            .ok_or(ActError::Gone("this disk claims nothing"))?;
+            .ok_or(ActError::Precondition("the data label has no claim"))?;
         let mut claim = self.claim_of(generation, previous, label.mode());
         if let Some(mark) = &label.recovery_claim {
             claim.survivors = mark.survivors.clone();
@@ -218,13 +215,15 @@ impl ActionRunner<'_> {
                 event = events::CLAIMED,
                 generation = generation.number,
                 token = generation.token.0,
-                mode = ?claim.mode
+                mode = ?claim.mode,
+                "Claimed generation {}",
+                generation.number
             );
         }
         Ok(())
     }
 
-    /// Our claim to this generation, without what only a quorum recovery says.
+    /// Builds this task's claim, leaving the quorum recovery fields empty.
     fn claim_of(
         &self,
         generation: &GenerationId,
@@ -250,35 +249,39 @@ impl ActionRunner<'_> {
         label: Option<&DataLabel>,
         seen: &Observation,
     ) -> Result<(), ActError> {
-        let label = label.ok_or(ActError::Gone("the data label is gone"))?;
+        let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
         let store = self.ledger.look(Depth::Generations).await;
         destruction::may_form(label, &store).map_err(ActError::Refused)?;
         let ChildView::Running(Observed::Known(qdrant)) = &seen.child else {
-            return Err(ActError::Gone("Qdrant does not answer any more"));
+            return Err(ActError::Precondition("Qdrant is no longer responding"));
         };
         let formed = label
             .claimed(self.service, qdrant.peer_id)
-            .ok_or(ActError::Gone("this disk claims nothing"))?;
+            .ok_or(ActError::Precondition("the data label has no claim"))?;
         match self.ledger.form(&formed).await? {
             None => {
                 tracing::info!(
                     event = events::FORMED,
                     generation = formed.generation.number,
                     token = formed.generation.token.0,
-                    founder = formed.founder.0
+                    founder = formed.founder.0,
+                    "Formed cluster generation {}",
+                    formed.generation.number
                 );
                 if !formed.survivors.is_empty() {
                     tracing::warn!(
                         event = events::RECOVERY_FORMED,
                         generation = formed.generation.number,
                         survivors = formed.survivors.len(),
-                        "what was changed last in collections and aliases may be lost"
+                        "Quorum recovery formed a new generation; the most recent changes to collections and aliases may be lost"
                     );
                 }
-                // Read back: the rest of this round is spared.
+                // The store has confirmed the outcome, so there is no need to wait for the next iteration.
                 self.settle(&formed)
             }
-            Some(_) => Err(ActError::Gone("the claim was decided by somebody else")),
+            Some(_) => Err(ActError::Precondition(
+                "another task has already decided the claim's outcome",
+            )),
         }
     }
 
@@ -288,15 +291,18 @@ impl ActionRunner<'_> {
         self.qdrant.joined();
         tracing::info!(
             event = events::JOINED,
-            generation = formed.generation.number
+            generation = formed.generation.number,
+            "This task is now a member of generation {}",
+            formed.generation.number
         );
         Ok(())
     }
 
-    /// Only for good: the record in the key map is never taken back.
+    /// Clears the restore flag permanently. That is safe because a finished restore is never reverted in the cluster
+    /// metadata.
     fn restored(&self) -> Result<(), ActError> {
         let label = self.disk.look()?.label;
-        let label = label.ok_or(ActError::Gone("the data label is gone"))?;
+        let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
         Ok(self.disk.write_label(&DataLabel {
             restore: false,
             ..label
@@ -311,11 +317,11 @@ impl ActionRunner<'_> {
         uri: &str,
     ) -> Result<(), ActError> {
         let wanted = DataLabel::of(formed, Stage::Joining);
-        // The data label before Qdrant, so that data is never without one.
+        // Write the data label before starting Qdrant, so that data never exists without a label.
         if label != Some(&wanted) {
             self.disk.write_label(&wanted)?;
         }
-        tracing::debug!("joining through {via}");
+        tracing::debug!("Joining the cluster through {via}");
         self.qdrant.expect_restore(wanted.restore);
         Ok(self.qdrant.start(Start::Join { uri }).await?)
     }
@@ -334,25 +340,26 @@ impl ActionRunner<'_> {
         let number = formed.generation.number;
         let other = self.ledger.claim(number, &claim).await?;
         if other.is_some_and(|other| other.token != formed.generation.token) {
-            return Err(ActError::Gone(
-                "another claim stands in our generation's place",
+            return Err(ActError::Precondition(
+                "the store has a different claim for this generation number",
             ));
         }
         if self.ledger.form(formed).await?.is_none() {
             tracing::warn!(
                 event = events::RECREATED,
-                generation = formed.generation.number
+                generation = formed.generation.number,
+                "The store had lost this generation's records; re-created them"
             );
         }
         Ok(())
     }
 
     async fn discard(&mut self, ground: &DiscardReason) -> Result<(), ActError> {
-        let (disk, runs, store) = self.look_again().await?;
+        let (disk, runs, store) = self.reread().await?;
         destruction::may_discard(ground, &disk, runs, &store).map_err(ActError::Refused)?;
         self.disk.discard()?;
         self.qdrant.reset();
-        tracing::info!(event = events::DISCARDED, ground = ?ground);
+        tracing::info!(event = events::DISCARDED, ground = ?ground, "Deleted Qdrant's local files, which held no collections");
         Ok(())
     }
 
@@ -361,15 +368,15 @@ impl ActionRunner<'_> {
         ground: &QuarantineReason,
         seen: &Observation,
     ) -> Result<(), ActError> {
-        let (disk, runs, store) = self.look_again().await?;
+        let (disk, runs, store) = self.reread().await?;
         let proven = proven(&store, seen, self.service);
         let label = disk
             .label
             .as_ref()
-            .ok_or(ActError::Gone("the data label is gone"))?;
+            .ok_or(ActError::Precondition("the data label is missing"))?;
         let task = self.ledger.task();
-        let word = destruction::member_that_permits(ground, self.service, task, seen, label);
-        destruction::may_quarantine(ground, &disk, runs, proven, word)
+        let permission = destruction::member_that_permits(ground, self.service, task, seen, label);
+        destruction::may_quarantine(ground, &disk, runs, proven, permission)
             .map_err(ActError::Refused)?;
         let old = &label.generation;
         self.disk
@@ -378,12 +385,13 @@ impl ActionRunner<'_> {
         tracing::warn!(
             event = events::QUARANTINED,
             generation = old.number,
-            ?ground
+            ?ground,
+            "Quarantined this task's data: it stays on disk but is no longer served"
         );
         Ok(())
     }
 
-    pub(crate) async fn look_again(
+    pub(crate) async fn reread(
         &mut self,
     ) -> Result<(planner::observation::Disk, bool, Observed<Store>), ActError> {
         let store = self.ledger.look(Depth::Generations).await;
@@ -391,7 +399,7 @@ impl ActionRunner<'_> {
     }
 }
 
-/// The highest generation that the store, read just now, or a believed peer proves.
+/// Returns the highest formed generation according to the store or to the cluster identity of a peer.
 pub(crate) fn proven<'a>(
     store: &'a Observed<Store>,
     seen: &'a Observation,

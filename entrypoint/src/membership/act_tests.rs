@@ -1,4 +1,4 @@
-//! Actions against a real disk and a real directory store, without a Qdrant.
+//! Tests actions against a real disk and a real directory store, without Qdrant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,14 +13,14 @@ use super::*;
 use crate::config::Config;
 use crate::store::{DirectoryStore, StoreHandle};
 
-struct Bench {
+struct Fixture {
     dir: tempfile::TempDir,
     disk: Disk,
     ledger: StoreRecords,
     qdrant: Qdrant,
 }
 
-impl Bench {
+impl Fixture {
     async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let env: BTreeMap<String, String> = [
@@ -127,13 +127,13 @@ fn claim_of(generation: &GenerationId) -> Claim {
 
 #[tokio::test]
 async fn a_claim_is_labelled_and_can_be_repeated() {
-    let mut bench = Bench::new().await;
-    bench.act(claim()).await.unwrap();
-    let label = bench.label().unwrap();
+    let mut fixture = Fixture::new().await;
+    fixture.act(claim()).await.unwrap();
+    let label = fixture.label().unwrap();
     assert_eq!((label.stage, label.generation.number), (Stage::Founding, 1));
-    bench.act(Action::RepeatClaim).await.unwrap();
-    assert_eq!(bench.label(), Some(label.clone()));
-    let store = bench.other().look(Depth::Full).await;
+    fixture.act(Action::RepeatClaim).await.unwrap();
+    assert_eq!(fixture.label(), Some(label.clone()));
+    let store = fixture.other().look(Depth::Full).await;
     let store = store.known().unwrap();
     assert_eq!(store.identity.as_ref().unwrap().store_id, label.store_id);
     assert_eq!(
@@ -143,74 +143,77 @@ async fn a_claim_is_labelled_and_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn a_claim_to_restore_says_so_everywhere_until_the_restore_was_seen_finished() {
-    let mut bench = Bench::new().await;
+async fn a_restore_claim_keeps_its_mode_until_the_restore_has_finished() {
+    let mut fixture = Fixture::new().await;
     let claim = Action::Claim {
         number: 1,
         previous: None,
         mode: ClaimMode::Restore,
     };
-    bench.act(claim).await.unwrap();
-    let label = bench.label().unwrap();
+    fixture.act(claim).await.unwrap();
+    let label = fixture.label().unwrap();
     assert!(label.restore);
     let mode = |store: Observed<Store>| store.known().unwrap().generations[&1].claim.mode;
     assert_eq!(
-        mode(bench.other().look(Depth::Full).await),
+        mode(fixture.other().look(Depth::Full).await),
         ClaimMode::Restore
     );
     let formed = label.claimed("vectors", PeerId(1)).unwrap();
     let member = DataLabel::of(&formed, Stage::Member);
-    bench.disk.write_label(&member).unwrap();
-    bench.act(Action::FinishRestore).await.unwrap();
+    fixture.disk.write_label(&member).unwrap();
+    fixture.act(Action::FinishRestore).await.unwrap();
     let finished = DataLabel {
         restore: false,
         ..member
     };
-    assert_eq!(bench.label(), Some(finished));
+    assert_eq!(fixture.label(), Some(finished));
 
-    let mut bench = Bench::new().await;
-    bench.act(Action::Recreate(formed)).await.unwrap();
-    let store = bench.other().look(Depth::Full).await;
+    let mut fixture = Fixture::new().await;
+    fixture.act(Action::Recreate(formed)).await.unwrap();
+    let store = fixture.other().look(Depth::Full).await;
     assert!(store.known().unwrap().formed().unwrap().restore);
     assert_eq!(mode(store), ClaimMode::Restore);
 }
 
 #[tokio::test]
-async fn a_claim_that_came_too_late_frees_the_disk_and_one_of_ours_does_not() {
-    let mut bench = Bench::new().await;
+async fn the_disk_is_freed_only_if_the_claim_was_lost() {
+    let mut fixture = Fixture::new().await;
     let winner = GenerationId {
         number: 1,
         token: "winner".into(),
     };
-    bench.other().claim(1, &claim_of(&winner)).await.unwrap();
-    bench.act(claim()).await.unwrap();
-    let ours = bench.label().unwrap().generation;
+    fixture.other().claim(1, &claim_of(&winner)).await.unwrap();
+    fixture.act(claim()).await.unwrap();
+    let ours = fixture.label().unwrap().generation;
     let wrong = Action::Discard(DiscardReason::ClaimAbandoned {
         generation: ours.clone(),
     });
-    assert!(matches!(bench.act(wrong).await, Err(ActError::Refused(_))));
-    assert!(bench.label().is_some());
-    bench
+    assert!(matches!(
+        fixture.act(wrong).await,
+        Err(ActError::Refused(_))
+    ));
+    assert!(fixture.label().is_some());
+    fixture
         .act(Action::Discard(DiscardReason::ClaimLost {
             generation: ours,
         }))
         .await
         .unwrap();
-    assert_eq!(bench.disk.look().unwrap(), DiskView::EMPTY);
+    assert_eq!(fixture.disk.look().unwrap(), DiskView::EMPTY);
 }
 
 #[tokio::test]
-async fn what_was_decided_upon_an_older_look_is_refused_when_things_have_changed() {
-    let mut bench = Bench::new().await;
-    bench.act(claim()).await.unwrap();
-    let ours = bench.label().unwrap().generation;
-    // Decided when the claim looked abandoned; in truth it was formed.
+async fn a_decision_based_on_a_stale_observation_is_refused() {
+    let mut fixture = Fixture::new().await;
+    fixture.act(claim()).await.unwrap();
+    let ours = fixture.label().unwrap().generation;
+    // The decision assumed an abandoned claim, but the generation was formed.
     let formed = ClusterIdentity {
         generation: ours.clone(),
         ..formed(1, "")
     };
-    bench.ledger.form(&formed).await.unwrap();
-    let data = bench.collection();
+    fixture.ledger.form(&formed).await.unwrap();
+    let data = fixture.collection();
     for ground in [
         DiscardReason::ClaimAbandoned {
             generation: ours.clone(),
@@ -220,17 +223,17 @@ async fn what_was_decided_upon_an_older_look_is_refused_when_things_have_changed
         },
         DiscardReason::Dataless,
     ] {
-        let refused = bench.act(Action::Discard(ground)).await;
+        let refused = fixture.act(Action::Discard(ground)).await;
         assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-        assert!(data.is_dir() && bench.label().is_some());
+        assert!(data.is_dir() && fixture.label().is_some());
     }
 }
 
 #[tokio::test]
 async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
-    let mut bench = Bench::new().await;
-    bench.act(Action::Settle(formed(1, "one"))).await.unwrap();
-    let data = bench.collection();
+    let mut fixture = Fixture::new().await;
+    fixture.act(Action::Settle(formed(1, "one"))).await.unwrap();
+    let data = fixture.collection();
     let newer = GenerationId {
         number: 2,
         token: "two".into(),
@@ -240,17 +243,17 @@ async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
             newer: newer.clone(),
         })
     };
-    let refused = bench.act(action()).await;
+    let refused = fixture.act(action()).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
     assert!(data.is_dir());
-    let mut other = bench.other();
+    let mut other = fixture.other();
     other.claim(2, &claim_of(&newer)).await.unwrap();
     other.form(&formed(2, "two")).await.unwrap();
-    bench.act(action()).await.unwrap();
-    let seen = bench.disk.look().unwrap();
+    fixture.act(action()).await.unwrap();
+    let seen = fixture.disk.look().unwrap();
     assert!(seen.quarantined && !seen.collections && seen.label.is_none());
     assert!(
-        bench
+        fixture
             .dir
             .path()
             .join("disk/.entrypoint/aside/000001-one/collections/c")
@@ -259,30 +262,33 @@ async fn data_is_quarantined_only_for_a_newer_generation_that_is_proven_now() {
 }
 
 #[tokio::test]
-async fn lost_records_are_written_again_and_a_strangers_are_left_alone() {
-    let mut bench = Bench::new().await;
-    bench
+async fn lost_records_are_recreated_and_those_of_another_service_are_kept() {
+    let mut fixture = Fixture::new().await;
+    fixture
         .act(Action::Recreate(formed(3, "three")))
         .await
         .unwrap();
-    let store = bench.other().look(Depth::Full).await;
+    let store = fixture.other().look(Depth::Full).await;
     assert_eq!(
         store.known().unwrap().formed().unwrap().generation.number,
         3
     );
-    let mut bench = Bench::new().await;
-    bench
+    let mut fixture = Fixture::new().await;
+    fixture
         .other()
         .identify("others", None, "theirs".into())
         .await
         .unwrap();
     assert!(matches!(
-        bench.act(Action::Recreate(formed(3, "three"))).await,
+        fixture.act(Action::Recreate(formed(3, "three"))).await,
         Err(ActError::Taken(_))
     ));
-    assert!(matches!(bench.act(claim()).await, Err(ActError::Taken(_))));
-    assert!(bench.label().is_none());
-    let store = bench.other().look(Depth::Full).await;
+    assert!(matches!(
+        fixture.act(claim()).await,
+        Err(ActError::Taken(_))
+    ));
+    assert!(fixture.label().is_none());
+    let store = fixture.other().look(Depth::Full).await;
     let store = store.known().unwrap();
     assert!(store.generations.is_empty());
     let Some(StoreIdentity { service, .. }) = &store.identity else {
@@ -293,31 +299,34 @@ async fn lost_records_are_written_again_and_a_strangers_are_left_alone() {
 
 #[tokio::test]
 async fn an_abandoned_claim_cannot_be_formed() {
-    let mut bench = Bench::new().await;
-    bench.act(claim()).await.unwrap();
-    bench.other().abandon(1, "too slow").await.unwrap();
-    // Its Qdrant is gone, or its claim is: either way nothing is formed.
-    assert!(bench.act(Action::Form).await.is_err());
-    let ours = bench.label().unwrap().generation;
+    let mut fixture = Fixture::new().await;
+    fixture.act(claim()).await.unwrap();
+    fixture.other().abandon(1, "too slow").await.unwrap();
+    // Forming fails both because the claim is abandoned and because Qdrant is not running.
+    assert!(fixture.act(Action::Form).await.is_err());
+    let ours = fixture.label().unwrap().generation;
     let other = ClusterIdentity {
         generation: ours,
         ..formed(1, "")
     };
     assert!(matches!(
-        bench.ledger.form(&other).await.unwrap(),
+        fixture.ledger.form(&other).await.unwrap(),
         Some(ClaimOutcome::Abandoned { by, .. }) if by == TaskId::from("other")
     ));
 }
 
-/// A member of generation 1 with data in Raft, in a store that knows it.
-async fn survivor() -> Bench {
-    let mut bench = Bench::new().await;
-    bench.act(Action::Recreate(formed(1, "one"))).await.unwrap();
-    bench.act(Action::Settle(formed(1, "one"))).await.unwrap();
-    bench.collection();
+/// A member of generation 1 that has Raft state and a collection, and whose generation is recorded in the store.
+async fn survivor() -> Fixture {
+    let mut fixture = Fixture::new().await;
+    fixture
+        .act(Action::Recreate(formed(1, "one")))
+        .await
+        .unwrap();
+    fixture.act(Action::Settle(formed(1, "one"))).await.unwrap();
+    fixture.collection();
     let raft = r#"{"state":{"hard_state":{"term":4,"vote":7,"commit":9},"conf_state":{"voters":[7,8]}},"this_peer_id":7}"#;
-    std::fs::write(bench.dir.path().join("disk/raft_state.json"), raft).unwrap();
-    bench
+    std::fs::write(fixture.dir.path().join("disk/raft_state.json"), raft).unwrap();
+    fixture
 }
 
 fn claim_recovery() -> Action {
@@ -331,89 +340,92 @@ fn claim_recovery() -> Action {
     }
 }
 
-fn term(bench: &Bench) -> u64 {
-    let bytes = std::fs::read(bench.dir.path().join("disk/raft_state.json")).unwrap();
+fn term(fixture: &Fixture) -> u64 {
+    let bytes = std::fs::read(fixture.dir.path().join("disk/raft_state.json")).unwrap();
     let state: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
     state["state"]["hard_state"]["term"].as_u64().unwrap()
 }
 
 #[tokio::test]
-async fn raft_starts_over_only_for_our_own_open_claim_and_is_marked_first() {
-    let mut bench = survivor().await;
-    let refused = bench.act(Action::StartReinit).await;
+async fn raft_is_reinitialized_only_for_an_own_open_claim_and_the_disk_is_marked_first() {
+    let mut fixture = survivor().await;
+    let refused = fixture.act(Action::StartReinit).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    bench.act(claim_recovery()).await.unwrap();
-    let label = bench.label().unwrap();
+    fixture.act(claim_recovery()).await.unwrap();
+    let label = fixture.label().unwrap();
     assert_eq!((label.stage, label.generation.number), (Stage::Member, 1));
-    let store = bench.other().look(Depth::Full).await;
+    let store = fixture.other().look(Depth::Full).await;
     let claim = &store.known().unwrap().undecided().unwrap().1.claim;
     assert_eq!(claim.mode, ClaimMode::QuorumRecovery);
     assert_eq!(claim.survivors, [(PeerId(7), TaskId::from("us"))].into());
-    // There is no Qdrant to start here; what matters stands on the disk before that.
-    let failed = bench.act(Action::StartReinit).await;
+    // Starting Qdrant fails in this test, but the disk is updated before that.
+    let failed = fixture.act(Action::StartReinit).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
-    assert!(bench.label().unwrap().recovery_claim.unwrap().begun);
-    assert_eq!(term(&bench), 2 << 32);
-    let refused = bench.act(Action::Resume).await;
+    assert!(fixture.label().unwrap().recovery_claim.unwrap().begun);
+    assert_eq!(term(&fixture), 2 << 32);
+    let refused = fixture.act(Action::Resume).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    bench.other().abandon(2, "too slow").await.unwrap();
-    let refused = bench.act(Action::StartReinit).await;
+    fixture.other().abandon(2, "too slow").await.unwrap();
+    let refused = fixture.act(Action::StartReinit).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    let refused = bench.act(Action::Resume).await;
+    let refused = fixture.act(Action::Resume).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
 }
 
 #[tokio::test]
-async fn a_claim_for_survivors_that_came_to_nothing_leaves_a_member() {
-    let mut bench = survivor().await;
-    let before = bench.label();
-    bench.act(claim_recovery()).await.unwrap();
-    let refused = bench.act(Action::Resume).await;
+async fn a_member_resumes_after_its_recovery_claim_is_abandoned() {
+    let mut fixture = survivor().await;
+    let before = fixture.label();
+    fixture.act(claim_recovery()).await.unwrap();
+    let refused = fixture.act(Action::Resume).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    bench.other().abandon(2, "too slow").await.unwrap();
-    bench.act(Action::Resume).await.unwrap();
-    assert_eq!(bench.label(), before);
-    assert_eq!(term(&bench), 4);
+    fixture.other().abandon(2, "too slow").await.unwrap();
+    fixture.act(Action::Resume).await.unwrap();
+    assert_eq!(fixture.label(), before);
+    assert_eq!(term(&fixture), 4);
 }
 
 #[tokio::test]
-async fn whoever_rests_for_a_claim_is_marked_and_starts_only_when_it_came_to_nothing() {
-    let mut bench = survivor().await;
+async fn qdrant_stopped_for_a_claim_restarts_only_after_the_claim_is_abandoned() {
+    let mut fixture = survivor().await;
     let claim = GenerationId {
         number: 2,
         token: "two".into(),
     };
-    let mut other = bench.other();
+    let mut other = fixture.other();
     other.claim(2, &claim_of(&claim)).await.unwrap();
     let held = HoldMark {
         task: "other".into(),
         claim,
     };
-    bench.act(Action::StopForClaim(held.clone())).await.unwrap();
-    assert_eq!(bench.label().unwrap().held, Some(held.clone()));
-    let refused = bench.act(Action::StartMember).await;
+    fixture
+        .act(Action::StopForClaim(held.clone()))
+        .await
+        .unwrap();
+    assert_eq!(fixture.label().unwrap().held, Some(held.clone()));
+    let refused = fixture.act(Action::StartMember).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    assert_eq!(bench.label().unwrap().held, Some(held));
+    assert_eq!(fixture.label().unwrap().held, Some(held));
     other.abandon(2, "too slow").await.unwrap();
-    // There is no Qdrant to start here; the mark is off before that.
-    let failed = bench.act(Action::StartMember).await;
+    // Starting Qdrant fails in this test, but the hold is removed before that.
+    let failed = fixture.act(Action::StartMember).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
-    assert_eq!(bench.label().unwrap().held, None);
+    assert_eq!(fixture.label().unwrap().held, None);
 }
 
 #[tokio::test]
-async fn data_is_not_quarantined_without_the_permission_of_this_round() {
-    let mut bench = survivor().await;
+async fn data_is_not_quarantined_without_a_current_permission() {
+    let mut fixture = survivor().await;
     let leader = "127.0.0.2".parse().unwrap();
     let ground = QuarantineReason::Permitted { leader };
-    let refused = bench.act(Action::Quarantine(ground)).await;
+    let refused = fixture.act(Action::Quarantine(ground)).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    assert!(bench.label().is_some() && bench.collection().exists());
+    assert!(fixture.label().is_some() && fixture.collection().exists());
 }
 
 #[tokio::test]
-async fn a_survivor_rejoins_only_into_a_generation_that_counts_on_it() {
-    let mut bench = survivor().await;
+async fn a_survivor_rejoins_only_a_generation_that_lists_it() {
+    let mut fixture = survivor().await;
     let second = ClusterIdentity {
         previous: Some(formed(1, "one").generation),
         founder: PeerId(9),
@@ -425,33 +437,33 @@ async fn a_survivor_rejoins_only_into_a_generation_that_counts_on_it() {
         via: "127.0.0.2".parse().unwrap(),
         uri: "http://127.0.0.2:6335".to_owned(),
     };
-    let refused = bench.act(go(&second)).await;
+    let refused = fixture.act(go(&second)).await;
     assert!(
         matches!(refused, Err(ActError::Refused(_))),
         "not formed: {refused:?}"
     );
-    let mut other = bench.other();
+    let mut other = fixture.other();
     other.claim(2, &claim_of(&second.generation)).await.unwrap();
     other.form(&second).await.unwrap();
     let without_us = ClusterIdentity {
         survivors: [PeerId(9)].into(),
         ..second.clone()
     };
-    let refused = bench.act(go(&without_us)).await;
+    let refused = fixture.act(go(&without_us)).await;
     assert!(matches!(refused, Err(ActError::Refused(_))), "{refused:?}");
-    let failed = bench.act(go(&second)).await;
+    let failed = fixture.act(go(&second)).await;
     assert!(matches!(failed, Err(ActError::Qdrant(_))), "{failed:?}");
-    let label = bench.label().unwrap();
+    let label = fixture.label().unwrap();
     assert_eq!((label.stage, label.generation.number), (Stage::Joining, 2));
     let mark = label.rejoin.unwrap();
     assert_eq!((mark.left, mark.commit), ([PeerId(8)].into(), Some(9)));
-    assert_eq!(term(&bench), 4);
+    assert_eq!(term(&fixture), 4);
 }
 
 #[tokio::test]
-async fn a_qdrant_that_is_not_there_is_one_clear_line() {
-    let mut bench = Bench::new().await;
-    let error = bench.act(Action::StartMember).await.unwrap_err();
+async fn a_missing_qdrant_binary_is_named_in_the_error() {
+    let mut fixture = Fixture::new().await;
+    let error = fixture.act(Action::StartMember).await.unwrap_err();
     let text = crate::log::chain(&error);
     assert!(text.contains("/nowhere/qdrant"), "{text}");
 }

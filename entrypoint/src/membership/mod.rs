@@ -1,4 +1,4 @@
-//! Carries out what a task decided for itself: found, join, fence, recover the quorum.
+//! Executes a task's membership decisions: bootstrap, join, fencing and quorum recovery.
 
 pub(crate) mod act;
 pub(crate) mod quorum_recovery;

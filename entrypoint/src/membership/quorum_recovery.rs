@@ -1,7 +1,7 @@
-//! Carries out quorum recovery (R8): claims the next generation, begins Raft anew, and drops copies
-//! that others have newer.
+//! Executes quorum recovery (rule R8): claims the next generation, reinitializes Raft, and drops local replicas that
+//! are more recent on other members.
 //!
-//! Every step looks again first and asks `planner::destruction`.
+//! Before each destructive step, the current state is read again and checked with `planner::destruction`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,23 +14,24 @@ use planner::records::{ClaimMark, ClusterIdentity, DataLabel, HoldMark, RejoinMa
 use qdrant_api::{CollectionCluster, ReplicaState};
 
 use crate::events;
-use crate::membership::act::{ActError, ActionRunner, Succession, proven};
+use crate::membership::act::{ActError, ActionRunner, RecoveryClaim, proven};
 use crate::qdrant::Start;
 
-/// How long Qdrant waits until a dropped copy is applied, and we for its answer.
+/// How long Qdrant waits for a replica drop to be applied. The request timeout is slightly longer.
 const APPLY_SECS: u64 = 10;
-const ANSWER: Duration = Duration::from_secs(12);
-/// Copies dropped in one round at most, so that the loop of PID 1 goes on turning.
-const DROPS: usize = 32;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
+/// Limits the replicas dropped per iteration, so that the reconcile loop stays responsive.
+const MAX_DROPS: usize = 32;
 
 impl ActionRunner<'_> {
-    /// The mark on our own disk, then the claim: a claim that lands late is still ours.
+    /// Records the claim on the local disk before writing it to the store, so that a delayed write is still recognized
+    /// as this task's.
     pub(crate) async fn claim_recovery(
         &mut self,
         label: Option<&DataLabel>,
-        wanted: Succession<'_>,
+        wanted: RecoveryClaim<'_>,
     ) -> Result<(), ActError> {
-        let label = label.ok_or(ActError::Gone("the data label is gone"))?;
+        let label = label.ok_or(ActError::Precondition("the data label is missing"))?;
         let begun = label.recovery_claim.as_ref().is_some_and(|mark| mark.begun);
         let mark = ClaimMark {
             claim: GenerationId {
@@ -51,6 +52,7 @@ impl ActionRunner<'_> {
             survivors = ?mark.survivors.values().map(|task| &task.0).collect::<Vec<_>>(),
             missing = ?mark.missing.iter().map(|peer| peer.0).collect::<Vec<_>>(),
             commit = mark.commit,
+            "Quorum is lost; claiming a new generation for the surviving peers"
         );
         self.write_claim(DataLabel {
             recovery_claim: Some(mark),
@@ -59,15 +61,16 @@ impl ActionRunner<'_> {
         .await
     }
 
-    /// The mark that this peer has left its old generation, then Qdrant.
+    /// Records on disk that this peer has left its old generation, then starts Qdrant with `--reinit`.
     pub(crate) async fn start_reinit(&mut self) -> Result<(), ActError> {
-        let (disk, runs, store) = self.look_again().await?;
+        let (disk, runs, store) = self.reread().await?;
         destruction::may_reinit(&disk, runs, &store).map_err(ActError::Refused)?;
-        let mut label = disk.label.ok_or(ActError::Gone("the data label is gone"))?;
-        let mark = label
-            .recovery_claim
-            .as_mut()
-            .ok_or(ActError::Gone("the mark is gone"))?;
+        let mut label = disk
+            .label
+            .ok_or(ActError::Precondition("the data label is missing"))?;
+        let mark = label.recovery_claim.as_mut().ok_or(ActError::Precondition(
+            "the data label has no recovery claim",
+        ))?;
         let first_term = mark.claim.first_term();
         if !mark.begun {
             mark.begun = true;
@@ -77,20 +80,21 @@ impl ActionRunner<'_> {
         Ok(self.qdrant.start(Start::Reinit).await?)
     }
 
-    /// The mark that Qdrant is stopped for the claim of another, then its end: a process that is
-    /// started again finds it.
+    /// Stops Qdrant for another task's recovery claim. The hold is recorded on disk first, so that it survives a
+    /// restart of the entrypoint.
     pub(crate) async fn stop_for_claim(&mut self, held: &HoldMark) -> Result<(), ActError> {
         let mut label = self.disk.look()?.label;
         let label = label
             .as_mut()
-            .ok_or(ActError::Gone("the data label is gone"))?;
+            .ok_or(ActError::Precondition("the data label is missing"))?;
         if label.held.as_ref() != Some(held) {
             label.held = Some(held.clone());
             self.disk.write_label(label)?;
             tracing::warn!(
                 event = events::RECOVERY_RESTS,
                 generation = held.claim.number,
-                claimant = held.task.0
+                claimant = held.task.0,
+                "Stopping Qdrant while another task leads quorum recovery"
             );
         }
         if self.qdrant.running().is_some() {
@@ -99,13 +103,15 @@ impl ActionRunner<'_> {
         Ok(())
     }
 
-    /// Takes that mark off, where there is one, before Qdrant is started again.
-    pub(crate) async fn let_go(&mut self, seen: &Observation) -> Result<(), ActError> {
+    /// Removes the hold that `stop_for_claim` recorded, if any, before Qdrant is restarted.
+    pub(crate) async fn clear_hold(&mut self, seen: &Observation) -> Result<(), ActError> {
         if seen.disk.label.as_ref().is_none_or(|s| s.held.is_none()) {
             return Ok(());
         }
-        let (disk, _, store) = self.look_again().await?;
-        let label = disk.label.ok_or(ActError::Gone("the data label is gone"))?;
+        let (disk, _, store) = self.reread().await?;
+        let label = disk
+            .label
+            .ok_or(ActError::Precondition("the data label is missing"))?;
         destruction::may_restart_after_claim(&label, &store).map_err(ActError::Refused)?;
         Ok(self.disk.write_label(&DataLabel {
             held: None,
@@ -114,15 +120,21 @@ impl ActionRunner<'_> {
     }
 
     pub(crate) async fn resume(&mut self) -> Result<(), ActError> {
-        let (disk, _, store) = self.look_again().await?;
+        let (disk, _, store) = self.reread().await?;
         destruction::may_resume(&disk, &store).map_err(ActError::Refused)?;
-        let label = disk.label.ok_or(ActError::Gone("the data label is gone"))?;
+        let label = disk
+            .label
+            .ok_or(ActError::Precondition("the data label is missing"))?;
         let generation = label.generation.number;
         self.disk.write_label(&DataLabel {
             recovery_claim: None,
             ..label
         })?;
-        tracing::info!(event = events::RECOVERY_RESUMED, generation);
+        tracing::info!(
+            event = events::RECOVERY_RESUMED,
+            generation,
+            "The recovery claim did not succeed; resuming the previous generation"
+        );
         Ok(())
     }
 
@@ -133,25 +145,25 @@ impl ActionRunner<'_> {
         uri: &str,
         seen: &Observation,
     ) -> Result<(), ActError> {
-        let (disk, runs, store) = self.look_again().await?;
+        let (disk, runs, store) = self.reread().await?;
         let proven = proven(&store, seen, self.service);
         destruction::may_rejoin(formed, &disk, runs, proven).map_err(ActError::Refused)?;
         let label = disk
             .label
             .as_ref()
-            .ok_or(ActError::Gone("the data label is gone"))?;
+            .ok_or(ActError::Precondition("the data label is missing"))?;
         let earlier = label.rejoin.as_ref();
         if earlier.is_none() || label.generation != formed.generation {
             let left = disk.voters.difference(&formed.survivors).copied();
             let recovery_claim = label.recovery_claim.as_ref().map(|mark| mark.commit);
             let mark = RejoinMark {
                 left: left.collect(),
-                // What an earlier try has begun anew says nothing of the data any more.
+                // An earlier attempt has reset the Raft state, so its commit index no longer describes the data.
                 commit: recovery_claim.or_else(|| earlier.map_or(disk.commit, |mark| mark.commit)),
             };
             self.disk.write_label(&DataLabel {
                 rejoin: Some(mark),
-                // Who forms may not have seen yet that the restore was finished; we have.
+                // This task may know that the restore has finished even if the claimant did not.
                 restore: formed.restore && label.restore,
                 ..DataLabel::of(formed, Stage::Joining)
             })?;
@@ -159,54 +171,61 @@ impl ActionRunner<'_> {
         tracing::info!(
             event = events::RECOVERY_REJOINS,
             generation = formed.generation.number,
-            via = via.to_string()
+            via = via.to_string(),
+            "Rejoining the cluster after quorum recovery"
         );
         Ok(self.qdrant.start(Start::Rejoin { uri }).await?)
     }
 
-    /// Drops our copies that a settled member holds as well, and then belongs to the generation.
-    /// Qdrant calls them Active when it comes in with them, whatever they have missed.
+    /// Drops the local replicas that a settled member also holds, then completes the rejoin. Qdrant reports a rejoining
+    /// peer's replicas as Active even if they have missed writes.
     pub(crate) async fn rejoined(
         &mut self,
         formed: &ClusterIdentity,
         settled: &BTreeSet<PeerId>,
     ) -> Result<(), ActError> {
         let rest = |error| ActError::Rest(Box::new(error));
-        let client = self.qdrant.client().with_timeout(ANSWER);
+        let client = self.qdrant.client().with_timeout(REQUEST_TIMEOUT);
         let mut drops = 0;
         for collection in client.collections().await.map_err(rest)? {
-            let copies = client.collection_cluster(&collection).await.map_err(rest)?;
-            for shard in sheds(&copies, settled) {
-                if drops == DROPS {
+            let replicas = client.collection_cluster(&collection).await.map_err(rest)?;
+            for shard in shards_to_drop(&replicas, settled) {
+                if drops == MAX_DROPS {
                     return Ok(());
                 }
                 client
-                    .drop_replica(&collection, shard, copies.peer_id, APPLY_SECS)
+                    .drop_replica(&collection, shard, replicas.peer_id, APPLY_SECS)
                     .await
                     .map_err(rest)?;
                 drops += 1;
-                tracing::info!(event = events::RECOVERY_SHED, collection, shard);
+                tracing::info!(
+                    event = events::RECOVERY_SHED,
+                    collection,
+                    shard,
+                    "Dropped a local replica that may have missed writes; another member has an Active replica"
+                );
             }
         }
         tracing::info!(
             event = events::RECOVERY_REJOINED,
-            generation = formed.generation.number
+            generation = formed.generation.number,
+            "Rejoined the cluster after quorum recovery"
         );
         self.settle(formed)
     }
 }
 
-/// The shards whose copy here a settled member holds as well.
-fn sheds(copies: &CollectionCluster, settled: &BTreeSet<PeerId>) -> Vec<u32> {
+/// Returns the shards that are Active both locally and on a settled member.
+fn shards_to_drop(replicas: &CollectionCluster, settled: &BTreeSet<PeerId>) -> Vec<u32> {
     let elsewhere = |shard: u32| -> BTreeSet<PeerId> {
-        copies
+        replicas
             .remote_shards
             .iter()
             .filter(|remote| remote.shard_id == shard && remote.state == ReplicaState::Active)
             .map(|remote| PeerId(remote.peer_id))
             .collect()
     };
-    copies
+    replicas
         .local_shards
         .iter()
         .filter(|local| local.state == ReplicaState::Active)
@@ -220,8 +239,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_copies_that_a_settled_member_holds_are_dropped() {
-        let copies: CollectionCluster = serde_json::from_value(serde_json::json!({
+    fn only_replicas_that_a_settled_member_holds_are_dropped() {
+        let replicas: CollectionCluster = serde_json::from_value(serde_json::json!({
             "peer_id": 2,
             "shard_count": 4,
             "local_shards": [
@@ -239,8 +258,11 @@ mod tests {
             "shard_transfers": [],
         }))
         .unwrap();
-        assert_eq!(sheds(&copies, &[PeerId(1)].into()), [0]);
-        assert_eq!(sheds(&copies, &[PeerId(1), PeerId(3)].into()), [0, 1]);
-        assert!(sheds(&copies, &BTreeSet::new()).is_empty());
+        assert_eq!(shards_to_drop(&replicas, &[PeerId(1)].into()), [0]);
+        assert_eq!(
+            shards_to_drop(&replicas, &[PeerId(1), PeerId(3)].into()),
+            [0, 1]
+        );
+        assert!(shards_to_drop(&replicas, &BTreeSet::new()).is_empty());
     }
 }

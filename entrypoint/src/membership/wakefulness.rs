@@ -1,11 +1,11 @@
-//! Notices that this process did not run for a while.
+//! Detects that this process was frozen, for example by a paused microVM or by SIGSTOP.
 //!
-//! Rounds cannot tell a sleep (the micro virtual machine was frozen, the process stopped) from a wait
-//! for a store that hangs. While we wait, we answer others; while we sleep, they may give us up.
+//! The reconcile loop cannot distinguish a freeze from waiting for a hung store. The difference matters: a waiting task
+//! still responds to its peers, but a frozen one may be declared dead.
 //!
-//! A long sleep is noticed on a thread of its own as well, whose first act is to stop Qdrant: it woke at
-//! the same moment as we did. A machine whose clock stood still as well is not noticed here; then the
-//! others say that they do not list us.
+//! A dedicated thread also detects long freezes and immediately suspends Qdrant, which resumed at the same moment. A
+//! freeze that also stopped the clock is not detected here; in that case the task learns from its peers that it was
+//! removed.
 
 use std::io;
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use std::time::{Duration, Instant};
 
 use tokio_util::task::AbortOnDropHandle;
 
-/// Far below half of any sensible loss time-out, and cheap.
+/// Cheap, and far below half of any reasonable loss timeout.
 const TICK: Duration = Duration::from_millis(250);
-/// Of the thread: how late it may be on a machine that was awake is far below any long sleep.
-const QUICK: Duration = Duration::from_millis(20);
+/// The dedicated thread's tick. Ordinary scheduling delays are far shorter than a freeze that matters.
+const THREAD_TICK: Duration = Duration::from_millis(20);
 
-/// The watch over this process.
+/// The freeze detector for this process.
 #[derive(Debug)]
 pub(crate) struct Wakefulness {
-    /// In milliseconds, since it was last asked for.
+    /// The longest freeze since the last call of `longest_sleep`, in milliseconds.
     longest: Arc<AtomicU64>,
     _watch: AbortOnDropHandle<()>,
 }
 
 impl Wakefulness {
-    /// Begins to watch; calls `woken` at once after a sleep of at least `long`. Needs a tokio runtime.
+    /// Starts the detector, which calls `woken` right after a freeze of at least `long`. Needs a tokio runtime.
     pub(crate) fn watch(long: Duration, woken: impl Fn() + Send + 'static) -> io::Result<Self> {
         let longest = Arc::new(AtomicU64::new(0));
         let seen = Arc::clone(&longest);
@@ -38,7 +38,7 @@ impl Wakefulness {
             .stack_size(128 << 10)
             .spawn(move || {
                 while let Some(seen) = quick.upgrade() {
-                    let late = late(QUICK);
+                    let late = oversleep(THREAD_TICK);
                     if late >= long {
                         note(&seen, late);
                         woken();
@@ -58,14 +58,14 @@ impl Wakefulness {
         })
     }
 
-    /// The longest time that this process did not run since the last call.
+    /// Returns the longest freeze since the previous call.
     pub(crate) fn longest_sleep(&self) -> Duration {
         Duration::from_millis(self.longest.swap(0, Ordering::Relaxed))
     }
 }
 
-/// By how much this thread comes back too late.
-fn late(pause: Duration) -> Duration {
+/// Sleeps for `pause` and returns how much longer than that it took.
+fn oversleep(pause: Duration) -> Duration {
     let began = Instant::now();
     std::thread::sleep(pause);
     began.elapsed().saturating_sub(pause)
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_wait_is_no_sleep_and_a_blocked_thread_is_one() {
+    async fn a_blocked_runtime_counts_as_a_freeze_and_waiting_does_not() {
         let watch = Wakefulness::watch(Duration::MAX, || {}).unwrap();
         // A busy machine can stall any one wait, but not all of them.
         let mut waited = Duration::MAX;

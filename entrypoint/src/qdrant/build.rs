@@ -1,5 +1,5 @@
-//! Which Qdrant this is: its release, and which of our patches were compiled into it. The binary says so itself
-//! (`--version`; patches/0000-build-marker), before it touches a disk or a port.
+//! Identifies the Qdrant binary: its version, and which of this project's patches it contains. The binary prints both
+//! for `--version` (see patches/0000-build-marker) without touching a disk or a port.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -15,62 +15,62 @@ use tokio::time::timeout;
 
 use crate::qdrant::process::{self, Environment, Output, Spec};
 
-/// In front of the names of the patches.
-const MARK: &str = "qdrant-ecs patches: ";
-/// An answer that takes longer, or is longer, is none.
-const LONGEST: Duration = Duration::from_secs(10);
-const LARGEST: u64 = 4 << 10;
+/// Precedes the patch names in the `--version` output.
+const PATCHES_PREFIX: &str = "qdrant-ecs patches: ";
+/// Limits on the duration and the output of `--version`.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_OUTPUT_BYTES: u64 = 4 << 10;
 
-/// What each patch gives that a Qdrant without it lacks; the marker itself gives nothing.
-const GIVES: [(&str, &str); 18] = [
+/// Each patch's name, and how Qdrant behaves without it. The build marker has no effect and is not listed.
+const EFFECTS_IF_MISSING: [(&str, &str); 18] = [
     (
         "no-accidental-founder",
-        "an empty disk founds a second cluster whenever nobody tells it of the first; only this entrypoint keeps it from that",
+        "a node with an empty disk bootstraps a second cluster unless it is told to join; only the entrypoint prevents that",
     ),
     (
         "durable-snapshot-paths",
-        "snapshots of its own API are announced before they are on stable storage, and those of two nodes in one directory can overwrite each other; our backups are not concerned",
+        "Qdrant's snapshot API reports snapshots before they are on stable storage, and two nodes that share a directory can overwrite each other's; the entrypoint's backups are not affected",
     ),
     (
         "whole-snapshots",
-        "snapshots of a collection that its own API makes lack points that were acknowledged meanwhile; our backups are not concerned",
+        "collection snapshots from Qdrant's API miss points that are acknowledged while they are created; the entrypoint's backups are not affected",
     ),
     (
         "wide-snapshot-streams",
-        "a shard is streamed 4 KiB at a time: backups take longer, and are as good",
+        "shard snapshots are streamed 4 KiB at a time, so backups are slower but still correct",
     ),
     (
         "write-fence",
-        "a node that was frozen or cut off acknowledges writes that some copies never get, until this entrypoint stops it",
+        "a node that was frozen or partitioned acknowledges writes that some replicas never receive, until the entrypoint stops it",
     ),
     (
         "silent-holders",
-        "a frozen node stops the writes to its shards for 9.5 seconds",
+        "a frozen node blocks writes to its shards for 9.5 seconds",
     ),
     (
         "steady-leader",
-        "a node that comes back deposes Raft's leader, and nothing is decided for 2 to 4 seconds",
+        "a returning node forces a Raft election, which blocks consensus for 2 to 4 seconds",
     ),
     ("fresh-reads", "QDRANT_FRESH_READS has no effect"),
     (
         "short-stops",
-        "writes to a shard wait for several seconds whenever one of its copies has come back",
+        "writes to a shard stall for several seconds whenever one of its replicas recovers",
     ),
     (
         "pending-deletions",
-        "points that are deleted while their segment is optimized come back in backups and new copies that are made before that ends",
+        "points deleted during segment optimization reappear in backups and replicas that are created before the optimization ends",
     ),
     (
         "first-write",
-        "a copy that is made of a shard that was just restored or copied can lack the first write that is acknowledged meanwhile",
+        "a new replica of a shard that was just restored or transferred can miss the first write that is acknowledged during its transfer",
     ),
     (
         "closed-for-restore",
-        "what clients write during the restore after a total loss is acknowledged and lost",
+        "client writes during disaster recovery are acknowledged and then lost",
     ),
     (
         "mixed-tls",
-        "TLS between peers cannot be switched in a rollout",
+        "TLS between peers cannot be enabled or disabled in a rolling update",
     ),
     (
         "ordered-writes",
@@ -78,15 +78,15 @@ const GIVES: [(&str, &str); 18] = [
     ),
     (
         "same-layout",
-        "a new node can list wrong replica states until this entrypoint has it load a Raft snapshot",
+        "a new node can list wrong replica states until the entrypoint makes it load a Raft snapshot",
     ),
     (
         "unlocked-transfers",
-        "a node hangs if a shard key is created or deleted during a transfer, until this entrypoint restarts its Qdrant",
+        "a node hangs if a shard key is created or deleted during a transfer, until the entrypoint restarts Qdrant",
     ),
     (
         "hidden-canary",
-        "clients that list the collections see the canary for a second",
+        "the canary collection briefly appears in the list of collections",
     ),
     (
         "durable-writes",
@@ -94,50 +94,65 @@ const GIVES: [(&str, &str); 18] = [
     ),
 ];
 
-/// A build of Qdrant.
+/// The version and patches of a Qdrant binary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Build {
-    /// Its release.
+    /// The Qdrant version, such as `1.19.0`.
     pub version: String,
-    /// Our patches that are in it.
+    /// The names of this project's patches that the binary contains.
     pub patches: BTreeSet<String>,
-    /// Over the text of all of them; `None` of a plain one.
+    /// A hash over the text of all its patches; `None` for an unpatched Qdrant.
     pub fingerprint: Option<String>,
 }
 
 impl Build {
-    /// What is missing without the patches that it does not have; for people.
+    /// Describes the build for the log, such as `Qdrant 1.19.0 with 3 of 18 patches`.
+    pub(super) fn summary(&self) -> String {
+        let (version, all) = (&self.version, EFFECTS_IF_MISSING.len());
+        match self.lacks().len() {
+            0 => format!("Qdrant {version} with all {all} patches"),
+            missing => format!(
+                "Qdrant {version} with {} of {all} patches; /v1/status lists the effects of the missing ones",
+                all - missing
+            ),
+        }
+    }
+
+    /// Describes the effect of each missing patch.
     pub fn lacks(&self) -> Vec<&'static str> {
-        let missing = GIVES
+        let missing = EFFECTS_IF_MISSING
             .iter()
             .filter(|(name, _)| !self.patches.contains(*name));
         missing.map(|(_, without)| *without).collect()
     }
 
-    /// Reads `qdrant 1.19.0`, after which a patched one names its patches in brackets.
+    /// Parses `--version` output such as `qdrant 1.19.0`. A patched build appends its patches in parentheses.
     ///
     /// # Errors
-    /// It is something else; for people.
-    pub fn parse(said: &str) -> Result<Self> {
-        let line = said.lines().next().unwrap_or_default().trim();
-        let other = || anyhow!("{line:?} is no answer of Qdrant's to --version");
-        let rest = line.strip_prefix("qdrant ").ok_or_else(other)?;
+    /// The output has another format.
+    pub fn parse(stdout: &str) -> Result<Self> {
+        let line = stdout.lines().next().unwrap_or_default().trim();
+        let unexpected = || anyhow!("unexpected output from Qdrant's --version: {line:?}");
+        let rest = line.strip_prefix("qdrant ").ok_or_else(unexpected)?;
         let (version, patched) = match rest.split_once(" (") {
             None => (rest, None),
-            Some((version, more)) => (version, Some(more.strip_suffix(')').ok_or_else(other)?)),
+            Some((version, more)) => (
+                version,
+                Some(more.strip_suffix(')').ok_or_else(unexpected)?),
+            ),
         };
         if version.is_empty() || version.contains(' ') {
-            return Err(other());
+            return Err(unexpected());
         }
-        // Whatever else somebody's build says in brackets is none of our patches.
-        let Some(patched) = patched.and_then(|more| more.strip_prefix(MARK)) else {
+        // Other builds may print their own text in parentheses.
+        let Some(patched) = patched.and_then(|more| more.strip_prefix(PATCHES_PREFIX)) else {
             return Ok(Self {
                 version: version.to_owned(),
                 patches: BTreeSet::new(),
                 fingerprint: None,
             });
         };
-        let (names, fingerprint) = patched.split_once("; ").ok_or_else(other)?;
+        let (names, fingerprint) = patched.split_once("; ").ok_or_else(unexpected)?;
         Ok(Self {
             version: version.to_owned(),
             patches: names
@@ -149,38 +164,44 @@ impl Build {
     }
 }
 
-/// Asks the binary. `Err`: it could not be asked, or gave no such answer; for people.
+/// Runs `program --version` and parses its output.
 pub(super) async fn ask(program: &Path, env: Vec<(OsString, OsString)>) -> Result<Build> {
-    let (answer, output) = pipe().map_err(|error| anyhow!("make a pipe: {error:#}"))?;
+    let (answer, output) = pipe().map_err(|error| anyhow!("cannot create a pipe: {error:#}"))?;
     let args = vec!["--version".into()];
     let mut spec = Spec::new(program.to_owned(), args, Environment::Exactly(env));
     spec.output = Output::To(output.into());
-    let late = |_| anyhow!("--version has not ended after {LONGEST:?}");
-    let child = timeout(LONGEST, process::spawn(spec)).await.map_err(late)?;
+    let timed_out = |_| anyhow!("--version did not finish within {TIMEOUT:?}");
+    let child = timeout(TIMEOUT, process::spawn(spec))
+        .await
+        .map_err(timed_out)?;
     let child = child.map_err(|error| anyhow!("{error:#}"))?;
-    let ended = timeout(LONGEST, async {
+    let ended = timeout(TIMEOUT, async {
         let exit = child.wait().await;
-        // Whoever it started and left behind may hold the pipe.
+        // Read within the timeout, because a leftover child process may keep the pipe open.
         (exit, read(answer).await)
     });
-    let ended = ended.await.map_err(late);
+    let ended = ended.await.map_err(timed_out);
     child.kill();
-    let (exit, said) = ended?;
-    let said = said.map_err(|error| anyhow!("read what --version says: {error:#}"))?;
+    let (exit, stdout) = ended?;
+    let stdout =
+        stdout.map_err(|error| anyhow!("cannot read the output of --version: {error:#}"))?;
     match exit.is_clean() {
-        true => Build::parse(&said),
+        true => Build::parse(&stdout),
         false => {
-            let line = said.lines().next().unwrap_or_default();
+            let line = stdout.lines().next().unwrap_or_default();
             Err(anyhow!("--version: {exit}: {line}"))
         }
     }
 }
 
 async fn read(answer: PipeReader) -> std::io::Result<String> {
-    let mut said = Vec::new();
+    let mut stdout = Vec::new();
     let answer = Receiver::from_owned_fd(answer.into())?;
-    answer.take(LARGEST).read_to_end(&mut said).await?;
-    Ok(String::from_utf8_lossy(&said).into_owned())
+    answer
+        .take(MAX_OUTPUT_BYTES)
+        .read_to_end(&mut stdout)
+        .await?;
+    Ok(String::from_utf8_lossy(&stdout).into_owned())
 }
 
 #[cfg(test)]
@@ -188,19 +209,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plain_one_has_no_patches_and_lacks_them_all() {
-        for said in ["qdrant 1.19.0\n", "qdrant 1.19.0 (built by hand)"] {
-            let build = Build::parse(said).unwrap();
+    fn an_unpatched_build_is_missing_all_patches() {
+        for output in ["qdrant 1.19.0\n", "qdrant 1.19.0 (built by hand)"] {
+            let build = Build::parse(output).unwrap();
             assert_eq!(
                 (build.version.as_str(), &build.fingerprint),
                 ("1.19.0", &None)
             );
-            assert_eq!(build.lacks().len(), GIVES.len());
+            assert_eq!(build.lacks().len(), EFFECTS_IF_MISSING.len());
         }
     }
 
     #[test]
-    fn a_patched_one_names_its_patches() {
+    fn a_patched_build_lists_its_patches() {
         let build = Build::parse(
             "qdrant 1.19.0 (qdrant-ecs patches: build-marker,no-accidental-founder,whole-snapshots,wide-snapshot-streams; 0a1b)\n",
         )
@@ -208,13 +229,13 @@ mod tests {
         assert_eq!(build.fingerprint.as_deref(), Some("0a1b"));
         assert_eq!(build.patches.len(), 4);
         let lacks = build.lacks();
-        assert_eq!(lacks.len(), GIVES.len() - 3);
+        assert_eq!(lacks.len(), EFFECTS_IF_MISSING.len() - 3);
         assert!(lacks[0].contains("stable storage"), "{lacks:?}");
     }
 
     #[test]
-    fn what_is_no_answer_is_not_taken_for_one() {
-        for said in [
+    fn unexpected_output_is_rejected() {
+        for output in [
             "",
             "qdrant",
             "qdrant ",
@@ -223,32 +244,36 @@ mod tests {
             "qdrant 1.19.0 (qdrant-ecs patches: build-marker)",
             "qdrant 1.19.0 (qdrant-ecs patches: build-marker; 0a1b",
         ] {
-            let why = Build::parse(said).unwrap_err().to_string();
-            assert!(why.contains("--version"), "{said:?}: {why}");
+            let why = Build::parse(output).unwrap_err().to_string();
+            assert!(why.contains("--version"), "{output:?}: {why}");
         }
     }
 
-    /// The marker is filled with the names in the patches' own files (ci/src/patch).
+    /// The build marker lists the names from each patch's `patch.toml` (see ci/src/patch).
     #[test]
     fn every_patch_of_this_repository_is_known() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../patches");
-        let mut there = BTreeSet::new();
+        let mut on_disk = BTreeSet::new();
         for entry in std::fs::read_dir(folder).unwrap() {
             let Ok(text) = std::fs::read_to_string(entry.unwrap().path().join("patch.toml")) else {
                 continue;
             };
             let name = text.lines().find_map(|line| line.strip_prefix("name = "));
-            there.insert(name.unwrap().trim_matches('"').to_owned());
+            on_disk.insert(name.unwrap().trim_matches('"').to_owned());
         }
-        assert!(there.remove("build-marker"));
-        let known: BTreeSet<_> = GIVES.iter().map(|(name, _)| (*name).to_owned()).collect();
-        assert_eq!(known, there);
+        assert!(on_disk.remove("build-marker"));
+        let known: BTreeSet<_> = EFFECTS_IF_MISSING
+            .iter()
+            .map(|(name, _)| (*name).to_owned())
+            .collect();
+        assert_eq!(known, on_disk);
     }
 
     async fn answer_of(script: &str) -> Result<Build> {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join("qdrant");
-        // Not written by us: a program that another test starts just then would inherit the open file.
+        // A shell writes the script: if this process did, a concurrently spawned child could inherit the open file, and
+        // executing it would fail with ETXTBSY.
         let text = format!("printf '#!/bin/sh\\n%s\\n' '{script}' > \"$0\"; chmod 755 \"$0\"");
         let mut write = std::process::Command::new("sh");
         assert!(
@@ -264,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_binary_is_asked() {
+    async fn the_build_is_read_from_the_binary() {
         let build = answer_of("echo qdrant 1.19.0").await.unwrap();
         assert_eq!(build.version, "1.19.0");
         let why = answer_of("echo broken >&2; exit 3")

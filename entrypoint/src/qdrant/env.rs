@@ -1,5 +1,5 @@
-//! The environment that Qdrant is started with: ours, without what is nobody else's business, and with what it
-//! must be told to read its settings as we do.
+//! Builds Qdrant's environment: the entrypoint's own, without the variables that Qdrant must not see, and with
+//! overrides that make both programs use the same settings.
 
 use std::ffi::{OsStr, OsString};
 use std::net::IpAddr;
@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use super::FOUNDER;
 use crate::config::{Config, as_qdrant_reads};
 
-/// Where tasks and the services of their machine live; a proxy is for everywhere else.
+/// Private and link-local networks, where the tasks and their host's services are. They bypass the proxy.
 const PRIVATE: &str = "localhost,127.0.0.0/8,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,169.254.0.0/16,::1,fc00::/7,fe80::/10";
-/// What names a proxy to the HTTP client of Qdrant.
+/// The variables that configure a proxy for Qdrant's HTTP client.
 const PROXIES: [&str; 6] = [
     "HTTP_PROXY",
     "http_proxy",
@@ -19,10 +19,10 @@ const PROXIES: [&str; 6] = [
     "all_proxy",
 ];
 
-/// Variables with their values. Of two with the same name the last one counts.
+/// Environment variables. If a name occurs twice, the last value wins.
 pub(super) type Variables = Vec<(OsString, OsString)>;
 
-/// The environment for the Qdrant of the task at `address`.
+/// Returns the environment for the Qdrant of the task at `address`.
 pub(super) fn of(
     config: &Config,
     address: IpAddr,
@@ -31,7 +31,7 @@ pub(super) fn of(
     let mut env: Variables = inherited
         .into_iter()
         .map(|(name, value)| (as_qdrant_reads(name), value))
-        .filter(|(name, _)| !is_ours(name))
+        .filter(|(name, _)| !is_withheld(name))
         .collect();
     if let Some(direct) = without_proxy(&env, address) {
         env.extend(["NO_PROXY", "no_proxy"].map(|name| (name.into(), direct.clone().into())));
@@ -52,24 +52,23 @@ pub(super) fn of(
     env
 }
 
-/// Ours are nobody else's business, and the others would contradict our arguments; given to all tasks, the word to
-/// found would allow just what it is there to prevent.
-fn is_ours(name: &OsStr) -> bool {
+/// Whether a variable is hidden from Qdrant. `QDRANT_URI` and `QDRANT_BOOTSTRAP` would conflict with the arguments, and
+/// `QDRANT_FOUNDER`, if set on all tasks, would let each of them bootstrap its own cluster.
+fn is_withheld(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     name.starts_with("ENTRYPOINT_") || ["QDRANT_URI", "QDRANT_BOOTSTRAP", FOUNDER].contains(&&*name)
 }
 
-/// Whom Qdrant reaches without the proxy, where there is one: it fetches the copies of its shards from the other
-/// tasks, and sends them the API key. Networks of a VPC have at most 65,536 addresses, or the first 56 bits in
-/// common.
+/// Returns the `NO_PROXY` value if a proxy is configured. Qdrant fetches shard snapshots from other tasks and sends
+/// them the API key, so that traffic must be direct. A VPC's network is at most a /16 (IPv4) or a /56 (IPv6).
 fn without_proxy(env: &Variables, address: IpAddr) -> Option<String> {
     let get = |wanted: &str| {
         let mut all = env.iter().rev();
         let (_, value) = all.find(|(name, _)| name == wanted)?;
         value.to_str()
     };
-    let there = |name: &&str| get(name).is_some_and(|value| !value.is_empty());
-    PROXIES.iter().find(|name| there(name))?;
+    let is_set = |name: &&str| get(name).is_some_and(|value| !value.is_empty());
+    PROXIES.iter().find(|name| is_set(name))?;
     let network = match address {
         IpAddr::V4(address) => format!("{address}/16"),
         IpAddr::V6(address) => format!("{address}/56"),
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn qdrant_gets_one_spelling_and_the_keys_that_count() {
+    fn qdrant_gets_normalized_variables_and_the_effective_api_keys() {
         let given = env(&[
             ("qdrant__service__http_port", " 7333 "),
             ("QDRANT__SERVICE__API_KEY", "\"secret\""),

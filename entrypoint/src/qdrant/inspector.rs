@@ -1,6 +1,6 @@
-//! Reads the replica states and the loaded shards of our own Qdrant, beside the reconcile loop.
+//! Reads the replica states and the loaded shards of the local Qdrant in the background.
 //!
-//! Both change only with a Raft entry or a restart, so a cluster at rest costs no request.
+//! Both change only with a Raft entry or a restart, so an idle cluster needs no requests.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,11 +14,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::log::chain;
 
-/// An iteration waits this long for a reading; a later one takes a slower reading.
+/// How long an iteration waits for a reading. A slower reading is picked up by a later iteration.
 const WAIT: Duration = Duration::from_millis(100);
-/// The first reading of a process shows whether it serves at all.
+/// The longer wait for a process's first reading, which shows whether it can serve at all.
 const FIRST_WAIT: Duration = Duration::from_secs(2);
-/// The pause after a reading is this multiple of its duration, to limit the load on Qdrant.
+/// The delay after a reading is this multiple of its duration, to limit the load on Qdrant.
 const PAUSE_FACTOR: u32 = 20;
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
@@ -29,7 +29,7 @@ struct Reading {
     unloaded: BTreeSet<ShardRef>,
 }
 
-/// The readings of one Qdrant process.
+/// The inspection state for one Qdrant process.
 #[derive(Debug, Default)]
 pub(super) struct Inspector {
     running: Option<AbortOnDropHandle<(Result<Reading, qdrant_api::Error>, Duration)>>,
@@ -37,15 +37,15 @@ pub(super) struct Inspector {
     /// Why the last reading failed.
     failure: Option<String>,
     next: Option<Instant>,
-    /// The next reading is due although the commit index has not changed.
+    /// Forces the next reading even if the commit index has not changed.
     stale: bool,
-    /// What `/cluster` said in the last iteration.
+    /// Values from the previous iteration's `/cluster` response.
     pending: u64,
     applied: Option<u64>,
 }
 
 impl Inspector {
-    /// Takes in this iteration's `/cluster`, and reads again if something may have changed.
+    /// Records this iteration's `/cluster` response, and starts a reading if the state may have changed.
     pub(super) async fn observe(&mut self, client: &Client, info: &ClusterInfo) {
         // Qdrant reports an index just before it counts the entry as pending, so an index is known
         // to be applied only when two iterations see it.
@@ -82,7 +82,7 @@ impl Inspector {
         self.latest = reading.ok().or(self.latest.take());
     }
 
-    /// Makes the next iteration read again: a Raft snapshot changes states but not the index.
+    /// Forces a new reading, because a Raft snapshot can change replica states without changing the commit index.
     pub(super) fn invalidate(&mut self) {
         self.stale = true;
     }
@@ -135,7 +135,7 @@ impl Reading {
             let state = || node.replicas.get(name)?.get(shard)?.get(&peer);
             state().is_some_and(|state| state == "Active")
         };
-        // In recovery mode the node as a whole does not serve.
+        // Recovery mode is reported for the whole node, not for each replica.
         let unloaded = node.unloaded.iter().filter(|_| !node.recovery_mode);
         let unloaded = unloaded.filter(is_active).map(|(name, shard)| ShardRef {
             collection: CollectionName(name.clone()),
@@ -152,7 +152,7 @@ impl Reading {
     }
 }
 
-/// Tasks of different versions compare this, so its input must never change.
+/// Tasks of different versions compare this digest, so its input format must never change.
 fn digest(node: &NodeInspection) -> String {
     let mut hash = Sha256::new();
     for (name, shards) in &node.replicas {

@@ -1,6 +1,6 @@
 //! Typed access to the cluster metadata, Qdrant's replicated key-value map.
 //!
-//! A read has three outcomes besides a record: absent (`Ok(None)`), invalid, and not answered. The last write
+//! A read returns a record, or finds the key absent (`Ok(None)`) or invalid, or fails to reach Qdrant. The last write
 //! wins; there is no compare-and-set.
 
 use std::marker::PhantomData;
@@ -17,13 +17,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Longer than Qdrant itself waits for a commit.
+/// Longer than Qdrant's own timeout for a commit.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Proves that a peer is a member of a generation.
 pub(crate) const CLUSTER_IDENTITY: MetadataKey<ClusterIdentity> =
     MetadataKey::plain(CLUSTER_IDENTITY_KEY);
-/// One record, so that there is one admission and one drain at a time.
+/// The controller's permissions. They share one record, so that only one admission and one drain can be active.
 pub(crate) const ORDERS: MetadataKey<ControllerOrders> = MetadataKey::versioned(ORDERS_KEY);
 /// The shards that have lost their last replica.
 pub(crate) const LOSSES: MetadataKey<Vec<ShardRef>> = MetadataKey::plain("entrypoint.losses");
@@ -35,16 +35,16 @@ pub(crate) const RESTORE_DECISION: MetadataKey<RestoreDecision> =
 /// The latest manual restore.
 pub(crate) const RESTORE_JOB: MetadataKey<RestoreJob> = MetadataKey::request(JOB_KEY);
 
-/// Why a key was not read or written.
+/// Why a key could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataError {
-    /// A write may still take effect.
+    /// The request failed. A write may still take effect.
     #[error(transparent)]
     Qdrant(#[from] Box<qdrant_api::Error>),
-    /// The value is corrupt, or of a newer version.
+    /// The value is corrupt, or was written by a newer version.
     #[error("the cluster metadata key {key} is invalid: {why}")]
     Invalid { key: &'static str, why: String },
-    #[error("encode a record as JSON")]
+    #[error("cannot encode the record as JSON")]
     Encode(#[from] serde_json::Error),
 }
 
@@ -52,15 +52,15 @@ pub enum MetadataError {
 #[derive(Debug)]
 pub(crate) struct MetadataKey<T> {
     pub name: &'static str,
-    /// Only a record of [`FORMAT`] is valid: half of a newer one must not be acted upon.
+    /// Accept only records of version [`FORMAT`], because acting on a partly understood newer record is unsafe.
     versioned: bool,
-    /// Follows the reason why a value is invalid.
+    /// Appended to the error message for an invalid value.
     advice: &'static str,
     record: PhantomData<fn() -> T>,
 }
 
 impl<T> MetadataKey<T> {
-    /// A key whose value is valid if it has the shape of a `T`.
+    /// An unversioned key: any value that deserializes as `T` is valid.
     pub(crate) const fn plain(name: &'static str) -> Self {
         Self {
             name,
@@ -77,10 +77,10 @@ impl<T> MetadataKey<T> {
         }
     }
 
-    /// An operator's request. Unlike other records, an invalid one is safe to delete.
+    /// A key for an operator's request. Unlike other records, an invalid one is safe to delete.
     pub(crate) const fn request(name: &'static str) -> Self {
         Self {
-            advice: "; delete it, or use a version of the image that reads it",
+            advice: "; delete it, or use an image version that can read it",
             ..Self::versioned(name)
         }
     }
@@ -96,17 +96,17 @@ impl<T> MetadataKey<T> {
 }
 
 impl<T: DeserializeOwned> MetadataKey<T> {
-    /// The record as the client's node has applied it.
+    /// Reads the record as applied on the node that `client` is connected to.
     pub(crate) async fn read(&self, client: &Client) -> Result<Option<T>, MetadataError> {
         self.parse(client.metadata_key(self.name).await.map_err(Box::new)?)
     }
 
-    /// The record in a value that was read from this key.
+    /// Parses a value that was read from this key.
     pub(crate) fn parse(&self, value: Option<Value>) -> Result<Option<T>, MetadataError> {
         let Some(value) = value.filter(|value| !value.is_null()) else {
             return Ok(None);
         };
-        // The format comes first, because a newer record may have another shape.
+        // Check the format first, because a newer record may have a different shape.
         let why = match value.get("format").and_then(Value::as_u64) {
             None if self.versioned => "it has no format".to_owned(),
             Some(format) if self.versioned && format != u64::from(FORMAT) => {
@@ -125,7 +125,7 @@ impl<T: DeserializeOwned> MetadataKey<T> {
 }
 
 impl<T: DeserializeOwned + Default> MetadataKey<T> {
-    /// For records where absent means empty.
+    /// Like [`Self::read`], but returns the default value if the key is absent.
     pub(crate) async fn read_or_default(&self, client: &Client) -> Result<T, MetadataError> {
         Ok(self.read(client).await?.unwrap_or_default())
     }

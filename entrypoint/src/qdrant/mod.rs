@@ -1,6 +1,6 @@
-//! Our own Qdrant: starts it, watches it and asks its REST interface.
+//! The local Qdrant: starts the process, supervises it and queries its REST API.
 //!
-//! Restarts are paced by `planner::restart`; whether it may run at all is the planner's.
+//! `planner::restart` decides the restart backoff, and the planner decides whether Qdrant may run at all.
 
 mod build;
 mod env;
@@ -45,31 +45,29 @@ pub(crate) use self::start::FOUNDER;
 pub(crate) use self::start::Start;
 pub(crate) use self::watch::probe_commit;
 
-/// What went wrong with our own Qdrant.
+/// Why the local Qdrant could not be set up or started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum QdrantError {
-    /// It could not be started.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// There is no port for it that nobody knows.
-    #[error("find a port that nobody knows")]
-    Apart(#[source] std::io::Error),
-    /// Its peers would not understand it, or it them.
+    /// No private port could be allocated for the final backup.
+    #[error("cannot find a free port for Qdrant")]
+    NoFreePort(#[source] std::io::Error),
+    /// This peer and the cluster differ in their TLS setting.
     #[error(
-        "the peers of the running cluster are reached at {theirs} and this one would be at {ours}: TLS between peers cannot be switched on or off before every task has ENTRYPOINT_MIXED_TLS=true and our patches; set QDRANT__CLUSTER__P2P__ENABLE_TLS as it was, and roll that out first (docs/configuration.md, TLS)"
+        "cannot join: the cluster's peers use {theirs} but this peer would use {ours}. TLS between peers cannot be switched on or off until every task runs the patched Qdrant with ENTRYPOINT_MIXED_TLS=true; restore the previous QDRANT__CLUSTER__P2P__ENABLE_TLS and deploy ENTRYPOINT_MIXED_TLS=true first (docs/configuration.md, TLS)"
     )]
     Mixed {
-        /// Through which peer it was to join.
+        /// The URI of a peer in the cluster.
         theirs: String,
-        /// As what.
+        /// The URI that this peer would have.
         ours: String,
     },
-    /// The REST client could not be built.
-    #[error("set up the client for Qdrant at {0}")]
+    #[error("cannot create the client for Qdrant at {0}")]
     Client(String, #[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// What every start of Qdrant has in common.
+/// The parts of the command that are the same for every start of Qdrant.
 #[derive(Debug)]
 struct Program {
     program: PathBuf,
@@ -77,9 +75,9 @@ struct Program {
     env: Vec<(OsString, OsString)>,
 }
 
-/// How our own Qdrant is talked to.
+/// The connection settings for the local Qdrant, except the port.
 #[derive(Debug, Clone)]
-struct Here {
+struct Endpoint {
     address: IpAddr,
     api_key: Option<ApiKey>,
     tls: Option<Tls>,
@@ -87,7 +85,7 @@ struct Here {
     secure: bool,
 }
 
-impl Here {
+impl Endpoint {
     fn client(&self, port: u16, timeout: Duration) -> Result<Client, QdrantError> {
         let scheme = scheme(self.secure);
         let at = format!("{scheme}://{}", SocketAddr::new(self.address, port));
@@ -107,38 +105,37 @@ fn scheme(secure: bool) -> &'static str {
     }
 }
 
-/// Our own Qdrant.
+/// The local Qdrant process and what is known about it.
 #[derive(Debug)]
 pub(crate) struct Qdrant {
     start: Program,
-    /// Which one it is; `Err`: it was not asked, or not understood.
+    /// `Err` if the binary has not been identified.
     build: anyhow::Result<Build>,
-    /// Where and with which key it is talked to, but for the port.
-    here: Here,
+    endpoint: Endpoint,
     client: Client,
     child: Option<Child>,
-    still: Suspension,
-    /// Started to join, and not known to have joined.
+    suspension: Suspension,
+    /// Qdrant was started with `--bootstrap`, and has not been seen to join yet.
     joining: bool,
     restarts: Restarts,
     joins: Restarts,
     policy: RestartPolicy,
-    resting_until: Option<(Instant, String)>,
+    backoff_until: Option<(Instant, String)>,
     recovery: Recovery,
     recover_next: Option<OsString>,
     recovering: bool,
-    /// Its generation began with a restore, for which it fetches snapshots.
+    /// The generation began with a restore, so Qdrant must be allowed to recover snapshots from URLs.
     restoring: bool,
-    /// It refuses our key, and says so.
-    refuses_us: Option<String>,
-    /// It was to join peers that it would not understand.
+    /// The error, while Qdrant rejects this task's API key.
+    key_rejected: Option<String>,
+    /// The error, if Qdrant was not started because its TLS setting differs from the cluster's.
     mixed: Option<String>,
     wants_mixed_tls: bool,
-    /// The URI of a peer that would not understand it, or it that peer.
+    /// The URI of a peer that this one could not communicate with because of its TLS setting.
     unreachable: Option<String>,
     last_exit: Option<Exit>,
     last: Option<ClusterInfo>,
-    /// The commit index at which its key map held no orders, and when.
+    /// The commit index and the time at which the cluster metadata last held no controller permissions.
     no_orders_at: Option<(u64, Instant)>,
     ready: ReadyWatch,
     cluster_identity: Option<ClusterIdentity>,
@@ -172,11 +169,11 @@ impl Qdrant {
             .map(|key| ApiKey::new(key.expose()))
             .transpose()
             .map_err(|error| QdrantError::Client(uri.clone(), Box::new(error)))?;
-        // Others are asked as our own is.
+        // Clients for other peers are derived from this one, so they use the same scheme.
         let secure = config.qdrant.tls || config.mixed_tls;
-        let here = Here {
-            // A user's certificate names the address of the task, and loopback hardly ever. Where IPv6 is off, `::` means
-            // all addresses of IPv4, and there is no loopback of IPv6.
+        let endpoint = Endpoint {
+            // Prefer the task's address to loopback: a user's certificate rarely covers loopback, and with IPv6
+            // disabled `::` binds all IPv4 addresses but `::1` does not exist.
             address: match config.qdrant.host {
                 host if host.is_unspecified() && (secure || host.is_ipv6()) => address,
                 _ => config.qdrant.local_address(),
@@ -185,18 +182,18 @@ impl Qdrant {
             tls,
             secure,
         };
-        let client = here.client(config.qdrant.http_port, config.probe_timeout * 3)?;
+        let client = endpoint.client(config.qdrant.http_port, config.probe_timeout * 3)?;
         Ok(Self {
             start: Program {
                 program: config.qdrant_bin.clone(),
                 uri,
                 env,
             },
-            build: Err(anyhow::anyhow!("it was not asked")),
-            here,
+            build: Err(anyhow::anyhow!("the binary has not been checked yet")),
+            endpoint,
             client,
             child: None,
-            still: Suspension::default(),
+            suspension: Suspension::default(),
             joining: false,
             restarts: Restarts::default(),
             joins: Restarts::default(),
@@ -205,12 +202,12 @@ impl Qdrant {
                 max: config.restart_max,
                 calm: config.restart_max * 2,
             },
-            resting_until: None,
+            backoff_until: None,
             recovery: Recovery::from_env(|name| std::env::var_os(name)),
             recover_next: None,
             recovering: false,
             restoring: false,
-            refuses_us: None,
+            key_rejected: None,
             mixed: None,
             wants_mixed_tls: config.mixed_tls,
             unreachable: None,
@@ -224,7 +221,7 @@ impl Qdrant {
         })
     }
 
-    /// Asks the binary which Qdrant it is. Whatever it says, everything works with it.
+    /// Determines and logs the binary's version and patches. A failure is not fatal.
     pub(crate) async fn identify(&mut self) {
         let Program { program, env, .. } = &self.start;
         self.build = build::ask(program, env.clone()).await;
@@ -234,90 +231,90 @@ impl Qdrant {
                 version = build.version,
                 patches = build.patches.iter().cloned().collect::<Vec<_>>().join(","),
                 fingerprint = build.fingerprint,
-                "without {} of our patches",
-                build.lacks().len()
+                "{}",
+                build.summary()
             ),
             Err(why) => tracing::warn!(
                 event = events::QDRANT_BUILD,
-                "which Qdrant this is, is not known: {why:#}"
+                "Cannot determine the Qdrant version: {why:#}"
             ),
         }
     }
 
-    /// Its release, such as `1.19.0`, when it has said that.
+    /// The Qdrant version, such as `1.19.0`, if known.
     pub(crate) fn release(&self) -> Option<&str> {
         let build = self.build.as_ref().ok();
         build.map(|build| build.version.as_str())
     }
 
-    /// The URI under which this Qdrant is a peer.
+    /// The URI at which other peers reach this Qdrant.
     pub(crate) fn uri(&self) -> &str {
         &self.start.uri
     }
 
-    /// Talks to our own REST interface.
+    /// The client for the local REST API.
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Whether the generation that it is started for began with a restore.
+    /// Sets whether the generation that Qdrant will be started for began with a restore.
     pub(crate) fn expect_restore(&mut self, restoring: bool) {
         self.restoring = restoring;
     }
 
-    /// Whether it can call peers with TLS and peers without.
+    /// Whether Qdrant can connect to peers both with and without TLS.
     pub(crate) fn mixes_tls(&self) -> bool {
         self.wants_mixed_tls && self.has_patch("mixed-tls")
     }
 
-    /// Whether it acknowledges a write only once every replica that Raft lists has it.
+    /// Whether Qdrant acknowledges a write only once every replica that Raft lists has it.
     pub(crate) fn has_write_fence(&self) -> bool {
         self.has_patch("write-fence")
     }
 
-    /// Whether it and the members that answer can call each other, whoever of them has TLS.
+    /// Whether this Qdrant and all reachable members can communicate even if their TLS settings differ.
     pub(crate) fn may_differ_in_tls(&self) -> bool {
         self.mixes_tls() && self.unreachable.is_none()
     }
 
-    /// Among whom it would be a peer.
+    /// Checks the observed members for one whose TLS setting is incompatible with this Qdrant.
     pub(crate) fn expect_peers(&mut self, seen: &Observation) {
         self.unreachable = unreachable_peer(seen, self.uri(), self.mixes_tls()).map(str::to_owned);
     }
 
-    /// What a person must look at.
+    /// Returns the alarm text for a TLS mismatch or a rejected API key.
     pub(crate) fn alarm(&self) -> Option<String> {
         if self.mixed.is_some() {
             return self.mixed.clone();
         }
-        let why = self.refuses_us.as_ref()?;
+        let why = self.key_rejected.as_ref()?;
         Some(format!(
-            "our own Qdrant refuses this task's API key ({why}): is a key set where only Qdrant reads it? `entrypoint check-config` prints what is read"
+            "the local Qdrant rejects this task's API key ({why}); check for a key that only Qdrant reads, such as in its config file. `entrypoint check-config` prints the entrypoint's settings"
         ))
     }
 
-    /// It has joined: from now on its ends are ordinary ends.
+    /// Records that Qdrant has joined. Later exits count as crashes rather than as failed attempts to join.
     pub(crate) fn joined(&mut self) {
         self.joining = false;
         self.joins = Restarts::default();
     }
 
-    /// Whether Qdrant names this patch of ours.
+    /// Whether the binary contains the named patch.
     pub(crate) fn has_patch(&self, name: &str) -> bool {
         let build = self.build.as_ref();
         build.is_ok_and(|build| build.patches.contains(name))
     }
 
-    /// The formed record in its key map is another one from now on.
+    /// Drops the cached cluster identity after a new one was written to the cluster metadata.
     pub(crate) fn published(&mut self) {
         self.cluster_identity = None;
     }
 
     fn forget(&mut self) {
-        self.resting_until = None;
+        self.backoff_until = None;
         self.last = None;
         self.no_orders_at = None;
-        self.refuses_us = None;
+        self.key_rejected = None;
         self.mixed = None;
         self.ready = ReadyWatch::default();
         self.cluster_identity = None;
@@ -325,13 +322,13 @@ impl Qdrant {
         self.inspector = Inspector::default();
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) async fn kill(&mut self) {
         if let Some(exit) = self.end().await {
             tracing::warn!(
                 event = events::QDRANT_KILLED,
                 exit = exit.to_string(),
-                "Qdrant was killed"
+                "Killed Qdrant"
             );
         }
     }
@@ -339,7 +336,7 @@ impl Qdrant {
     async fn end(&mut self) -> Option<Exit> {
         let child = self.child.take()?;
         child.kill();
-        self.still.of(None);
+        self.suspension.of(None);
         let exit = child.wait().await;
         self.last_exit = Some(exit.clone());
         self.joining = false;
@@ -347,7 +344,7 @@ impl Qdrant {
         Some(exit)
     }
 
-    /// `signal`, SIGKILL after `grace`; `None` when it was not running.
+    /// Sends `signal`, then SIGKILL after `grace`. Returns `None` if Qdrant was not running.
     pub(crate) async fn stop(&mut self, signal: Signal, grace: Duration) -> Option<Stopped> {
         let child = self.child.take()?;
         if let Some(exit) = child.exited() {
@@ -356,8 +353,8 @@ impl Qdrant {
                 forced: false,
             });
         }
-        // It may not serve a moment longer, not even to end in order.
-        let grace = match self.still.is_still() {
+        // A suspended Qdrant is killed at once: resuming it for a graceful exit would let it serve requests.
+        let grace = match self.suspension.is_still() {
             true => Duration::ZERO,
             false => grace,
         };
@@ -366,23 +363,23 @@ impl Qdrant {
         Some(stopped)
     }
 
-    /// Whether it is suspended, and how to make it.
+    /// The handle for suspending and resuming Qdrant.
     pub(crate) fn suspension(&self) -> &Suspension {
-        &self.still
+        &self.suspension
     }
 
-    /// The running child, to wait for its end.
+    /// A handle to the running process, for example to wait for its exit.
     pub(crate) fn running(&self) -> Option<Child> {
         self.child.clone()
     }
 
-    /// Takes note when it has ended by itself.
+    /// If Qdrant has exited on its own, logs that and schedules the restart.
     pub(crate) fn notice_exit(&mut self) {
         let Some(exit) = self.child.as_ref().and_then(Child::exited) else {
             return;
         };
         self.child = None;
-        self.still.of(None);
+        self.suspension.of(None);
         let policy = if self.joining {
             RestartPolicy {
                 min: Duration::from_millis(200),
@@ -392,13 +389,13 @@ impl Qdrant {
         } else {
             self.policy
         };
-        let book = if self.joining {
+        let history = if self.joining {
             &mut self.joins
         } else {
             &mut self.restarts
         };
-        let restart = book.on_exit(&policy, exit.uptime);
-        // Between half and the whole of it, so that tasks that failed together part.
+        let restart = history.on_exit(&policy, exit.uptime);
+        // Add jitter, so that tasks that failed together do not restart together.
         let delay = restart.delay.mul_f64(rand::random_range(0.5..=1.0));
         if !self.joining
             && let Some(message) = self.recovery_message(&exit)
@@ -411,7 +408,7 @@ impl Qdrant {
                 event = events::JOIN_FAILED,
                 exit = text,
                 again_in_ms = delay.as_millis(),
-                "Qdrant could not join; the disk is kept"
+                "Qdrant exited before it joined the cluster; keeping its disk and retrying"
             );
         } else {
             tracing::warn!(
@@ -421,11 +418,11 @@ impl Qdrant {
                 crash_loop = restart.crash_loop,
                 restarts = self.restarts.total(),
                 again_in_ms = delay.as_millis(),
-                "Qdrant has ended by itself"
+                "Qdrant exited unexpectedly"
             );
         }
         self.forget();
-        self.resting_until = Some((Instant::now() + delay, text));
+        self.backoff_until = Some((Instant::now() + delay, text));
         self.last_exit = Some(exit);
     }
 
@@ -440,18 +437,18 @@ impl Qdrant {
         }
     }
 
-    /// The disk was freed: what is known of the old peer does not hold for the next one.
+    /// Clears the restart history and the cached state after the disk was freed, since Qdrant will be a new peer.
     pub(crate) fn reset(&mut self) {
         self.forget();
         self.restarts = Restarts::default();
         self.joins = Restarts::default();
     }
 
-    /// For the status page.
+    /// Describes the process for `/v1/status`.
     pub(crate) fn describe(&self) -> serde_json::Value {
         serde_json::json!({
             "pid": self.child.as_ref().map(Child::pid),
-            "state": match (&self.child, &self.resting_until) {
+            "state": match (&self.child, &self.backoff_until) {
                 (Some(_), _) => "running",
                 (None, Some(_)) => "resting",
                 (None, None) => "stopped",
@@ -460,30 +457,30 @@ impl Qdrant {
             "build": self.build.as_ref().ok(),
             "lacks": match &self.build {
                 Ok(build) => serde_json::json!(build.lacks()),
-                Err(why) => format!("not known: {why:#}").into(),
+                Err(why) => format!("unknown: {why:#}").into(),
             },
             "inspection_error": self.inspector.failure(),
             "last_exit": self.last_exit.as_ref().map(ToString::to_string),
         })
     }
 
-    /// It has ended again and again, and does not run calmly now: how it ended last. That it could not
-    /// join is no such end.
+    /// Returns the last exit if Qdrant is in a crash loop and has not run stably since. Failed attempts to join do not
+    /// count.
     pub(crate) fn crash_loop(&self) -> Option<String> {
-        let calm = self
+        let stable = self
             .child
             .as_ref()
             .is_some_and(|child| child.uptime() > self.policy.calm);
         let exit = self.last_exit.as_ref()?;
-        (self.restarts.is_crash_loop() && !calm).then(|| exit.to_string())
+        (self.restarts.is_crash_loop() && !stable).then(|| exit.to_string())
     }
 
-    /// What `/cluster` said last.
+    /// The last response from `/cluster`.
     pub(crate) fn last(&self) -> Option<&ClusterInfo> {
         self.last.as_ref()
     }
 
-    /// Ends with the child; for ever when there is none.
+    /// Waits for the child to exit, or forever if there is none.
     pub(crate) async fn ended(child: Option<Child>) {
         match child {
             Some(child) => {

@@ -1,4 +1,4 @@
-//! What a round learns of our own Qdrant.
+//! Observes the local Qdrant for one iteration of the reconcile loop.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,11 +14,11 @@ use qdrant_api::{Cluster, ClusterInfo, ConsensusThread};
 use super::{Qdrant, metadata};
 use crate::log::observed;
 
-const NO_ORDERS_HOLD: Duration = Duration::from_secs(30);
+const NO_ORDERS_TTL: Duration = Duration::from_secs(30);
 
 impl Qdrant {
-    /// Looks at it: the process, then its REST interface. `restoring` is the data label of a
-    /// generation whose restore we have not seen finished.
+    /// Checks the process, then queries its REST API. `restoring` is the data label if this task has not yet seen its
+    /// generation's restore finish.
     pub(crate) async fn look(
         &mut self,
         probe_commit: bool,
@@ -26,16 +26,16 @@ impl Qdrant {
     ) -> ChildView {
         self.notice_exit();
         if self.child.is_none() {
-            return match &self.resting_until {
+            return match &self.backoff_until {
                 Some((until, why)) if Instant::now() < *until => ChildView::Resting(why.clone()),
                 _ => ChildView::Stopped,
             };
         }
-        let still = self.still.clone();
+        let suspension = self.suspension.clone();
         tokio::select! {
             biased;
-            () = still.begins() => {
-                ChildView::Running(Observed::Unknown("it is suspended".to_owned()))
+            () = suspension.begins() => {
+                ChildView::Running(Observed::Unknown("Qdrant is suspended".to_owned()))
             }
             view = self.ask(probe_commit, restoring) => view,
         }
@@ -47,14 +47,16 @@ impl Qdrant {
         restoring: Option<&DataLabel>,
     ) -> ChildView {
         let answer = self.client.cluster().await;
-        self.refuses_us = match &answer {
+        self.key_rejected = match &answer {
             Err(error) if matches!(error.code(), Some(401 | 403)) => Some(error.to_string()),
             _ => None,
         };
         let info = match answer {
             Ok(Cluster::Enabled(info)) => info,
             Ok(Cluster::Disabled) => {
-                return ChildView::Running(Observed::Unknown("cluster mode is off".to_owned()));
+                return ChildView::Running(Observed::Unknown(
+                    "Qdrant's cluster mode is disabled".to_owned(),
+                ));
             }
             Err(error) => return ChildView::Running(Observed::Unknown(crate::log::chain(&error))),
         };
@@ -62,7 +64,7 @@ impl Qdrant {
         let orders = self.orders(&info).await;
         let restored = match restoring {
             Some(label) => self.restored(label).await,
-            None => Observed::Unknown("not asked for".to_owned()),
+            None => Observed::Unknown("not checked".to_owned()),
         };
         self.inspector.observe(&self.client, &info).await;
         let commits = self.commit.look(&self.client, probe_commit);
@@ -89,23 +91,23 @@ impl Qdrant {
         ChildView::Running(Observed::Known(view))
     }
 
-    /// What the last iteration has learnt about its health.
+    /// The result of the latest health inspection.
     pub(crate) fn inspection(&self) -> Inspection {
         self.inspector.inspection()
     }
 
-    /// Its Active replicas that it has not loaded.
+    /// The local Active replicas that Qdrant has not loaded.
     pub(crate) fn unloaded(&self) -> BTreeSet<ShardRef> {
         self.inspector.unloaded()
     }
 
-    /// Has the next iteration inspect it although the commit index stands.
+    /// Forces an inspection in the next iteration, even if the commit index has not changed.
     pub(crate) fn inspect_again(&mut self) {
         self.inspector.invalidate();
     }
 
-    /// The formed record in our key map. A complete one does not change any more, but for that its restore
-    /// is finished, which is read elsewhere.
+    /// Reads the cluster identity from the local cluster metadata. Once complete, it is cached: only its restore state
+    /// can still change, and that is read separately.
     async fn cluster_identity(&mut self) -> Observed<Option<ClusterIdentity>> {
         if let Some(cluster_identity) = &self.cluster_identity
             && cluster_identity.complete
@@ -121,23 +123,23 @@ impl Qdrant {
         observed(read.map(|restore| restore.is_some_and(|r| r.is_finished_for(label))))
     }
 
-    /// That there are no orders holds while consensus stands still. Qdrant tells an index a moment before it counts
-    /// the operation as pending, so only the second look at one is believed. An order is read in every round.
+    /// Reads the controller's permissions. An empty record is cached while the commit index is unchanged, but only once
+    /// that index was seen twice: Qdrant reports an index just before it counts the operation as pending.
     async fn orders(&mut self, info: &ClusterInfo) -> Observed<ControllerOrders> {
         let applied =
             |info: &ClusterInfo| (info.raft.pending_operations == 0).then_some(info.raft.commit);
-        let stands =
+        let unchanged =
             applied(info).is_some() && applied(info) == self.last.as_ref().and_then(applied);
-        let holds = |(commit, read): (u64, Instant)| {
-            commit == info.raft.commit && read.elapsed() < NO_ORDERS_HOLD
+        let is_cached = |(commit, read): (u64, Instant)| {
+            commit == info.raft.commit && read.elapsed() < NO_ORDERS_TTL
         };
-        if stands && self.no_orders_at.is_some_and(holds) {
+        if unchanged && self.no_orders_at.is_some_and(is_cached) {
             return Observed::Known(ControllerOrders::default());
         }
         let orders = observed(metadata::ORDERS.read_or_default(&self.client).await);
         let empty = |orders: &ControllerOrders| orders.grant.is_none() && orders.leaving.is_none();
         let empty = orders.known().is_some_and(empty);
-        self.no_orders_at = (stands && empty).then(|| (info.raft.commit, Instant::now()));
+        self.no_orders_at = (unchanged && empty).then(|| (info.raft.commit, Instant::now()));
         orders
     }
 }

@@ -1,4 +1,4 @@
-//! Asks the Qdrant of another peer.
+//! Clients for the Qdrant nodes of other peers.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,10 +8,10 @@ use qdrant_api::{BaseUrl, Client, ClusterInfo};
 
 use crate::platform::discovery::host_of;
 
-/// A client for the Qdrant of `peer`, as the address book has it; `client` asks our own.
+/// Returns a client for the REST API of `peer`, derived from `client`, which is for the local Qdrant.
 ///
 /// # Errors
-/// Why its address is not known; for people.
+/// The peer's address is unknown.
 pub(crate) fn qdrant_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Result<Client> {
     if peer.0 == info.peer_id {
         return Ok(client.clone());
@@ -19,32 +19,37 @@ pub(crate) fn qdrant_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Re
     at(client, host_of_peer(info, peer)?)
 }
 
-/// A client for the Qdrant at `host`.
+/// Returns a client for the REST API at `host`, on the same port as the local Qdrant.
 ///
 /// # Errors
-/// Why there cannot be one; for people.
+/// No valid URL can be built.
 pub(crate) fn at(client: &Client, host: IpAddr) -> Result<Client> {
     let ours = client.base();
-    let port = ours.port().context("its address is not known")?;
+    let port = ours
+        .port()
+        .context("the port of Qdrant's REST API is unknown")?;
     let base = ours.elsewhere(SocketAddr::new(host, port));
     Ok(client.at(base?))
 }
 
-/// A client for the port on which `peer` talks to its peers.
+/// Returns a client for the internal (peer-to-peer) port of `peer`.
 ///
 /// # Errors
-/// Why it cannot be asked; for people.
+/// The peer's URI is unknown or invalid.
 pub(crate) fn peer_port_of(client: &Client, info: &ClusterInfo, peer: PeerId) -> Result<Client> {
     let uri = info.peers.get(&peer.0).and_then(|uri| uri.address());
-    let base = uri.context("its address is not known")?.parse::<BaseUrl>();
+    let base = uri
+        .context("the peer's address is unknown")?
+        .parse::<BaseUrl>();
     Ok(client.at(base?))
 }
 
-/// The host of `peer`, as the address book has it.
+/// Returns the IP address that Raft lists for `peer`.
 ///
 /// # Errors
-/// Why it is not known; for people.
+/// The peer's address is unknown.
 pub(crate) fn host_of_peer(info: &ClusterInfo, peer: PeerId) -> Result<IpAddr> {
     let uri = info.peers.get(&peer.0).and_then(|uri| uri.address());
-    uri.and_then(host_of).context("its address is not known")
+    uri.and_then(host_of)
+        .context("the peer's address is unknown")
 }

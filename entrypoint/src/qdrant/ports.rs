@@ -1,5 +1,5 @@
-//! Can Qdrant listen where it is told to? When it cannot, its process goes on without the port, and says so in
-//! its own log only.
+//! Checks that Qdrant can bind its configured ports. If it cannot, Qdrant keeps running without the port and reports
+//! that only in its own log.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -8,35 +8,27 @@ use nix::errno::Errno;
 
 use crate::config::Config;
 
-/// Why Qdrant can never listen there.
+/// A permanent reason why Qdrant cannot bind a port.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PortError {
-    /// Low ports are for root here.
     #[error(
-        "{variable}={port}: this user may not listen on a port that low; give one from 1024, and the usual port to the load balancer"
+        "{variable}={port}: this user may not listen on a privileged port; use a port from 1024 up, and let the load balancer listen on the low port"
     )]
     Privileged {
-        /// What says the port.
+        /// The environment variable that sets the port.
         variable: &'static str,
-        /// It.
         port: u16,
     },
-    /// The machine has no such address.
     #[error(
-        "QDRANT__SERVICE__HOST={host}: this machine has no such address ({why}); remove it, or give 0.0.0.0, or :: where IPv6 is on"
+        "QDRANT__SERVICE__HOST={host}: this machine has no such address ({why}); unset the variable, or use 0.0.0.0 (or :: if IPv6 is enabled)"
     )]
-    NoAddress {
-        /// The address.
-        host: IpAddr,
-        /// As the system put it.
-        why: io::Error,
-    },
+    NoAddress { host: IpAddr, why: io::Error },
 }
 
-/// Tries each port once. Whatever may pass is left to Qdrant.
+/// Tries to bind each port once. Transient failures, such as a port in use, are ignored.
 ///
 /// # Errors
-/// [`PortError`], one line with what to do.
+/// [`PortError`], whose message says how to fix the configuration.
 pub(crate) fn check(config: &Config) -> Result<(), PortError> {
     let qdrant = &config.qdrant;
     for (variable, port) in [
@@ -46,14 +38,17 @@ pub(crate) fn check(config: &Config) -> Result<(), PortError> {
     ] {
         let at = SocketAddr::new(qdrant.host, port);
         if let Err(why) = TcpListener::bind(at) {
-            judge(variable, at, why)?;
+            fail_if_permanent(variable, at, why)?;
         }
     }
     Ok(())
 }
 
-/// Whether it stays as it is.
-fn judge(variable: &'static str, at: SocketAddr, why: io::Error) -> Result<(), PortError> {
+fn fail_if_permanent(
+    variable: &'static str,
+    at: SocketAddr,
+    why: io::Error,
+) -> Result<(), PortError> {
     match why.raw_os_error().map(Errno::from_raw) {
         Some(Errno::EACCES | Errno::EPERM) => Err(PortError::Privileged {
             variable,
@@ -63,7 +58,7 @@ fn judge(variable: &'static str, at: SocketAddr, why: io::Error) -> Result<(), P
             Err(PortError::NoAddress { host: at.ip(), why })
         }
         _ => {
-            tracing::debug!("{at} is not free yet: {why}");
+            tracing::debug!("Cannot bind {at} yet: {why}");
             Ok(())
         }
     }
@@ -85,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_somebody_else_is_refused_and_a_port_in_use_is_not() {
+    fn a_foreign_address_is_refused_and_a_port_in_use_is_not() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         check(&at("127.0.0.1", port)).unwrap();
@@ -95,8 +90,8 @@ mod tests {
             "{why}"
         );
         assert_eq!(why.lines().count(), 1, "{why}");
-        // Tests may run as root, who may listen anywhere.
-        let low = judge("P", "0.0.0.0:80".parse().unwrap(), Errno::EACCES.into());
+        // Tests may run as root, which can bind any port, so simulate the error.
+        let low = fail_if_permanent("P", "0.0.0.0:80".parse().unwrap(), Errno::EACCES.into());
         let low = low.unwrap_err().to_string();
         assert!(low.starts_with("P=80: this user may not listen"), "{low}");
     }

@@ -1,9 +1,9 @@
-//! Starts Qdrant where nobody reaches it, or no client.
+//! Allocates private ports, on which Qdrant runs out of reach of its clients, or of both clients and peers.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, TcpListener};
 
-/// Three ports on loopback that nobody else has.
+/// Three free ports on loopback, which isolate Qdrant from both clients and peers.
 pub(super) struct IsolatedPorts {
     pub(super) http: u16,
     grpc: u16,
@@ -12,7 +12,7 @@ pub(super) struct IsolatedPorts {
 
 impl IsolatedPorts {
     pub(super) fn find() -> std::io::Result<Self> {
-        // All are held until the last is found, so that they differ.
+        // Keep all listeners open until the last is bound, so that the ports differ.
         let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
         let (http, grpc, p2p) = (bind()?, bind()?, bind()?);
         Ok(Self {
@@ -22,8 +22,8 @@ impl IsolatedPorts {
         })
     }
 
-    /// What is set for it, over whatever the user has set: the other containers of a task are on loopback
-    /// too and may hold every key that the user gave out, so the keys are others as well.
+    /// Returns the variables that override the user's settings. The API keys are replaced too, because the task's other
+    /// containers share loopback and may know the user's keys.
     pub(super) fn env(&self, key: &str) -> Vec<(OsString, OsString)> {
         let pairs = [
             ("QDRANT__SERVICE__HOST", Ipv4Addr::LOCALHOST.to_string()),
@@ -42,7 +42,7 @@ impl IsolatedPorts {
     }
 }
 
-/// Two ports for clients, at any address, that nobody else has.
+/// Two free ports that replace the client ports, so that only peers can still find Qdrant.
 pub(super) struct ClosedClientPorts {
     pub(super) http: u16,
     grpc: u16,
@@ -50,8 +50,7 @@ pub(super) struct ClosedClientPorts {
 
 impl ClosedClientPorts {
     pub(super) fn find() -> std::io::Result<Self> {
-        // Qdrant listens for its peers at the address at which it listens for clients, so it cannot be
-        // loopback.
+        // Qdrant binds the same address for peers and clients, so it cannot be loopback.
         let bind = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0));
         let (http, grpc) = (bind()?, bind()?);
         Ok(Self {
@@ -60,7 +59,7 @@ impl ClosedClientPorts {
         })
     }
 
-    /// What is set for it. The keys stay: where a user has peers ask for them they must be the same everywhere.
+    /// Returns the variables that override the ports. The API keys stay, because peers may authenticate with them.
     pub(super) fn env(&self) -> Vec<(OsString, OsString)> {
         let pairs = [
             ("QDRANT__SERVICE__HTTP_PORT", self.http.to_string()),
@@ -78,11 +77,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_port_is_given_twice_and_no_key_of_the_user_is_left() {
-        let apart = IsolatedPorts::find().unwrap();
-        let ports = std::collections::BTreeSet::from([apart.http, apart.grpc, apart.p2p]);
+    fn the_ports_differ_and_the_users_api_keys_are_replaced() {
+        let isolated = IsolatedPorts::find().unwrap();
+        let ports = std::collections::BTreeSet::from([isolated.http, isolated.grpc, isolated.p2p]);
         assert_eq!(ports.len(), 3);
-        let env = apart.env("secret");
+        let env = isolated.env("secret");
         for name in ["QDRANT__SERVICE__API_KEY", "QDRANT__SERVICE__ALT_API_KEY"] {
             let set = env.iter().find(|(key, _)| key == name).unwrap();
             assert_eq!(set.1, "secret");

@@ -1,4 +1,4 @@
-//! The ways in which our own Qdrant is started.
+//! The modes in which the local Qdrant is started.
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
@@ -9,35 +9,29 @@ use qdrant_api::{ApiKey, Client};
 
 use super::private_ports::{ClosedClientPorts, IsolatedPorts};
 use super::process::{self, Environment, Output, Spec, recovery};
-use super::{Here, Qdrant, QdrantError, env};
+use super::{Endpoint, Qdrant, QdrantError, env};
 use crate::events;
 
-/// Tells a Qdrant with our patch *no accidental founder* that it is to begin a cluster on its empty disk; any
-/// other does so without, and takes no notice.
+/// Allows a Qdrant with the `no-accidental-founder` patch to bootstrap a cluster from an empty disk. An unpatched
+/// Qdrant ignores the variable and always does so.
 pub(crate) const FOUNDER: &str = "QDRANT_FOUNDER";
 
-/// A restore has Qdrant fetch its files from this program.
+/// A restore needs this setting, because Qdrant downloads the snapshots from the entrypoint.
 pub(super) const URL_RECOVERY: &str = "QDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY";
 
-/// As what Qdrant is started.
+/// The mode in which Qdrant is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start<'a> {
-    /// As the first peer of a new cluster, when nothing is on its disk yet.
+    /// Bootstrap a new cluster as its first peer, from an empty disk.
     Found,
-    /// With what is on its disk.
+    /// Restart with the existing data and Raft state.
     Own,
-    /// To join through this peer.
-    Join {
-        /// The peer's URI.
-        uri: &'a str,
-    },
-    /// Its Raft state is begun anew with itself as the only voter; the data stays.
+    /// Join the cluster through another peer.
+    Join { uri: &'a str },
+    /// Reinitialize Raft with this peer as the only voter, keeping the data.
     Reinit,
-    /// Its Raft state is begun anew to join through this peer; peer id and data stay.
-    Rejoin {
-        /// The peer's URI.
-        uri: &'a str,
-    },
+    /// Reinitialize Raft and join through another peer, keeping the peer id and the data.
+    Rejoin { uri: &'a str },
 }
 
 impl<'a> Start<'a> {
@@ -48,7 +42,7 @@ impl<'a> Start<'a> {
         }
     }
 
-    /// Qdrant does this again at every start with the flag (docs/qdrant.md).
+    /// Qdrant resets its Raft state on every start with `--reinit` (docs/qdrant.md).
     fn reinit(self) -> bool {
         matches!(self, Self::Reinit | Self::Rejoin { .. })
     }
@@ -66,7 +60,7 @@ impl<'a> Start<'a> {
 }
 
 impl Qdrant {
-    /// Starts it.
+    /// Starts Qdrant, unless it would join peers with an incompatible TLS setting.
     pub(crate) async fn start(&mut self, how: Start<'_>) -> Result<(), QdrantError> {
         let args = how.args(&self.start.uri);
         let bootstrap = how.bootstrap();
@@ -86,7 +80,7 @@ impl Qdrant {
             env.push((recovery::RECOVERY_MODE.into(), message));
         }
         let mut spec = Spec::new(self.start.program.clone(), args, Environment::Exactly(env));
-        // Qdrant writes its own lines to our own output.
+        // Qdrant logs directly to the container's output.
         spec.output = Output::Inherited;
         let child = process::spawn(spec).await?;
         tracing::info!(
@@ -95,55 +89,58 @@ impl Qdrant {
             uri = self.start.uri,
             bootstrap,
             reinit = how.reinit(),
-            "Qdrant was started"
+            "Started Qdrant"
         );
         self.joining = bootstrap.is_some();
         self.forget();
-        self.still.of(Some(child.clone()));
+        self.suspension.of(Some(child.clone()));
         self.child = Some(child);
         Ok(())
     }
 
-    /// The variables for this start.
+    /// Returns the environment for a start in mode `how`.
     pub(super) fn env(&self, how: Start<'_>) -> env::Variables {
-        let founds = (how == Start::Found).then_some(FOUNDER);
+        let bootstraps = (how == Start::Found).then_some(FOUNDER);
         let restores = self.restoring.then_some(URL_RECOVERY);
-        let allowed = founds.into_iter().chain(restores);
+        let allowed = bootstraps.into_iter().chain(restores);
         let mut env = self.start.env.clone();
         env.extend(allowed.map(|name| (name.into(), "true".into())));
         env
     }
 
-    /// Starts it with what is on its disk where nobody reaches it: on loopback, at ports that nobody knows,
-    /// with a key that nobody has. Gives who may talk to it.
-    pub(crate) async fn start_apart(&mut self, patience: Duration) -> Result<Client, QdrantError> {
+    /// Starts Qdrant with its existing data, isolated from clients and peers: on loopback, with random ports and a
+    /// random API key. Returns the only client that can reach it.
+    pub(crate) async fn start_apart(&mut self, timeout: Duration) -> Result<Client, QdrantError> {
         let key = uuid::Uuid::new_v4().simple().to_string();
-        let apart = IsolatedPorts::find().map_err(QdrantError::Apart)?;
+        let isolated = IsolatedPorts::find().map_err(QdrantError::NoFreePort)?;
         let secret = ApiKey::new(key.clone())
             .map_err(|error| QdrantError::Client("loopback".to_owned(), Box::new(error)))?;
-        let there = Here {
+        let loopback = Endpoint {
             address: Ipv4Addr::LOCALHOST.into(),
             api_key: Some(secret),
             tls: None,
             secure: false,
         };
-        let client = there.client(apart.http, patience)?;
-        self.start_with(apart.env(&key)).await?;
+        let client = loopback.client(isolated.http, timeout)?;
+        self.start_with(isolated.env(&key)).await?;
         Ok(client)
     }
 
-    /// Starts it with what is on its disk where no client reaches it, and its peers do: at ports for clients
-    /// that nobody knows. From then on it is asked there, with this patience.
-    pub(crate) async fn start_shut(&mut self, patience: Duration) -> Result<(), QdrantError> {
-        let shut = ClosedClientPorts::find().map_err(QdrantError::Apart)?;
-        self.client = self.here.client(shut.http, patience)?;
-        self.start_with(shut.env()).await
+    /// Starts Qdrant with its existing data on random client ports, so that only its peers reach it. The local client
+    /// switches to the new port and uses `timeout`.
+    pub(crate) async fn start_shut(&mut self, timeout: Duration) -> Result<(), QdrantError> {
+        let ports = ClosedClientPorts::find().map_err(QdrantError::NoFreePort)?;
+        self.client = self.endpoint.client(ports.http, timeout)?;
+        self.start_with(ports.env()).await
     }
 
-    async fn start_with(&mut self, over: Vec<(OsString, OsString)>) -> Result<(), QdrantError> {
+    async fn start_with(
+        &mut self,
+        overrides: Vec<(OsString, OsString)>,
+    ) -> Result<(), QdrantError> {
         let env = std::mem::take(&mut self.start.env);
         self.start.env.clone_from(&env);
-        self.start.env.extend(over);
+        self.start.env.extend(overrides);
         let started = self.start(Start::Own).await;
         self.start.env = env;
         started

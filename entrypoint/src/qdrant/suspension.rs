@@ -1,5 +1,5 @@
-//! Suspends Qdrant (SIGSTOP) and lets it go on (SIGCONT). After a long sleep of this process Qdrant
-//! is suspended at once; `planner::membership::suspension` decides when it goes on.
+//! Suspends Qdrant with SIGSTOP and resumes it with SIGCONT. Qdrant is suspended immediately after a long freeze of
+//! this process; `planner::membership::suspension` decides when it resumes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,11 +9,11 @@ use tokio::sync::watch;
 use crate::events;
 use crate::qdrant::process::Child;
 
-/// Speaks of the Qdrant of this task; clones speak of the same one.
+/// A handle to the suspension state of the local Qdrant. Clones share that state.
 #[derive(Clone, Debug)]
 pub(crate) struct Suspension {
     inner: Arc<Mutex<Inner>>,
-    still: watch::Sender<bool>,
+    suspended: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ struct Inner {
     wakes: u64,
 }
 
-/// What was known of this process's sleeps when a decision was made.
+/// The number of freezes that had been detected when a decision was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wakes(u64);
 
@@ -30,7 +30,7 @@ impl Default for Suspension {
     fn default() -> Self {
         Self {
             inner: Arc::default(),
-            still: watch::Sender::new(false),
+            suspended: watch::Sender::new(false),
         }
     }
 }
@@ -40,57 +40,63 @@ impl Suspension {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This Qdrant runs from now on, `None`: none does.
+    /// Sets the current Qdrant process, or `None` if none is running, and clears the suspended state.
     pub(crate) fn of(&self, child: Option<Child>) {
         let mut inner = self.inner();
         inner.child = child;
-        self.still.send_replace(false);
+        self.suspended.send_replace(false);
     }
 
-    /// It is suspended.
+    /// Whether Qdrant is suspended.
     pub(crate) fn is_still(&self) -> bool {
-        *self.still.borrow()
+        *self.suspended.borrow()
     }
 
-    /// Waits until it is suspended.
+    /// Waits until Qdrant is suspended.
     pub(crate) async fn begins(&self) {
-        let mut still = self.still.subscribe();
-        // The sender is ours, so it cannot be gone.
-        let _gone = still.wait_for(|still| *still).await;
+        let mut suspended = self.suspended.subscribe();
+        // This cannot fail, because `self` holds the sender.
+        let _gone = suspended.wait_for(|suspended| *suspended).await;
     }
 
-    /// To be read before the sleeps that a decision is made upon.
+    /// Read this before the freeze durations that a decision is based on, and pass it to [`Self::decided`].
     pub(crate) fn wakes(&self) -> Wakes {
         Wakes(self.inner().wakes)
     }
 
-    /// This process has just woken: nothing that was decided before holds.
+    /// Suspends Qdrant after a freeze, and invalidates all decisions made before it.
     pub(crate) fn woken(&self) {
         let mut inner = self.inner();
         inner.wakes += 1;
-        self.stop(&inner, "this task has slept");
+        self.stop(
+            &inner,
+            "this task was frozen, and its peer may have been removed in the meantime",
+        );
     }
 
-    /// Carries out a decision that knew of these sleeps.
+    /// Applies a decision. Qdrant resumes only if no freeze has occurred since `wakes` was read.
     pub(crate) fn decided(&self, suspend: bool, wakes: Wakes) {
         let inner = self.inner();
         if suspend {
-            self.stop(&inner, "the others may have gone on without it");
+            self.stop(&inner, "its peer may have been removed from the cluster");
         } else if self.is_still() && wakes == Wakes(inner.wakes) {
             self.signal(&inner, Signal::SIGCONT);
-            self.still.send_replace(false);
-            tracing::info!(event = events::WENT_ON, "a majority lists its peer");
+            self.suspended.send_replace(false);
+            tracing::info!(
+                event = events::WENT_ON,
+                "Resumed Qdrant: a majority still lists its peer"
+            );
         }
     }
 
     fn stop(&self, inner: &Inner, why: &str) {
-        // Again in each round: somebody else may have let it go on.
-        if self.signal(inner, Signal::SIGSTOP) && !self.still.send_replace(true) {
-            tracing::info!(event = events::SUSPENDED, "{why}");
+        // Send SIGSTOP in every iteration, in case another process has sent SIGCONT.
+        if self.signal(inner, Signal::SIGSTOP) && !self.suspended.send_replace(true) {
+            tracing::info!(event = events::SUSPENDED, "Suspended Qdrant: {why}");
         }
     }
 
-    /// False when there is none to signal.
+    /// Returns whether the signal was sent.
     fn signal(&self, inner: &Inner, signal: Signal) -> bool {
         let Some(child) = &inner.child else {
             return false;
@@ -98,7 +104,7 @@ impl Suspension {
         match child.signal(signal) {
             Ok(sent) => sent,
             Err(error) => {
-                let error = format!("Qdrant does not take {signal}: {error}");
+                let error = format!("Cannot send {signal} to Qdrant: {error}");
                 tracing::error!(event = events::FAILED, "{error}");
                 false
             }
@@ -118,7 +124,7 @@ mod tests {
         after.chars().next().unwrap()
     }
 
-    /// A signal has been sent; until the kernel has acted on it.
+    /// Waits until the kernel has applied a signal that was just sent.
     async fn becomes(pid: u32, stopped: bool) {
         let limit = std::time::Instant::now() + std::time::Duration::from_secs(5);
         while (state(pid) == 'T') != stopped {
@@ -128,30 +134,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_goes_on_only_by_a_decision_that_knew_of_the_last_sleep() {
+    async fn qdrant_resumes_only_on_a_decision_made_after_the_last_freeze() {
         let args = vec!["60".into()];
         let spec = Spec::new("sleep".into(), args, Environment::InheritedPlus(Vec::new()));
         let child = spawn(spec).await.unwrap();
         let pid = child.pid();
-        let still = Suspension::default();
-        still.of(Some(child.clone()));
-        let before = still.wakes();
-        still.woken();
-        assert!(still.is_still());
+        let suspension = Suspension::default();
+        suspension.of(Some(child.clone()));
+        let before = suspension.wakes();
+        suspension.woken();
+        assert!(suspension.is_still());
         becomes(pid, true).await;
-        // Decided upon what was seen before the sleep.
-        still.decided(false, before);
-        assert!(still.is_still());
+        // A decision based on observations from before the freeze.
+        suspension.decided(false, before);
+        assert!(suspension.is_still());
         becomes(pid, true).await;
-        still.decided(true, still.wakes());
-        assert!(still.is_still());
-        still.decided(false, still.wakes());
-        assert!(!still.is_still());
+        suspension.decided(true, suspension.wakes());
+        assert!(suspension.is_still());
+        suspension.decided(false, suspension.wakes());
+        assert!(!suspension.is_still());
         becomes(pid, false).await;
         child.kill();
         child.wait().await;
-        still.of(None);
-        still.woken();
-        assert!(!still.is_still(), "nobody is there to stand still");
+        suspension.of(None);
+        suspension.woken();
+        assert!(!suspension.is_still(), "there is no process to suspend");
     }
 }

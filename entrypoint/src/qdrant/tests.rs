@@ -9,7 +9,7 @@ use super::start::URL_RECOVERY;
 use super::*;
 
 #[tokio::test]
-async fn a_qdrant_that_refuses_our_key_is_an_alarm_until_it_does_not() {
+async fn a_rejected_api_key_raises_an_alarm_until_it_is_no_longer_rejected() {
     let at = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = at.local_addr().unwrap().port().to_string();
     let refuses = axum::Router::new().fallback(|| async { StatusCode::UNAUTHORIZED });
@@ -23,7 +23,7 @@ async fn a_qdrant_that_refuses_our_key_is_an_alarm_until_it_does_not() {
     let view = qdrant.ask(false, None).await;
     assert!(matches!(&view, ChildView::Running(Observed::Unknown(why)) if why.contains("401")));
     let alarm = qdrant.alarm().unwrap();
-    assert!(alarm.contains("refuses this task's API key"), "{alarm}");
+    assert!(alarm.contains("rejects this task's API key"), "{alarm}");
     server.abort();
     assert!(server.await.unwrap_err().is_cancelled());
     qdrant.ask(false, None).await;
@@ -31,7 +31,7 @@ async fn a_qdrant_that_refuses_our_key_is_an_alarm_until_it_does_not() {
 }
 
 #[test]
-fn a_restore_fetches_its_files_whatever_is_set() {
+fn a_restore_enables_url_recovery_regardless_of_the_users_setting() {
     let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
     let refused = (URL_RECOVERY.into(), "false".into());
@@ -43,7 +43,7 @@ fn a_restore_fetches_its_files_whatever_is_set() {
 }
 
 #[tokio::test]
-async fn nobody_joins_peers_that_speak_otherwise() {
+async fn joining_peers_with_another_tls_setting_is_refused() {
     let config = Config::from_env(&BTreeMap::<&str, &str>::new()).unwrap();
     let mut qdrant = Qdrant::new(&config, Ipv4Addr::LOCALHOST.into(), None).unwrap();
     let uri = "https://10.0.0.2:6335";
@@ -56,7 +56,7 @@ async fn nobody_joins_peers_that_speak_otherwise() {
 }
 
 #[test]
-fn the_flag_goes_with_a_start_anew_and_with_no_other() {
+fn only_reinit_and_rejoin_pass_the_reinit_flag() {
     let uri = "http://10.0.0.2:6335";
     let own = ["--uri", "http://10.0.0.1:6335"];
     let join = ["--bootstrap", uri];

@@ -1,5 +1,4 @@
-//! Asks our own Qdrant two slow questions beside the rounds: whether it is ready, and whether
-//! consensus commits.
+//! Runs two slow checks of the local Qdrant in the background: whether it is ready, and whether Raft can commit.
 
 use std::time::{Duration, Instant};
 
@@ -7,52 +6,50 @@ use planner::records::{FORMAT, PROBE_KEY};
 use qdrant_api::{Client, Error, Readiness};
 use tokio::task::JoinHandle;
 
-/// Longer than an election (2 to 4 s). Qdrant itself would hold the question for 10 s, and an answer
-/// so old says nothing of now (docs/qdrant.md).
+/// Longer than an election (2 to 4 s), but shorter than Qdrant's own 10 s timeout, after which the result would be
+/// outdated (docs/qdrant.md).
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an answer to `/readyz` is waited for. Each *question* takes Qdrant's check one step
-/// further, and a question that finds it not ready is held for half a second (v1.19.0,
-/// `src/common/health.rs`); so it is asked again, not waited for.
-const READY_ANSWER: Duration = Duration::from_millis(100);
-/// The pause between two questions for readiness.
+/// The timeout for `/readyz`. Each request advances Qdrant's readiness check by one step, and blocks for half a second
+/// if Qdrant is not ready (v1.19.0, `src/common/health.rs`), so retrying is faster than waiting.
+const READY_TIMEOUT: Duration = Duration::from_millis(100);
+/// The delay between two readiness requests.
 const READY_PAUSE: Duration = Duration::from_millis(25);
-/// The pause after a probe write that was committed; after a failure the next begins at once.
+/// The delay after a successful test write. A failed one is retried immediately.
 const COMMIT_PAUSE: Duration = Duration::from_secs(5);
 
-/// Asks `/readyz` in the background until it says 200, which is final (docs/qdrant.md).
+/// Polls `/readyz` in the background until it returns 200, which Qdrant never reverts (docs/qdrant.md).
 #[derive(Debug, Default)]
 pub(super) struct ReadyWatch {
-    asking: Option<JoinHandle<()>>,
+    polling: Option<JoinHandle<()>>,
 }
 
 impl ReadyWatch {
     pub(super) fn look(&mut self, client: &Client) -> bool {
-        let asking = self.asking.get_or_insert_with(|| {
-            let client = client.with_timeout(READY_ANSWER);
+        let polling = self.polling.get_or_insert_with(|| {
+            let client = client.with_timeout(READY_TIMEOUT);
             tokio::spawn(async move {
                 while !matches!(client.readyz().await, Ok(Readiness::Ready)) {
                     tokio::time::sleep(READY_PAUSE).await;
                 }
             })
         });
-        asking.is_finished()
+        polling.is_finished()
     }
 }
 
 impl Drop for ReadyWatch {
     fn drop(&mut self) {
-        if let Some(asking) = &self.asking {
-            asking.abort();
+        if let Some(polling) = &self.polling {
+            polling.abort();
         }
     }
 }
 
-/// Writes a key and waits for the commit: the only proof that consensus works (docs/qdrant.md).
+/// Makes a test write and waits for its commit, which is the only proof that Raft works (docs/qdrant.md).
 ///
-/// Never the same value twice. Qdrant proposes an operation only when no equal one is waited for
-/// (v1.19.0, `consensus_manager.rs:854-872`), and one that was forwarded to a leader that died is
-/// waited for until its ten seconds are over, also when its caller went away long before (measured).
-/// Each probe meanwhile would join it, and call a consensus dead that works.
+/// The value is unique, because Qdrant does not propose an operation while an identical one is pending (v1.19.0,
+/// `consensus_manager.rs:854-872`). An operation forwarded to a leader that then dies stays pending for ten seconds,
+/// even if its caller has gone (measured). Identical probes would wait on it and report a false failure.
 pub(crate) async fn probe_commit(client: &Client) -> Result<(), Error> {
     let once = uuid::Uuid::new_v4().simple().to_string();
     let value = serde_json::json!({ "format": FORMAT, "once": once });
@@ -62,7 +59,7 @@ pub(crate) async fn probe_commit(client: &Client) -> Result<(), Error> {
         .await
 }
 
-/// Probes in the background, while there is doubt.
+/// Makes test writes in the background while it is uncertain whether Raft can commit.
 #[derive(Debug, Default)]
 pub(super) struct CommitProbe {
     running: Option<JoinHandle<bool>>,
@@ -75,7 +72,7 @@ impl CommitProbe {
             && task.is_finished()
         {
             let task = self.running.take()?;
-            // A finished task's result is there at once.
+            // The task has finished, so its result is available without waiting.
             let committed = futures::FutureExt::now_or_never(task).and_then(Result::ok)?;
             self.last = Some((committed, Instant::now()));
         }

@@ -1,4 +1,4 @@
-//! Carries out one repair through our own Qdrant.
+//! Executes one repair action through the local Qdrant.
 
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -10,11 +10,11 @@ use qdrant_api::{Client, Route, TransferMethod};
 
 use crate::qdrant::metadata::{self, MetadataError};
 
-/// How long Qdrant waits until a change is applied here.
+/// How long Qdrant waits for a change to be applied on the local node.
 const APPLY_SECS: u64 = 10;
 
-/// Asks Qdrant for this change; `view` is what the permission was given upon. After a timeout the
-/// change may still take effect.
+/// Sends `action` to Qdrant. `view` is the state against which its precondition was checked. A request that times out
+/// may still take effect.
 pub(crate) async fn carry_out(
     client: &Client,
     action: &RepairAction,
@@ -27,7 +27,7 @@ pub(crate) async fn carry_out(
                 .abort_transfer(&shard.collection.0, route, APPLY_SECS)
                 .await;
             match aborted {
-                // Qdrant has ended it by itself meanwhile, which is all that was wanted.
+                // The transfer has already ended, which is the desired result.
                 Err(error) if error.is_not_found() => Ok(()),
                 aborted => aborted,
             }
@@ -49,7 +49,7 @@ pub(crate) async fn carry_out(
                 .await
         }
         RepairAction::RecordLoss { shards, .. } => {
-            // The view holds those that are still lost.
+            // The view lists only the shards that are still lost, so recovered ones drop out of the record.
             let all = view.losses.union(shards).cloned().collect();
             return Ok(metadata::LOSSES.write(client, &all).await?);
         }
@@ -59,18 +59,20 @@ pub(crate) async fn carry_out(
         RepairAction::RemovePeer { peer } | RepairAction::RemoveLearner { peer } => {
             client.remove_peer(peer.0, false, APPLY_SECS).await
         }
-        // Each copy on it is lost for good and on record, or lives elsewhere; Qdrant has no other way.
+        // Qdrant removes a peer with replicas only by force. Each of them exists elsewhere or is recorded as lost.
         RepairAction::RemoveLostPeer { peer } | RepairAction::ForgetUnlisted { peer } => {
             client.remove_peer(peer.0, true, APPLY_SECS).await
         }
         RepairAction::Replicate { shard, from, to } => {
             let route = route(shard.shard, *from, *to);
-            let there = view.shard(shard).and_then(|there| there.copies.get(to));
-            // A copy that counts and is made anew lacks writes: it gets everything, not what it seems to lack.
-            let complete = there.is_some_and(Copy::is_active);
-            let how = how(view, *from, *to).or(complete.then_some(TransferMethod::Snapshot));
+            let existing = view.shard(shard).and_then(|shard| shard.copies.get(to));
+            // An Active target is being replaced because it misses writes, so it needs a full transfer, not a WAL
+            // delta.
+            let complete = existing.is_some_and(Copy::is_active);
+            let method =
+                method_for(view, *from, *to).or(complete.then_some(TransferMethod::Snapshot));
             client
-                .replicate_shard(&shard.collection.0, route, how, APPLY_SECS)
+                .replicate_shard(&shard.collection.0, route, method, APPLY_SECS)
                 .await
         }
         RepairAction::MoveReplica { shard, from, to } => {
@@ -79,7 +81,7 @@ pub(crate) async fn carry_out(
                 .move_shard(
                     &shard.collection.0,
                     route,
-                    how(view, *from, *to),
+                    method_for(view, *from, *to),
                     APPLY_SECS,
                 )
                 .await
@@ -89,7 +91,7 @@ pub(crate) async fn carry_out(
                 grant: Some(grant.clone()),
                 ..view.service.orders.clone()
             };
-            return Ok(order(client, orders).await?);
+            return Ok(write_orders(client, orders).await?);
         }
         RepairAction::Drain(leaving)
         | RepairAction::LetEcsStop(leaving)
@@ -98,21 +100,21 @@ pub(crate) async fn carry_out(
                 leaving: Some(leaving.clone()),
                 ..view.service.orders.clone()
             };
-            return Ok(order(client, orders).await?);
+            return Ok(write_orders(client, orders).await?);
         }
         RepairAction::EndDrain(_) => {
             let orders = ControllerOrders {
                 leaving: None,
                 ..view.service.orders.clone()
             };
-            return Ok(order(client, orders).await?);
+            return Ok(write_orders(client, orders).await?);
         }
         RepairAction::Withdraw(_) => {
             let orders = ControllerOrders {
                 grant: None,
                 ..view.service.orders.clone()
             };
-            return Ok(order(client, orders).await?);
+            return Ok(write_orders(client, orders).await?);
         }
         RepairAction::RaiseFactor { collection, factor } => {
             client
@@ -123,8 +125,8 @@ pub(crate) async fn carry_out(
     Ok(done?)
 }
 
-/// A controller that cannot commit cannot order.
-async fn order(client: &Client, mut orders: ControllerOrders) -> Result<(), MetadataError> {
+/// Permissions are written through Raft, so a controller without quorum cannot grant any.
+async fn write_orders(client: &Client, mut orders: ControllerOrders) -> Result<(), MetadataError> {
     orders.format = FORMAT;
     metadata::ORDERS.write(client, &orders).await
 }
@@ -137,7 +139,7 @@ fn route(shard: ShardId, from: PeerId, to: PeerId) -> Route {
     }
 }
 
-fn how(view: &ClusterView, from: PeerId, to: PeerId) -> Option<TransferMethod> {
+fn method_for(view: &ClusterView, from: PeerId, to: PeerId) -> Option<TransferMethod> {
     match transfer_method(view, from, to) {
         Planned::Usual => None,
         Planned::StreamRecords => Some(TransferMethod::StreamRecords),

@@ -1,7 +1,7 @@
 //! Compares the clocks of all replicas at intervals, and reports those that are missing writes.
 //!
 //! Clocks are cheap to read, so this finds a missed write long before [`content`](super::content) does. The
-//! loop runs beside the controller's and waits while a repair is in progress.
+//! loop runs separately from the controller and waits while a repair is in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,22 +17,22 @@ use crate::events;
 use crate::qdrant::other_qdrant::{peer_port_of, qdrant_of};
 use crate::runtime::leader::{LeaderJob, Leadership, Next};
 
-/// Between two questions.
+/// The delay between two count requests.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Between two questions that a node answers from memory.
+/// Requests that a node serves from memory are spaced by [`PAUSE`] divided by this.
 const SHORT_PAUSE: u32 = 10;
-/// The pause before the next comparison when it may find something: after something was healed, and
-/// while a difference is not decided. Until then the controller may copy from the wrong one.
+/// The shorter interval that applies after a repair and while a difference is unconfirmed. Until the next comparison,
+/// the controller may transfer from the wrong replica.
 pub(super) const SOON: Duration = Duration::from_secs(30);
-/// In a calm cluster the collections after the first [`FEW`] are compared with such a pause between them.
+/// In an idle cluster, the delay before each collection after the first [`FEW`].
 pub(super) const UNHURRIED: Duration = Duration::from_secs(5);
 pub(super) const FEW: usize = 20;
-/// So many comparisons find a difference.
-const TO_FIND: u32 = 2;
+/// The number of comparisons that it takes to detect a difference.
+const RUNS_TO_DETECT: u32 = 2;
 /// Qdrant collects the ids of all points to count them exactly, so larger replicas are only estimated.
 const EXACT_LIMIT: u64 = 2_000_000;
 
-/// The comparison of one term.
+/// The leader job that compares the replicas' clocks.
 pub(crate) struct Comparer {
     client: Client,
     interval: Duration,
@@ -42,12 +42,12 @@ pub(crate) struct Comparer {
     /// Qdrant repeats an interrupted write by itself (patch `ordered-writes`).
     ordered_writes: bool,
     divergence: Divergence,
-    /// So many comparisons are to come soon.
+    /// The number of upcoming comparisons that use the shorter interval.
     soon: u32,
 }
 
 impl Comparer {
-    /// One that has compared nothing yet. `client` asks our own Qdrant.
+    /// `client` is for the local Qdrant.
     pub(crate) fn new(
         client: Client,
         interval: Duration,
@@ -63,7 +63,7 @@ impl Comparer {
             leadership,
             ordered_writes,
             divergence: Divergence::default(),
-            soon: TO_FIND,
+            soon: RUNS_TO_DETECT,
         }
     }
 
@@ -85,36 +85,35 @@ impl Comparer {
             if compared >= FEW && self.soon == 0 && !self.divergence.is_undecided() {
                 tokio::time::sleep(UNHURRIED).await;
             }
-            // Somebody else is the controller, or something is to be healed: not the time to
-            // compare.
+            // Stop comparing if this task has lost the leadership or a repair is pending.
             if self.leadership.borrow().is_none()
                 || !self.findings.board.borrow().status.controller.complete
             {
                 self.divergence.interrupted(|_| true);
-                self.soon = TO_FIND;
+                self.soon = RUNS_TO_DETECT;
                 return;
             }
             let filling = self.findings.board.borrow().status.restore.filling.clone();
             if filling.is_some_and(|filling| filling.0 == *name) {
-                // Its copies are not meant to be the same yet.
-                let of_it = |shard: &ShardRef| shard.collection.0 == *name;
-                self.divergence.interrupted(of_it);
+                // The collection is being restored, so its replicas are expected to differ.
+                let in_collection = |shard: &ShardRef| shard.collection.0 == *name;
+                self.divergence.interrupted(in_collection);
                 continue;
             }
             self.collection(name, &info).await;
         }
-        let there = |shard: &ShardRef| names.contains(&shard.collection.0);
-        self.divergence.keep(there);
+        let exists = |shard: &ShardRef| names.contains(&shard.collection.0);
+        self.divergence.keep(exists);
         self.soon = self.soon.saturating_sub(1);
-        self.show();
+        self.publish();
     }
 
     async fn collection(&mut self, name: &str, info: &ClusterInfo) {
         let Ok(cluster) = self.client.collection_cluster(name).await else {
-            let of_it = |shard: &ShardRef| shard.collection.0 == *name;
-            return self.divergence.interrupted(of_it);
+            let in_collection = |shard: &ShardRef| shard.collection.0 == *name;
+            return self.divergence.interrupted(in_collection);
         };
-        let still = !cluster.is_resharding()
+        let idle = !cluster.is_resharding()
             && cluster.transfers.is_empty()
             && cluster.replicas().all(|replica| replica.state.is_active());
         let mut holders: BTreeMap<ShardId, BTreeSet<PeerId>> = BTreeMap::new();
@@ -127,13 +126,13 @@ impl Comparer {
                 collection: CollectionName::from(name),
                 shard: *shard,
             };
-            let ticks = match still && holders.len() > 1 {
+            let ticks = match idle && holders.len() > 1 {
                 true => self.ticks(&shard, info, holders).await,
                 false => None,
             };
             if let Some(change) = self.divergence.look(&shard, ticks) {
-                tell(&change);
-                self.show();
+                log_change(&change);
+                self.publish();
             }
             if let Some(behind) = self.divergence.behind(&shard) {
                 let counts = match missing_writes::needs_counts(behind, holders.len()) {
@@ -146,12 +145,12 @@ impl Comparer {
                 self.findings.mark(&shard, marks.collect());
             }
         }
-        let here =
+        let exists =
             |shard: &ShardRef| shard.collection.0 != *name || holders.contains_key(&shard.shard);
-        self.divergence.keep(here);
+        self.divergence.keep(exists);
     }
 
-    /// The newest tick of every writer on every replica; `None` if one does not answer.
+    /// Returns the newest tick of every writer on every replica, or `None` if a replica does not respond.
     async fn ticks(
         &self,
         shard: &ShardRef,
@@ -170,7 +169,7 @@ impl Comparer {
         })
     }
 
-    /// The number of points of each replica, if counting twice gives the same.
+    /// Returns each replica's point count, if two consecutive counts agree.
     async fn counts_at_rest(
         &self,
         shard: &ShardRef,
@@ -185,7 +184,7 @@ impl Comparer {
                 let client = qdrant_of(&self.client, info, *peer).ok()?;
                 let estimate = client.count_copy(name, id, false).await.ok()?;
                 let exact = match estimate <= EXACT_LIMIT {
-                    // Strict mode may forbid it.
+                    // Strict mode may forbid exact counts.
                     true => client.count_local(name, id).await.ok(),
                     false => None,
                 };
@@ -196,7 +195,7 @@ impl Comparer {
         (first == second).then_some(second)
     }
 
-    fn show(&self) {
+    fn publish(&self) {
         let of = |state| {
             let shards = self.divergence.of(state);
             shards
@@ -223,7 +222,7 @@ impl LeaderJob for Comparer {
     }
 }
 
-/// The ticks of one replica. `client` asks its peer's internal port.
+/// Reads the ticks of one replica. `client` is for the internal port of the replica's peer.
 pub(super) async fn ticks_of(
     client: &Client,
     shard: &ShardRef,
@@ -237,7 +236,7 @@ pub(super) async fn ticks_of(
     Ok(ticks.collect())
 }
 
-fn tell(change: &Change) {
+fn log_change(change: &Change) {
     match change.verdict {
         DivergenceState::Equal => tracing::info!(event = events::DIVERGENCE_OVER, "{change}"),
         DivergenceState::Suspect => tracing::warn!(event = events::DIVERGENCE_SUSPECT, "{change}"),

@@ -1,4 +1,4 @@
-//! The comparison against three Qdrants that say what they are told to.
+//! Tests the clock comparison against three mock Qdrant nodes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -18,34 +18,34 @@ use crate::runtime::leader::LeaderContext;
 use crate::runtime::status::Board;
 use tokio::sync::watch as channel;
 
-/// What the three say.
+/// What the three mock nodes report.
 #[derive(Clone, Debug)]
-struct Told {
-    /// The number of points of each.
+struct MockState {
+    /// The point count on each node.
     counts: [u64; 3],
-    /// The state of the last one's copy, as all see it.
+    /// The state of the third node's replica, as all nodes report it.
     last_state: &'static str,
-    /// The newest tick of the one writer that each has seen.
+    /// The newest tick of the only writer on each node.
     ticks: [u8; 3],
     /// How many counts were requested.
     counted: usize,
 }
 
-struct Bench {
-    told: Arc<Mutex<Told>>,
+struct Fixture {
+    mock: Arc<Mutex<MockState>>,
     comparer: Comparer,
     board: channel::Receiver<Board>,
-    _post: channel::Sender<Option<LeaderContext>>,
+    _leadership: channel::Sender<Option<LeaderContext>>,
 }
 
 fn address(net: u8, nth: usize) -> Ipv4Addr {
     Ipv4Addr::new(127, 79, net, u8::try_from(nth + 1).unwrap())
 }
 
-fn shards(told: &Told, nth: usize) -> Value {
+fn shards(mock: &MockState, nth: usize) -> Value {
     let state = |other: usize| {
         if other == 2 {
-            told.last_state
+            mock.last_state
         } else {
             "Active"
         }
@@ -55,7 +55,7 @@ fn shards(told: &Told, nth: usize) -> Value {
         .map(|other| json!({"shard_id": 0, "peer_id": other + 1, "state": state(other)}));
     json!({
         "peer_id": nth + 1, "shard_count": 1, "shard_transfers": [],
-        "local_shards": [{"shard_id": 0, "points_count": told.counts[nth], "state": state(nth)}],
+        "local_shards": [{"shard_id": 0, "points_count": mock.counts[nth], "state": state(nth)}],
         "remote_shards": others.collect::<Vec<_>>(),
     })
 }
@@ -79,13 +79,13 @@ fn answer(result: Value) -> axum::Json<Value> {
     axum::Json(json!({ "result": result, "status": "ok", "time": 0.0 }))
 }
 
-async fn qdrant(net: u8, nth: usize, told: Arc<Mutex<Told>>) {
-    let (cheap, exact, ticks) = (Arc::clone(&told), Arc::clone(&told), told);
+async fn qdrant(net: u8, nth: usize, mock: Arc<Mutex<MockState>>) {
+    let (cheap, exact, ticks) = (Arc::clone(&mock), Arc::clone(&mock), mock);
     let count = move |Path((_, shard)): Path<(String, u32)>| async move {
         assert_eq!(shard, 0);
-        let mut told = exact.lock().unwrap();
-        told.counted += 1;
-        answer(json!({ "count": told.counts[nth] }))
+        let mut mock = exact.lock().unwrap();
+        mock.counted += 1;
+        answer(json!({ "count": mock.counts[nth] }))
     };
     let router = Router::new()
         .route("/cluster", get(move || async move { answer(cluster(net)) }))
@@ -103,7 +103,7 @@ async fn qdrant(net: u8, nth: usize, told: Arc<Mutex<Told>>) {
         );
     let listener = TcpListener::bind((address(net, nth), 6333)).await.unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await });
-    // Writer 1 and its tick, in the answer of gRPC.
+    // A gRPC response with the tick of writer 1.
     let answer = move || async move {
         let tick = ticks.lock().unwrap().ticks[nth];
         vec![0, 0, 0, 0, 8, 10, 6, 10, 4, 8, 1, 24, tick]
@@ -113,7 +113,7 @@ async fn qdrant(net: u8, nth: usize, told: Arc<Mutex<Told>>) {
     tokio::spawn(async move { axum::serve(listener, router).await });
 }
 
-pub(crate) fn post_of_a_controller() -> LeaderContext {
+pub(crate) fn leader_context() -> LeaderContext {
     let ourselves = Peer {
         liveness: Liveness::Alive,
         zone: None,
@@ -139,16 +139,16 @@ pub(crate) fn post_of_a_controller() -> LeaderContext {
     }
 }
 
-impl Bench {
+impl Fixture {
     async fn new(net: u8) -> Self {
-        let told = Arc::new(Mutex::new(Told {
+        let mock = Arc::new(Mutex::new(MockState {
             counts: [5; 3],
             last_state: "Active",
             ticks: [5; 3],
             counted: 0,
         }));
         for nth in 0..3 {
-            qdrant(net, nth, Arc::clone(&told)).await;
+            qdrant(net, nth, Arc::clone(&mock)).await;
         }
         let base = SocketAddr::new(address(net, 0).into(), 6333)
             .try_into()
@@ -156,28 +156,28 @@ impl Bench {
         let client = Client::new(base, None, Duration::from_secs(5)).unwrap();
         let (board, reader) = channel::channel(crate::api::control_port::tests::board());
         board.send_modify(|board| board.status.controller.complete = true);
-        let (post, posts) = channel::channel(Some(post_of_a_controller()));
+        let (sender, leadership) = channel::channel(Some(leader_context()));
         let mut comparer = Comparer::new(
             client,
             Duration::from_secs(1),
             false,
             Findings::new(board),
-            posts,
+            leadership,
         );
         comparer.pause = Duration::ZERO;
         Self {
-            told,
+            mock,
             comparer,
             board: reader,
-            _post: post,
+            _leadership: sender,
         }
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Told)) {
-        change(&mut self.told.lock().unwrap());
+    fn update(&self, change: impl FnOnce(&mut MockState)) {
+        change(&mut self.mock.lock().unwrap());
     }
 
-    async fn looks(&mut self, count: usize) -> Value {
+    async fn compare_times(&mut self, count: usize) -> Value {
         for _ in 0..count {
             self.comparer.compare().await;
         }
@@ -197,68 +197,72 @@ impl Bench {
 }
 
 #[tokio::test]
-async fn a_replica_that_is_behind_is_suspected_then_found_then_over() {
-    let mut bench = Bench::new(1).await;
-    assert_eq!(bench.looks(3).await, Value::Null);
-    assert_eq!(bench.marks(), [], "equal clocks verify no content");
-    bench.tell(|told| told.ticks[2] = 4);
-    assert_eq!(bench.looks(1).await, Value::Null, "not at rest yet");
-    let suspect = bench.looks(1).await;
+async fn a_lagging_replica_is_suspected_then_confirmed_then_cleared() {
+    let mut fixture = Fixture::new(1).await;
+    assert_eq!(fixture.compare_times(3).await, Value::Null);
+    assert_eq!(fixture.marks(), [], "equal clocks verify no content");
+    fixture.update(|mock| mock.ticks[2] = 4);
+    assert_eq!(
+        fixture.compare_times(1).await,
+        Value::Null,
+        "one comparison is not enough"
+    );
+    let suspect = fixture.compare_times(1).await;
     assert_eq!(suspect["suspect"][0], "c/0: writes are missing on peer 3");
     assert_eq!(
-        bench.marks(),
+        fixture.marks(),
         [[(PeerId(3), Some(MissingData::Writes))].into()]
     );
-    let found = bench.looks(2).await;
+    let found = fixture.compare_times(2).await;
     assert_eq!(found["diverged"][0], suspect["suspect"][0]);
-    assert_eq!(bench.board.borrow().status.comparison.diverged.len(), 1);
-    bench.tell(|told| told.ticks[2] = 5);
-    assert_eq!(bench.looks(2).await, Value::Null);
-    assert_eq!(bench.board.borrow().status.comparison.diverged.len(), 0);
-    assert_eq!(bench.told.lock().unwrap().counted, 0);
+    assert_eq!(fixture.board.borrow().status.comparison.diverged.len(), 1);
+    fixture.update(|mock| mock.ticks[2] = 5);
+    assert_eq!(fixture.compare_times(2).await, Value::Null);
+    assert_eq!(fixture.board.borrow().status.comparison.diverged.len(), 0);
+    assert_eq!(fixture.mock.lock().unwrap().counted, 0);
 }
 
 #[tokio::test]
 async fn a_replica_with_the_newest_write_and_fewer_points_does_not_replace_the_majority() {
-    let mut bench = Bench::new(2).await;
-    bench.tell(|told| (told.ticks[2], told.counts[2]) = (6, 3));
-    bench.looks(2).await;
+    let mut fixture = Fixture::new(2).await;
+    fixture.update(|mock| (mock.ticks[2], mock.counts[2]) = (6, 3));
+    fixture.compare_times(2).await;
     let marks = [
         MissingData::Writes,
         MissingData::Writes,
         MissingData::Unclear,
     ];
     assert_eq!(
-        bench.marks(),
+        fixture.marks(),
         [(1..).map(PeerId).zip(marks.map(Some)).collect()]
     );
 }
 
 #[tokio::test]
 async fn with_ordered_writes_one_tick_proves_nothing_and_two_do() {
-    let mut bench = Bench::new(3).await;
-    bench.comparer.ordered_writes = true;
-    bench.tell(|told| told.ticks[2] = 4);
-    assert_eq!(bench.looks(6).await, Value::Null);
-    bench.tell(|told| told.ticks[2] = 3);
-    let suspect = bench.looks(2).await;
+    let mut fixture = Fixture::new(3).await;
+    fixture.comparer.ordered_writes = true;
+    fixture.update(|mock| mock.ticks[2] = 4);
+    assert_eq!(fixture.compare_times(6).await, Value::Null);
+    fixture.update(|mock| mock.ticks[2] = 3);
+    let suspect = fixture.compare_times(2).await;
     assert_eq!(suspect["suspect"][0], "c/0: writes are missing on peer 3");
 }
 
 #[tokio::test]
 async fn a_replica_that_is_not_active_proves_nothing() {
-    let mut bench = Bench::new(4).await;
-    bench.tell(|told| (told.ticks[2], told.last_state) = (4, "FutureState"));
-    assert_eq!(bench.looks(6).await, Value::Null);
+    let mut fixture = Fixture::new(4).await;
+    fixture.update(|mock| (mock.ticks[2], mock.last_state) = (4, "FutureState"));
+    assert_eq!(fixture.compare_times(6).await, Value::Null);
 }
 
 #[tokio::test]
-async fn nothing_is_compared_while_something_is_to_be_healed() {
-    let mut bench = Bench::new(5).await;
-    bench.tell(|told| told.ticks[2] = 4);
-    let board = bench.comparer.findings.board.clone();
+async fn nothing_is_compared_while_a_repair_is_pending() {
+    let mut fixture = Fixture::new(5).await;
+    fixture.update(|mock| mock.ticks[2] = 4);
+    let board = fixture.comparer.findings.board.clone();
     board.send_modify(|board| board.status.controller.complete = false);
-    assert_eq!(bench.looks(6).await, Value::Null);
+    assert_eq!(fixture.compare_times(6).await, Value::Null);
     board.send_modify(|board| board.status.controller.complete = true);
-    assert_ne!(bench.looks(2).await, Value::Null);
+    assert_ne!(fixture.compare_times(2).await, Value::Null);
 }

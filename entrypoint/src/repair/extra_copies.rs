@@ -1,5 +1,5 @@
-//! Records in Qdrant's key map how many extra copies the controller made, so that whoever leads
-//! later drops as many.
+//! Records in the cluster metadata how many extra replicas the controller created, so that a later leader drops exactly
+//! that many.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,16 @@ use crate::events;
 use crate::log::chain;
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
-/// Where they are on record, in Qdrant's key map.
 const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.extra_copies");
 
-/// What is known of them.
+/// The number of extra replicas that the controller created for each shard.
 #[derive(Debug, Default)]
 pub(crate) struct Extra {
     copies: ExtraCopies,
     recorded: Vec<Entry>,
 }
 
-/// The extra copies of one shard, as they are on record.
+/// The stored count for one shard.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
     #[serde(flatten)]
@@ -34,14 +33,19 @@ struct Entry {
 }
 
 impl Extra {
-    /// What those who led before us have left.
+    /// Loads the counts that previous leaders have stored. An invalid record is ignored, since that only wastes disk
+    /// space.
     ///
     /// # Errors
-    /// Our Qdrant does not answer. A record that cannot be understood costs no more than room.
+    /// The local Qdrant does not respond.
     pub(crate) async fn read(client: &Client) -> Result<Self, MetadataError> {
         let recorded: Vec<Entry> = match KEY.read_or_default(client).await {
             Err(error @ MetadataError::Invalid { .. }) => {
-                tracing::warn!(event = events::REPAIR_FAILED, "{}", chain(&error));
+                tracing::warn!(
+                    event = events::REPAIR_FAILED,
+                    "Ignoring the record of extra replicas: {}",
+                    chain(&error)
+                );
                 Vec::new()
             }
             read => read?,
@@ -59,7 +63,7 @@ impl Extra {
         })
     }
 
-    /// Takes in what the comparison found and what has become of them, and shows them to whoever plans.
+    /// Updates the counts from the comparison results and the current replicas, and adds them to `view`.
     pub(crate) fn observe(
         &mut self,
         found: &BTreeMap<ShardRef, ComparedCopies>,
@@ -69,27 +73,27 @@ impl Extra {
         self.mark(view);
     }
 
-    /// Nobody looked for a while: whether copies that were the same still are is not known.
+    /// Forgets which replicas were found equal, because they may have diverged during a gap in observation.
     pub(crate) fn interrupted(&mut self) {
         for extra in self.copies.values_mut() {
             *extra = extra_copies::ExtraCopyCount::of(extra.copies);
         }
     }
 
-    /// Shows them to whoever asks a precondition.
+    /// Adds the counts to `view`, for the planner and the precondition checks.
     pub(crate) fn mark(&self, view: &mut ClusterView) {
         view.service.extra.clone_from(&self.copies);
     }
 
-    /// Qdrant was asked for this, upon this view.
+    /// Updates the counts for an action that was sent to Qdrant, based on `view`.
     pub(crate) fn begun(&mut self, view: &ClusterView, action: &RepairAction) {
         extra_copies::begun(&mut self.copies, view, action);
     }
 
-    /// Leaves them to whoever leads next, when something has changed.
+    /// Stores the counts in the cluster metadata if they have changed.
     ///
     /// # Errors
-    /// Our Qdrant did not write it, or not in time.
+    /// The write to the local Qdrant failed or timed out.
     pub(crate) async fn write(&mut self, client: &Client) -> Result<(), MetadataError> {
         let now = self.copies.iter().map(|(shard, extra)| Entry {
             shard: shard.clone(),
@@ -109,7 +113,7 @@ mod tests {
     use crate::runtime::cluster::observe_cluster::tests::{surveyed, view};
 
     #[tokio::test]
-    async fn the_next_leader_knows_them_until_they_are_gone() {
+    async fn the_counts_survive_a_change_of_leader_until_the_replicas_are_dropped() {
         let (client, keys) = qdrant().await;
         let shard = ShardRef {
             collection: CollectionName::from("c"),
@@ -134,13 +138,13 @@ mod tests {
             unread.service.extra,
             [(shard, extra_copies::ExtraCopyCount::of(1))].into()
         );
-        // There is one copy, and one is wanted.
-        let there = surveyed(
+        // The shard has one replica, which is the desired number.
+        let collection = surveyed(
             r#"{"peer_id":1,"shard_count":1,"shard_transfers":[],"remote_shards":[],
             "local_shards":[{"shard_id":0,"points_count":1,"state":"Active"}]}"#,
         );
-        let there = (CollectionName::from("c"), Observed::Known(there));
-        let mut seen = view(Observed::Known([there].into()));
+        let collection = (CollectionName::from("c"), Observed::Known(collection));
+        let mut seen = view(Observed::Known([collection].into()));
         next.observe(&BTreeMap::new(), &mut seen);
         assert_eq!(seen.service.extra, BTreeMap::new());
         next.write(&client).await.unwrap();

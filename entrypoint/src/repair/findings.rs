@@ -1,4 +1,4 @@
-//! Publishes what the comparisons of clocks and of content find: to the status, the alarms and the controller.
+//! Publishes the findings of the clock and content comparisons to the status, the alarms and the controller.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +11,7 @@ use tokio::sync::watch as channel;
 use crate::events;
 use crate::runtime::status::Board;
 
-/// A description of the difference of each shard.
+/// For each shard, a description of how its replicas differ.
 pub(super) type Differences = BTreeMap<ShardRef, String>;
 
 /// Shared by both comparisons.
@@ -29,7 +29,6 @@ struct Current {
 }
 
 impl Findings {
-    /// Starts with no findings.
     pub(crate) fn new(board: channel::Sender<Board>) -> Self {
         Self {
             board,
@@ -37,7 +36,7 @@ impl Findings {
         }
     }
 
-    /// Replaces the findings of the comparison of clocks.
+    /// Replaces the findings of the clock comparison.
     pub(super) fn clocks(&self, suspect: Differences, behind: Differences) {
         self.update(|current| (current.suspect, current.behind) = (suspect, behind));
     }
@@ -47,13 +46,16 @@ impl Findings {
         self.update(|current| match difference {
             Some(text) if current.content.get(shard) == Some(&text) => {}
             Some(text) => {
-                tracing::error!(event = events::DIVERGENCE_FOUND, "shard {shard}: {text}");
+                tracing::error!(
+                    event = events::DIVERGENCE_FOUND,
+                    "Replicas of shard {shard} have diverged: {text}"
+                );
                 current.content.insert(shard.clone(), text);
             }
             None if current.content.remove(shard).is_some() => {
                 tracing::info!(
                     event = events::DIVERGENCE_OVER,
-                    "shard {shard}: no point differs"
+                    "Replicas of shard {shard} are consistent again: no point differs"
                 );
             }
             None => {}
@@ -65,8 +67,8 @@ impl Findings {
         self.update(|current| drop(current.content.remove(shard)));
     }
 
-    /// Hands marks to the controller's next iteration. They replace earlier ones that it has not taken yet, unless
-    /// those report missing writes.
+    /// Queues replica marks for the controller's next iteration. They replace marks that are still queued, unless those
+    /// report missing writes.
     pub(super) fn mark(&self, shard: &ShardRef, marks: ComparedCopies) {
         self.board.send_if_modified(|board| {
             let pending = board

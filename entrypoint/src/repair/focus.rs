@@ -1,8 +1,9 @@
-//! While the controller only adds copies to many collections, it asks only for those that are changing. All of
-//! them, twice for each handful of transfers, take Qdrant longer than the transfers do.
+//! Restricts the controller's reads to the changing collections while it only adds replicas. With many collections,
+//! reading all of them twice per batch of transfers would take longer than the transfers.
 //!
-//! A copy is added after a fresh look at the copies of its collection; the factor, and transfers that others have
-//! begun elsewhere, may be ten seconds old. Any other change is made after a fresh look at everything.
+//! A replica is added after a fresh read of its collection's replicas. The replication factor, and transfers that
+//! others started in other collections, may be up to ten seconds old. Every other change requires a fresh read of the
+//! whole cluster.
 
 use crate::runtime::cluster::settled_collections::FEW;
 use std::collections::BTreeSet;
@@ -12,18 +13,18 @@ use planner::names::CollectionName;
 use planner::repair::PlannedAction;
 use planner::repair::action::{Purpose, RepairAction};
 
-/// For so long the others go unasked.
-const LONGEST: Duration = Duration::from_secs(10);
+/// The maximum time for which the other collections are not read.
+const MAX_DURATION: Duration = Duration::from_secs(10);
 
-/// The collections to which copies were added last, and since when no others were asked for.
+/// The collections that last received replicas, and the time since which the others have not been read.
 #[derive(Debug, Default)]
 pub(super) struct Focus(Option<(BTreeSet<CollectionName>, Instant)>);
 
 impl Focus {
-    /// Turns to the changes that come next, in a cluster of so many collections.
+    /// Sets the focus for the upcoming `changes`. `collections` is the number of collections in the cluster.
     pub(super) fn on(&mut self, changes: &[PlannedAction], collections: usize, now: Instant) {
         let added_to = |planned: &PlannedAction| match (&planned.action, &planned.purpose) {
-            // That one overwrites a copy.
+            // This transfer overwrites an existing replica.
             (_, Purpose::Lacks(_)) => None,
             (RepairAction::Replicate { shard, .. }, _) => Some(shard.collection.clone()),
             _ => None,
@@ -33,14 +34,14 @@ impl Focus {
         self.0 = names.filter(|_| collections > FEW).zip(Some(since));
     }
 
-    /// Before each round: whether it is over now. `busy`: a change of ours is under way.
+    /// Ends the focus if it has expired or no change is in progress (`busy`), and returns whether it did.
     pub(super) fn ends(&mut self, now: Instant, busy: bool) -> bool {
         self.0
-            .take_if(|(_, since)| !busy || now - *since > LONGEST)
+            .take_if(|(_, since)| !busy || now - *since > MAX_DURATION)
             .is_some()
     }
 
-    /// `None`: all are asked for.
+    /// Returns the collections in focus, or `None` if all must be read.
     pub(super) fn names(&self) -> Option<&BTreeSet<CollectionName>> {
         self.0.as_ref().map(|(names, _)| names)
     }
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_no_new_copy_needs_a_look_at_everything() {
+    fn any_change_other_than_adding_a_replica_needs_a_full_read() {
         let (mut focus, changes) = (Focus::default(), copy_and_move());
         focus.on(&changes[..1], FEW, Instant::now());
         assert_eq!(focus.names(), None);
@@ -85,13 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_with_the_work_and_further_copies_do_not_prolong_it() {
+    fn the_focus_ends_when_idle_and_further_replicas_do_not_extend_it() {
         let (mut focus, began) = (Focus::default(), Instant::now());
-        for now in [began, began + LONGEST] {
+        for now in [began, began + MAX_DURATION] {
             focus.on(&copy_and_move()[..1], FEW + 1, now);
             assert!(!focus.ends(now, true));
         }
-        assert!(focus.ends(began + LONGEST + Duration::from_secs(1), true));
+        assert!(focus.ends(began + MAX_DURATION + Duration::from_secs(1), true));
         focus.on(&copy_and_move()[..1], FEW + 1, began);
         assert!(focus.ends(began, false));
         assert_eq!(focus.names(), None);

@@ -1,9 +1,8 @@
-//! The controller: runs beside Raft's leader, observes the cluster, and carries out the repair plan
-//! of `planner::repair`.
+//! The controller: runs on the Raft leader, observes the cluster, and executes the repair plan from `planner::repair`.
 //!
-//! It runs beside the rounds, so that no transfer and no slow consensus holds up a fence. Every
-//! change goes through Qdrant's consensus, after a probe write; what the rounds hand over of the
-//! peers is used only while it is fresh.
+//! It runs separately from the reconcile loop, so that transfers and slow consensus cannot delay fencing. Every change
+//! goes through Raft, after a test write has committed. Peer information from the reconcile loop is used only while it
+//! is fresh.
 
 mod act;
 mod compare_copies;
@@ -57,12 +56,12 @@ use crate::runtime::cluster::clocks::Clocks;
 use crate::runtime::cluster::incomplete_copies::Incomplete;
 use crate::runtime::cluster::observe_cluster::SurveyError;
 
-/// The pause before the next round while something of ours is under way.
+/// The delay between iterations while one of the controller's changes is in progress.
 const BUSY: Duration = Duration::from_millis(200);
-/// The same after a change that shows at once.
+/// The delay after a change that takes effect immediately.
 const NEXT: Duration = Duration::from_millis(20);
 
-/// The controller of one term.
+/// The controller's state for one term as leader.
 pub(crate) struct Controller {
     client: Client,
     settings: ControllerSettings,
@@ -72,22 +71,22 @@ pub(crate) struct Controller {
     memory: ControllerMemory,
     concerns: Concerns,
     clocks: Clocks,
-    /// Read anew by each new leader.
+    /// Loaded from the cluster metadata at the start of each term.
     incomplete: Option<Incomplete>,
-    /// As well.
+    /// Loaded from the cluster metadata at the start of each term.
     extra: Option<Extra>,
     sizes: Sizes,
     recoveries: UserRecoveries,
     focus: Focus,
     last: Option<Instant>,
-    /// The last round, when it could not look.
-    blind: Option<Instant>,
-    gone: Vec<PeerId>,
-    said: String,
+    /// The time of the previous iteration, if it failed to observe the cluster.
+    last_failed: Option<Instant>,
+    dead_peers: Vec<PeerId>,
+    last_logged: String,
 }
 
 impl Controller {
-    /// A controller that has seen nothing yet. `client` asks our own Qdrant.
+    /// `client` is for the local Qdrant.
     pub(crate) fn new(
         client: Client,
         settings: ControllerSettings,
@@ -110,18 +109,22 @@ impl Controller {
             recoveries: UserRecoveries::default(),
             focus: Focus::default(),
             last: None,
-            blind: None,
-            gone: Vec::new(),
-            said: String::new(),
+            last_failed: None,
+            dead_peers: Vec::new(),
+            last_logged: String::new(),
         }
     }
 
-    /// One round; gives the pause before the next one, `None` when that waits for a new post.
-    async fn round(&mut self, post: &LeaderContext, posts: &Leadership) -> Option<Duration> {
+    /// Runs one iteration. Returns the delay before the next one, or `None` to wait for the reconcile loop.
+    async fn round(
+        &mut self,
+        context: &LeaderContext,
+        leadership: &Leadership,
+    ) -> Option<Duration> {
         let now = Instant::now();
         let mut step = self.last.map_or(Duration::ZERO, |last| now - last);
-        if step > post.fresh_for {
-            // We slept: what lasted meanwhile is not known, and a count of it would be our own.
+        if step > context.fresh_for {
+            // This process was frozen. Reset the timers: the gap says nothing about how long a condition lasted.
             step = Duration::ZERO;
             self.clocks = Clocks::default();
             if let Some(extra) = &mut self.extra {
@@ -134,31 +137,34 @@ impl Controller {
         if let (Some(extra), Some(_)) = (&mut self.extra, self.focus.names()) {
             extra.interrupted();
         }
-        let surveyed = self.survey(post, step).await;
+        let surveyed = self.survey(context, step).await;
         let surveyed = match surveyed {
-            Ok((view, clocks)) => self.recall(view).await.map(|view| (view, clocks)),
+            Ok((view, clocks)) => self
+                .add_tracked_state(view)
+                .await
+                .map(|view| (view, clocks)),
             Err(error) => Err(error),
         };
         let mut view = match surveyed {
             Ok((view, clocks)) => {
                 self.clocks = clocks;
                 self.last = Some(now);
-                self.blind = None;
+                self.last_failed = None;
                 view
             }
             Err(error) => {
                 self.last.get_or_insert(now);
-                let before = self.blind.replace(now).unwrap_or(now);
+                let before = self.last_failed.replace(now).unwrap_or(now);
                 self.concerns.blind(now - before);
                 self.show(shown_plan::blind(&chain(&error)), false, false, None);
                 return None;
             }
         };
-        self.tell_of_peers(&view);
+        self.log_peer_changes(&view);
         self.memory.observe(&self.settings, step, &view);
         let mut plan = repair::plan_repairs(&self.settings, &self.memory, &view);
         if plan.withheld.is_some() && self.mode == RepairMode::Act {
-            // Only a write proves that consensus works, and only now is it worth one.
+            // Only a write proves that Raft can commit, so make one only when an action depends on it.
             view.commits = self.probe().await;
             plan = repair::plan_repairs(&self.settings, &self.memory, &view);
             if plan
@@ -180,16 +186,16 @@ impl Controller {
         self.concerns
             .observe(&self.settings, step, &view, &self.memory, &plans);
         let collections = view.known().count();
-        self.say(&plan, view);
+        self.publish_plan(&plan, view);
         self.board
             .send_modify(|board| board.status.details.unready = unready);
         let plan = orders.unwrap_or(plan);
         if plan.actions.is_empty() {
-            // Qdrant's own transfers are looked at with each post. After one of ours the next may begin.
+            // Poll faster only during the controller's own transfers, so that the next one starts promptly.
             return self.memory.is_busy().then_some(BUSY);
         }
         self.focus.on(&plan.actions, collections, now);
-        self.act(&plan.actions, posts).await;
+        self.act(&plan.actions, leadership).await;
         let mut actions = plan.actions.iter().map(|planned| &planned.action);
         Some(match actions.any(|action| action.transfer().is_some()) {
             true => BUSY,
@@ -199,19 +205,19 @@ impl Controller {
 
     async fn survey(
         &self,
-        post: &LeaderContext,
+        context: &LeaderContext,
         step: Duration,
     ) -> Result<(ClusterView, Clocks), SurveyError> {
-        // Whether a hung task may be given up is decided without a second look.
+        // The decision to replace a hung task is not rechecked, so it needs a full read.
         let hung = |peer: &Peer| matches!(peer.liveness, Liveness::Hung { .. });
-        // Qdrant may copy from an incomplete copy by itself, which must be seen.
+        // Qdrant may start a transfer from an incomplete replica on its own, which must not go unnoticed.
         let complete = self.incomplete.as_ref().is_none_or(Incomplete::is_empty);
         let focus = self.focus.names();
-        let focus = focus.filter(|_| complete && !post.peers.values().any(hung));
-        observe_cluster::survey_of(&self.client, post, &self.clocks, step, focus).await
+        let focus = focus.filter(|_| complete && !context.peers.values().any(hung));
+        observe_cluster::survey_of(&self.client, context, &self.clocks, step, focus).await
     }
 
-    /// The task that may say that it is not ready, since its Qdrant hangs.
+    /// Returns the task that may report itself as not ready because its Qdrant is hung.
     async fn unready(&self, view: &mut ClusterView) -> Option<TaskId> {
         if self.mode == RepairMode::DryRun {
             return None;
@@ -223,7 +229,7 @@ impl Controller {
         repair::may_be_unready(&self.settings, view)
     }
 
-    /// Where nothing is to be changed, a task that waits is admitted all the same.
+    /// Plans only admissions, which a dry run still grants so that new tasks can join.
     async fn orders(&self, view: &mut ClusterView) -> RepairPlan {
         let plan = repair::plan_permissions(&self.settings, &self.memory, view);
         if plan.withheld.is_none() {
@@ -233,10 +239,13 @@ impl Controller {
         repair::plan_permissions(&self.settings, &self.memory, view)
     }
 
-    /// Puts into the view what we know besides it: what a restore fills, which copies lack something, and how
-    /// many we made too many.
-    async fn recall(&mut self, mut view: ClusterView) -> Result<ClusterView, SurveyError> {
-        self.leave_alone(&mut view);
+    /// Adds the state that Qdrant does not report to `view`: the collection being restored, incomplete and extra
+    /// replicas, and shard sizes.
+    async fn add_tracked_state(
+        &mut self,
+        mut view: ClusterView,
+    ) -> Result<ClusterView, SurveyError> {
+        self.exclude_restoring(&mut view);
         let mut found = BTreeMap::new();
         self.board.send_if_modified(|board| {
             found = std::mem::take(&mut board.status.comparison.lacks);
@@ -248,7 +257,7 @@ impl Controller {
         };
         incomplete.observe(&found, &view);
         if let Err(error) = incomplete.write(&self.client).await {
-            let what = "leave it on record which copies are incomplete";
+            let what = "Failed to record the incomplete replicas";
             tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
         }
         incomplete.mark(&mut view);
@@ -259,7 +268,7 @@ impl Controller {
         };
         extra.observe(&found, &mut view);
         if let Err(error) = extra.write(&self.client).await {
-            let what = "leave it on record how many copies were made too many";
+            let what = "Failed to record the extra replicas";
             tracing::warn!(event = events::REPAIR_FAILED, "{what}: {}", chain(&error));
         }
         self.extra = Some(extra);
@@ -268,14 +277,14 @@ impl Controller {
         Ok(view)
     }
 
-    /// What is being restored is not healed: its copies are not Active while they are filled, and those
-    /// that are may still be empty.
-    fn leave_alone(&self, view: &mut ClusterView) {
+    /// Excludes the collection that is being restored from repairs, by flagging it as resharding. Its replicas are
+    /// either not Active yet or may still be empty.
+    fn exclude_restoring(&self, view: &mut ClusterView) {
         let filling = self.board.borrow().status.restore.filling.clone();
         if let (Some(name), Observed::Known(all)) = (filling, &mut view.collections)
-            && let Some(Observed::Known(there)) = all.get_mut(&name)
+            && let Some(Observed::Known(collection)) = all.get_mut(&name)
         {
-            there.resharding = true;
+            collection.resharding = true;
         }
     }
 
@@ -286,49 +295,53 @@ impl Controller {
         }
     }
 
-    fn tell_of_peers(&mut self, view: &ClusterView) {
-        let gone = view
+    fn log_peer_changes(&mut self, view: &ClusterView) {
+        let dead_peers = view
             .peers
             .iter()
             .filter(|(_, peer)| peer.liveness.is_dead());
-        for (peer, there) in gone {
-            if !self.gone.contains(peer) {
+        for (peer, state) in dead_peers {
+            if !self.dead_peers.contains(peer) {
                 tracing::warn!(
                     event = events::PEER_GONE,
                     peer = peer.0,
-                    uri = there.uri,
-                    "{}",
-                    there.liveness
+                    uri = state.uri,
+                    "Peer {peer} is {}",
+                    state.liveness
                 );
-                self.gone.push(*peer);
+                self.dead_peers.push(*peer);
             }
         }
-        self.gone.retain(|peer| {
+        self.dead_peers.retain(|peer| {
             let back = matches!(view.liveness(*peer), Some(Liveness::Alive));
             if back {
-                tracing::info!(event = events::PEER_BACK, peer = peer.0, "it answers again");
+                tracing::info!(
+                    event = events::PEER_BACK,
+                    peer = peer.0,
+                    "Peer {peer} is reachable again"
+                );
             }
             if !view.peers.contains_key(peer) {
                 tracing::info!(
                     event = events::PEER_REMOVED,
                     peer = peer.0,
-                    "it is out of Raft"
+                    "Dead peer {peer} was removed from Raft"
                 );
             }
             !back && view.peers.contains_key(peer)
         });
     }
 
-    fn say(&mut self, plan: &RepairPlan, view: ClusterView) {
+    fn publish_plan(&mut self, plan: &RepairPlan, view: ClusterView) {
         let page = shown_plan::of(plan, &view.service, self.mode);
-        let said = shown_plan::gist(plan);
-        if said != self.said {
+        let summary = shown_plan::gist(plan);
+        if summary != self.last_logged {
             tracing::info!(
                 event = events::REPAIR_PLAN,
                 plan = page.to_string(),
-                "{said}"
+                "{summary}"
             );
-            self.said = said;
+            self.last_logged = summary;
         }
         let cluster = Cluster {
             copies: count_copies::count(&view),
@@ -336,7 +349,7 @@ impl Controller {
             report: plan.report.clone(),
             at: Timestamp::now(),
         };
-        // A removed node gives up its data upon this word.
+        // A removed node quarantines its data based on this flag, so it must come from a full read.
         let complete = plan.report.is_complete() && self.focus.names().is_none();
         self.show(page, plan.actions.is_empty(), complete, Some(cluster));
     }

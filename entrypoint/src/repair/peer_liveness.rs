@@ -1,4 +1,4 @@
-//! Watches in every member whether each peer is alive.
+//! Tracks the liveness of each peer. Every member does this, so that a new leader has it at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,12 +17,12 @@ use qdrant_api::ClusterInfo;
 
 use crate::platform::discovery::host_of;
 
-/// The watch over the peers of one generation.
+/// The liveness state of the peers of one generation.
 #[derive(Debug)]
 pub(crate) struct PeerWatch {
     settings: ControllerSettings,
-    sight: LivenessTracker,
-    /// What a peer said of itself while it answered.
+    tracker: LivenessTracker,
+    /// What each peer last reported about itself.
     known: BTreeMap<PeerId, Known>,
     heard: BTreeSet<PeerId>,
     blind: bool,
@@ -36,34 +36,32 @@ struct Known {
     details: NodeDetails,
 }
 
-/// One round, as far as the watch needs it.
+/// The observations of one iteration that liveness tracking needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLook<'a> {
-    /// The time since the last one; `None` when this task slept between them.
+    /// The time since the previous iteration; `None` if this process was frozen in between.
     pub step: Option<Duration>,
-    /// Our generation.
+    /// The local task's generation.
     pub generation: &'a GenerationId,
-    /// The peers that our Qdrant lists.
+    /// The local Qdrant's cluster status, which lists the peers.
     pub listed: &'a ClusterInfo,
-    /// What this round saw.
     pub seen: &'a Observation,
-    /// Whether the store's member records were read in this round.
+    /// Whether this iteration read the member records from the store.
     pub heartbeats: bool,
 }
 
 impl PeerWatch {
-    /// Nobody has been seen yet.
     pub(crate) fn new(settings: ControllerSettings) -> Self {
         Self {
             settings,
-            sight: LivenessTracker::default(),
+            tracker: LivenessTracker::default(),
             known: BTreeMap::new(),
             heard: BTreeSet::new(),
             blind: false,
         }
     }
 
-    /// Takes in one round and gives every listed peer but ourselves.
+    /// Processes one iteration's observations, and returns all Raft peers except the local one.
     pub(crate) fn look(&mut self, look: PeerLook<'_>) -> BTreeMap<PeerId, Peer> {
         let us = PeerId(look.listed.peer_id);
         let mut uris: BTreeMap<PeerId, String> = BTreeMap::new();
@@ -73,9 +71,9 @@ impl PeerWatch {
                 uris.insert(PeerId(*id), uri);
             }
         }
-        let sightings: BTreeMap<PeerId, PeerObservation> = uris
+        let observations: BTreeMap<PeerId, PeerObservation> = uris
             .iter()
-            .map(|(peer, uri)| (*peer, sighting(&look, *peer, host_of(uri))))
+            .map(|(peer, uri)| (*peer, observe_peer(&look, *peer, host_of(uri))))
             .collect();
         for report in reports(look.seen) {
             if let Some(peer) = report.peer_id
@@ -84,7 +82,7 @@ impl PeerWatch {
                 let known = Known {
                     task: report.task.clone(),
                     zone: report.zone.clone().map(Zone),
-                    // One whose Qdrant cannot run still counts for the quorum.
+                    // A voter whose Qdrant cannot run still counts towards the quorum size.
                     voter: report.state == NodeState::Member
                         || self.known.get(&peer).is_some_and(|known| known.voter),
                     details: report.details.clone(),
@@ -93,30 +91,30 @@ impl PeerWatch {
             }
         }
         self.known.retain(|peer, _| uris.contains_key(peer));
-        self.heard = sightings
+        self.heard = observations
             .iter()
             .filter(|(_, seen)| seen.pid1 == PeerAnswer::Answers)
             .map(|(peer, _)| *peer)
             .collect();
         let step = look.step.filter(|_| !std::mem::take(&mut self.blind));
-        self.sight.observe(&self.settings, step, &sightings);
+        self.tracker.observe(&self.settings, step, &observations);
         uris.into_iter()
             .map(|(peer, uri)| (peer, self.peer(peer, uri)))
             .collect()
     }
 
-    /// A round in which nobody could be looked at: we hear nobody, and what was counted has a gap.
+    /// Records an iteration in which the peers could not be observed, which interrupts the liveness timers.
     pub(crate) fn blind(&mut self) {
         self.heard.clear();
         self.blind = true;
     }
 
-    /// How long until some peer's silence can be judged.
+    /// Returns the time until the next unreachable peer's timeout expires.
     pub(crate) fn due(&self) -> Option<Duration> {
-        self.sight.due(&self.settings)
+        self.tracker.due(&self.settings)
     }
 
-    /// The peers that answered in the last look.
+    /// Returns the peers that responded to the last probe.
     pub(crate) fn hears(&self) -> BTreeSet<PeerId> {
         self.heard.clone()
     }
@@ -124,8 +122,8 @@ impl PeerWatch {
     fn peer(&self, peer: PeerId, uri: String) -> Peer {
         let known = self.known.get(&peer).cloned();
         Peer {
-            liveness: self.sight.liveness(peer),
-            // Whom nobody has asked yet may vote: the word that forbids more.
+            liveness: self.tracker.liveness(peer),
+            // Assume that an unprobed peer is a voter: it is the safer guess.
             voter: known.as_ref().is_none_or(|known| known.voter),
             uri,
             leaving: false,
@@ -144,8 +142,8 @@ fn reports(seen: &Observation) -> impl Iterator<Item = &NodeReport> {
     })
 }
 
-fn sighting(look: &PeerLook<'_>, peer: PeerId, address: Option<IpAddr>) -> PeerObservation {
-    let (qdrant, pid1, address_taken) = asked(look.seen, peer, address);
+fn observe_peer(look: &PeerLook<'_>, peer: PeerId, address: Option<IpAddr>) -> PeerObservation {
+    let (qdrant, pid1, address_taken) = probe_result(look.seen, peer, address);
     PeerObservation {
         qdrant,
         pid1,
@@ -154,7 +152,9 @@ fn sighting(look: &PeerLook<'_>, peer: PeerId, address: Option<IpAddr>) -> PeerO
                 let record = store.members.values().find(|m| m.peer_id == Some(peer));
                 Observed::Known(record.map(|record| record.heartbeat))
             }
-            (Observed::Known(_), false) => Observed::Unknown("not read in this round".to_owned()),
+            (Observed::Known(_), false) => {
+                Observed::Unknown("heartbeats were not read in this iteration".to_owned())
+            }
             (Observed::Unknown(why), _) => Observed::Unknown(why.clone()),
         },
         dns: match (&look.seen.dns, address) {
@@ -165,7 +165,9 @@ fn sighting(look: &PeerLook<'_>, peer: PeerId, address: Option<IpAddr>) -> PeerO
                 },
             }),
             (Dns::Failed(why), _) => Observed::Unknown(why.clone()),
-            _ => Observed::Unknown("there is nothing to look up".to_owned()),
+            _ => Observed::Unknown(
+                "DNS discovery is not configured, or the peer has no address".to_owned(),
+            ),
         },
         address_taken,
         heard_by: reports(look.seen)
@@ -176,24 +178,24 @@ fn sighting(look: &PeerLook<'_>, peer: PeerId, address: Option<IpAddr>) -> PeerO
     }
 }
 
-/// The answers of its Qdrant and its PID 1, and whether its address is somebody else's.
-fn asked(
+/// Returns how the peer's Qdrant and its entrypoint responded, and whether another task has taken its address.
+fn probe_result(
     seen: &Observation,
     peer: PeerId,
     address: Option<IpAddr>,
 ) -> (PeerAnswer, PeerAnswer, Observed<bool>) {
-    let as_to = |answer: fn(String) -> PeerAnswer, why: &str| {
+    let both = |answer: fn(String) -> PeerAnswer, why: &str| {
         let answer = answer(why.to_owned());
         (answer.clone(), answer, Observed::Unknown(why.to_owned()))
     };
-    let unclear = |why| as_to(PeerAnswer::Unclear, why);
+    let unclear = |why| both(PeerAnswer::Unclear, why);
     let Some(address) = address else {
-        return unclear("Qdrant does not know its address yet");
+        return unclear("Qdrant does not list an address for the peer yet");
     };
     match seen.peers.get(&address) {
-        None => unclear("it was not asked"),
+        None => unclear("the peer was not probed"),
         Some(Probe::Unasked(why)) => unclear(why),
-        Some(Probe::Opaque(why)) => as_to(PeerAnswer::Unreadable, why),
+        Some(Probe::Opaque(why)) => both(PeerAnswer::Unreadable, why),
         Some(Probe::Silent) => (
             PeerAnswer::Silent,
             PeerAnswer::Silent,

@@ -20,7 +20,7 @@ fn generation() -> GenerationId {
     }
 }
 
-/// Our Qdrant is peer 1 and lists peers 1 to 3 at 10.0.0.1 to .3.
+/// The local Qdrant is peer 1, and lists peers 1 to 3 at 10.0.0.1 to 10.0.0.3.
 fn listed() -> ClusterInfo {
     let peers: serde_json::Map<String, serde_json::Value> = (1..=3)
         .map(|n| {
@@ -86,8 +86,8 @@ fn record(n: u8, heartbeat: u64) -> MemberRecord {
     }
 }
 
-/// All three answer, heartbeat and are listed.
-fn calm() -> Observation {
+/// All peers respond, have a heartbeat and are listed in DNS.
+fn healthy() -> Observation {
     let members = (2..=3).map(|n| (format!("task-{n}").as_str().into(), record(n, 7)));
     Observation {
         disk: Disk::EMPTY,
@@ -102,21 +102,21 @@ fn calm() -> Observation {
     }
 }
 
-struct Scene {
+struct Fixture {
     watch: PeerWatch,
     seen: Observation,
     heartbeats: bool,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
-        let mut scene = Self {
+        let mut fixture = Self {
             watch: PeerWatch::new(ControllerSettings::default()),
-            seen: calm(),
+            seen: healthy(),
             heartbeats: true,
         };
-        scene.look();
-        scene
+        fixture.look();
+        fixture
     }
 
     fn look(&mut self) -> BTreeMap<PeerId, Peer> {
@@ -129,7 +129,7 @@ impl Scene {
         })
     }
 
-    /// Looks for a minute; how peer 3 is at the end.
+    /// Observes for a minute, and returns the final state of peer 3.
     fn wait(&mut self) -> Peer {
         let mut last = self.look();
         for _ in 0..30 {
@@ -146,7 +146,7 @@ fn witnesses(peer: &Peer) -> BTreeSet<DeathWitness> {
     }
 }
 
-fn doubt(peer: &Peer) -> UnsureReason {
+fn unsure_reason(peer: &Peer) -> UnsureReason {
     match &peer.liveness {
         Liveness::Unsure { why, .. } => why.clone(),
         other => panic!("{other:?}"),
@@ -154,48 +154,51 @@ fn doubt(peer: &Peer) -> UnsureReason {
 }
 
 #[test]
-fn who_answers_lives_with_its_zone() {
-    let mut scene = Scene::new();
-    let peer = scene.wait();
+fn a_responding_peer_is_alive_and_reports_its_zone() {
+    let mut fixture = Fixture::new();
+    let peer = fixture.wait();
     assert_eq!(peer.liveness, Liveness::Alive);
     assert_eq!(peer.zone, Some("zone-3".into()));
     assert!(peer.voter);
     assert_eq!(
-        scene.watch.hears(),
+        fixture.watch.hears(),
         [PeerId(2), PeerId(3)].into_iter().collect()
     );
-    assert!(!scene.look().contains_key(&PeerId(1)), "ourselves");
+    assert!(
+        !fixture.look().contains_key(&PeerId(1)),
+        "the local peer is not included"
+    );
 }
 
 #[test]
-fn who_is_silent_is_dead_by_its_heartbeat_and_keeps_its_zone() {
-    let mut scene = Scene::new();
-    scene.seen.peers.insert(address(3), Probe::Silent);
-    let peer = scene.wait();
+fn an_unreachable_peer_whose_heartbeat_stopped_is_dead_and_keeps_its_zone() {
+    let mut fixture = Fixture::new();
+    fixture.seen.peers.insert(address(3), Probe::Silent);
+    let peer = fixture.wait();
     assert_eq!(witnesses(&peer), [DeathWitness::HeartbeatStopped].into());
     assert_eq!(peer.zone, Some("zone-3".into()));
-    assert_eq!(scene.watch.hears(), [PeerId(2)].into());
+    assert_eq!(fixture.watch.hears(), [PeerId(2)].into());
 }
 
 #[test]
-fn heartbeats_that_were_not_read_are_no_witness() {
-    let mut scene = Scene::new();
-    scene.seen.peers.insert(address(3), Probe::Silent);
-    scene.heartbeats = false;
-    assert_eq!(doubt(&scene.wait()), UnsureReason::NoWitness);
-    scene.seen.store = Observed::Unknown("it hangs".to_owned());
-    scene.heartbeats = true;
-    assert_eq!(doubt(&scene.wait()), UnsureReason::NoWitness);
-    // DNS alone is enough then.
-    scene.seen.dns = Dns::Arrived((1..=2).map(address).collect());
-    assert_eq!(witnesses(&scene.wait()), [DeathWitness::NotInDns].into());
+fn unread_heartbeats_are_not_evidence_of_death() {
+    let mut fixture = Fixture::new();
+    fixture.seen.peers.insert(address(3), Probe::Silent);
+    fixture.heartbeats = false;
+    assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoWitness);
+    fixture.seen.store = Observed::Unknown("it hangs".to_owned());
+    fixture.heartbeats = true;
+    assert_eq!(unsure_reason(&fixture.wait()), UnsureReason::NoWitness);
+    // Absence from DNS is sufficient evidence by itself.
+    fixture.seen.dns = Dns::Arrived((1..=2).map(address).collect());
+    assert_eq!(witnesses(&fixture.wait()), [DeathWitness::NotInDns].into());
 }
 
 #[test]
-fn another_task_at_its_address_is_a_witness_and_a_stranger_is_doubt() {
-    let mut scene = Scene::new();
-    scene.seen.store = Observed::Unknown("it hangs".to_owned());
-    scene.seen.peers.insert(
+fn another_task_at_the_address_proves_death_and_an_unknown_server_does_not() {
+    let mut fixture = Fixture::new();
+    fixture.seen.store = Observed::Unknown("it hangs".to_owned());
+    fixture.seen.peers.insert(
         address(3),
         task(NodeReport {
             peer_id: None,
@@ -204,38 +207,50 @@ fn another_task_at_its_address_is_a_witness_and_a_stranger_is_doubt() {
         }),
     );
     assert_eq!(
-        witnesses(&scene.wait()),
+        witnesses(&fixture.wait()),
         [DeathWitness::AddressTaken].into()
     );
     let stranger = Probe::Opaque("it refuses our API key".to_owned());
-    scene.seen.peers.insert(address(3), stranger);
-    assert!(matches!(doubt(&scene.wait()), UnsureReason::Unreadable(_)));
+    fixture.seen.peers.insert(address(3), stranger);
+    assert!(matches!(
+        unsure_reason(&fixture.wait()),
+        UnsureReason::Unreadable(_)
+    ));
     let failed = Probe::Unasked("no free port".to_owned());
-    scene.seen.peers.insert(address(3), failed);
-    assert!(matches!(doubt(&scene.wait()), UnsureReason::CouldNotAsk(_)));
-    scene.seen.peers.remove(&address(3));
-    assert!(matches!(doubt(&scene.wait()), UnsureReason::CouldNotAsk(_)));
+    fixture.seen.peers.insert(address(3), failed);
+    assert!(matches!(
+        unsure_reason(&fixture.wait()),
+        UnsureReason::CouldNotAsk(_)
+    ));
+    fixture.seen.peers.remove(&address(3));
+    assert!(matches!(
+        unsure_reason(&fixture.wait()),
+        UnsureReason::CouldNotAsk(_)
+    ));
 }
 
 #[test]
-fn one_who_hears_it_is_enough_against() {
-    let mut scene = Scene::new();
-    scene.seen.peers.insert(address(3), Probe::Silent);
+fn a_peer_that_another_member_can_reach_is_not_dead() {
+    let mut fixture = Fixture::new();
+    fixture.seen.peers.insert(address(3), Probe::Silent);
     let mut witness = report(2);
     witness.hears = [PeerId(3)].into();
-    scene.seen.peers.insert(address(2), task(witness.clone()));
-    assert_eq!(doubt(&scene.wait()), UnsureReason::HeardBy(PeerId(2)));
-    // Of another generation it says nothing about ours.
+    fixture.seen.peers.insert(address(2), task(witness.clone()));
+    assert_eq!(
+        unsure_reason(&fixture.wait()),
+        UnsureReason::HeardBy(PeerId(2))
+    );
+    // A member of another generation does not count.
     witness.generation = None;
-    scene.seen.peers.insert(address(2), task(witness));
-    witnesses(&scene.wait());
+    fixture.seen.peers.insert(address(2), task(witness));
+    witnesses(&fixture.wait());
 }
 
 #[test]
-fn a_qdrant_that_hangs_under_a_living_entrypoint_is_not_dead() {
-    let mut scene = Scene::new();
+fn a_hung_qdrant_with_a_responding_entrypoint_is_not_dead() {
+    let mut fixture = Fixture::new();
     let mut hung = report(3);
     hung.serves = false;
-    scene.seen.peers.insert(address(3), task(hung));
-    assert!(matches!(scene.wait().liveness, Liveness::Hung { .. }));
+    fixture.seen.peers.insert(address(3), task(hung));
+    assert!(matches!(fixture.wait().liveness, Liveness::Hung { .. }));
 }

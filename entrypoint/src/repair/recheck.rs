@@ -1,4 +1,4 @@
-//! Between plan and change: the controller looks again, asks each precondition anew, and remembers what came of it.
+//! Executes planned changes: reads the cluster again, rechecks each precondition, and records the results.
 
 use std::time::{Duration, Instant};
 
@@ -15,30 +15,33 @@ use crate::log::chain;
 use crate::runtime::cluster::observe_cluster;
 use crate::runtime::leader::{LeaderContext, Leadership};
 
-/// So many changes are asked of Qdrant at a time.
-const ASKED_AT_ONCE: usize = 16;
+/// The maximum number of changes that are sent to Qdrant concurrently.
+const BATCH_SIZE: usize = 16;
 
 impl Controller {
-    /// Looks once more, asks the precondition of each change, and does them beside each other.
-    pub(super) async fn act(&mut self, changes: &[PlannedAction], posts: &Leadership) {
-        let takes = changes.iter().any(|planned| {
+    /// Reads the cluster again, then executes the changes whose preconditions still hold.
+    pub(super) async fn act(&mut self, changes: &[PlannedAction], leadership: &Leadership) {
+        let destructive = changes.iter().any(|planned| {
             planned.action.is_final() || matches!(planned.purpose, Purpose::Lacks(_))
         });
-        let Some(post) = self.newest(takes, posts).await else {
+        let Some(context) = self.newest(destructive, leadership).await else {
             return;
         };
-        let fresh = self.survey(&post, Duration::ZERO).await;
+        let fresh = self.survey(&context, Duration::ZERO).await;
         let mut view = match fresh {
             Ok((view, _)) => view,
             Err(error) => {
                 let why = chain(&error);
                 for PlannedAction { action, .. } in changes {
-                    tracing::info!(event = events::REPAIR_REFUSED, "{action}: {why}");
+                    tracing::info!(
+                        event = events::REPAIR_REFUSED,
+                        "Skipping repair action \"{action}\": {why}"
+                    );
                 }
                 return;
             }
         };
-        self.leave_alone(&mut view);
+        self.exclude_restoring(&mut view);
         if changes.iter().any(|planned| !planned.action.is_order()) {
             self.recoveries.mark(&mut view);
         }
@@ -49,39 +52,39 @@ impl Controller {
             extra.mark(&mut view);
         }
         self.sizes.mark(&mut view.service);
-        // The probe of this round stands; it was answered a moment ago.
+        // This iteration's test write committed a moment ago.
         view.commits = Observed::Known(true);
-        self.carry_out(changes, view, takes, posts).await;
+        self.carry_out(changes, view, destructive, leadership).await;
     }
 
-    /// Does what is permitted upon this view, in waves. Of what takes something away the first is one alone: what Qdrant
-    /// does not answer it may still do later, and what was seen grows old.
+    /// Executes the permitted changes in batches, and stops once `view` is stale. The first destructive change is sent
+    /// alone, because Qdrant may still apply a request that has timed out.
     async fn carry_out(
         &mut self,
         mut left: &[PlannedAction],
         mut view: ClusterView,
-        takes: bool,
-        posts: &Leadership,
+        destructive: bool,
+        leadership: &Leadership,
     ) {
         let began = Instant::now();
         let mut first = true;
-        // Each is permitted as if those before it were under way.
+        // Each change is checked as if the preceding ones were already in progress.
         let mut after = view.clone();
-        // The survey and each wave take their time, and the rounds go on meanwhile.
+        // The survey and each batch take time, so refresh the peer information before every batch.
         while !left.is_empty()
-            && let Some(post) = self.newest(takes, posts).await
+            && let Some(context) = self.newest(destructive, leadership).await
             && began.elapsed()
                 <= if first {
-                    post.fresh_for
+                    context.fresh_for
                 } else {
                     self.settings.fresh
                 }
         {
-            observe_cluster::people(&mut view, &post);
-            observe_cluster::people(&mut after, &post);
-            let wave = if takes && first { 1 } else { ASKED_AT_ONCE };
+            observe_cluster::people(&mut view, &context);
+            observe_cluster::people(&mut after, &context);
+            let batch_size = if destructive && first { 1 } else { BATCH_SIZE };
             let mut permitted = Vec::new();
-            while permitted.len() < wave
+            while permitted.len() < batch_size
                 && let Some(planned) = left.split_off_first()
             {
                 let action = &planned.action;
@@ -90,7 +93,10 @@ impl Controller {
                         after.assume(action);
                         permitted.push(planned.clone());
                     }
-                    Err(why) => tracing::info!(event = events::REPAIR_REFUSED, "{action}: {why}"),
+                    Err(why) => tracing::info!(
+                        event = events::REPAIR_REFUSED,
+                        "Skipping repair action \"{action}\": {why}"
+                    ),
                 }
             }
             let (client, view) = (&self.client, &view);
@@ -101,19 +107,24 @@ impl Controller {
             let asked = join_all(asked).await;
             let refused = asked.iter().any(|(_, done)| done.is_err());
             for (planned, done) in asked {
-                self.note(&planned, done, view);
+                self.record_result(&planned, done, view);
             }
-            if takes && refused {
+            if destructive && refused {
                 return;
             }
             first = false;
         }
     }
 
-    /// Remembers what Qdrant said to a change that was permitted upon this view.
-    fn note(&mut self, planned: &PlannedAction, done: anyhow::Result<()>, view: &ClusterView) {
+    /// Logs and records Qdrant's response to a change that was permitted based on `view`.
+    fn record_result(
+        &mut self,
+        planned: &PlannedAction,
+        done: anyhow::Result<()>,
+        view: &ClusterView,
+    ) {
         let action = &planned.action;
-        // A copy that Qdrant may still drop is not to be followed by another.
+        // Count a failed drop too: Qdrant may still apply it, and a second drop would be one too many.
         if let Some(extra) = &mut self.extra
             && (done.is_ok() || action.is_final())
         {
@@ -124,36 +135,39 @@ impl Controller {
         }
         match done {
             Ok(()) => {
-                tracing::info!(event = name_of(action), "{planned}");
+                tracing::info!(event = event_name(action), "{planned}");
                 if let Some(incomplete) = &mut self.incomplete {
                     incomplete.begun(action);
                 }
                 self.memory.begin(&self.settings, action.clone());
             }
             Err(error) => {
-                tracing::warn!(event = events::REPAIR_FAILED, "{action}: {error:#}");
+                tracing::warn!(
+                    event = events::REPAIR_FAILED,
+                    "Repair action \"{action}\" failed: {error:#}"
+                );
                 self.memory.fail(&self.settings, action);
-                // Qdrant may still do it.
+                // Qdrant may still apply the change, so the next read must cover all collections.
                 self.focus = Default::default();
             }
         }
     }
 
-    /// What the rounds posted last; before a copy or a peer is taken away, no longer ago than a
-    /// heartbeat: else the next post is waited for. `None` when the rounds post nothing any more.
-    async fn newest(&self, takes: bool, posts: &Leadership) -> Option<LeaderContext> {
-        let mut posts = posts.clone();
-        let post = posts.borrow_and_update().clone()?;
-        if !takes || post.at.elapsed() <= self.settings.fresh {
-            return Some(post);
+    /// Returns the latest leader context, or `None` if this task is no longer the leader. For a destructive change,
+    /// waits for the next context if the current one is older than a heartbeat.
+    async fn newest(&self, destructive: bool, leadership: &Leadership) -> Option<LeaderContext> {
+        let mut leadership = leadership.clone();
+        let context = leadership.borrow_and_update().clone()?;
+        if !destructive || context.at.elapsed() <= self.settings.fresh {
+            return Some(context);
         }
-        posts.changed().await.ok()?;
-        posts.borrow().clone()
+        leadership.changed().await.ok()?;
+        leadership.borrow().clone()
     }
 }
 
-/// Under which name a change is told.
-fn name_of(action: &RepairAction) -> &'static str {
+/// Returns the log event for an action.
+fn event_name(action: &RepairAction) -> &'static str {
     match action {
         RepairAction::Grant(_) => events::GRANT_GIVEN,
         RepairAction::Withdraw(_) => events::GRANT_WITHDRAWN,
@@ -177,7 +191,7 @@ mod tests {
     use qdrant_api::Client;
     use serde_json::json;
 
-    use super::super::compare_copies::tests::post_of_a_controller;
+    use super::super::compare_copies::tests::leader_context;
     use tokio::sync::watch as channel;
 
     use super::*;
@@ -187,24 +201,25 @@ mod tests {
 
     const DEAD: PeerId = PeerId(2);
 
-    /// How many of three drops of a dead peer's copies Qdrant is asked for, when this happens at the first.
+    /// Plans three drops of a dead peer's replicas, applies `meanwhile` during each request, and returns how many drops
+    /// reach Qdrant.
     async fn dropped(meanwhile: fn(&mut LeaderContext)) -> usize {
-        let mut post = post_of_a_controller();
+        let mut context = leader_context();
         let liveness = Liveness::Dead {
             witnesses: [DeathWitness::NotInDns].into(),
             lasted: Duration::ZERO,
         };
         let dead = Peer {
             liveness,
-            ..post.ourselves.clone()
+            ..context.ourselves.clone()
         };
-        post.peers.insert(DEAD, dead.clone());
-        let (rounds, posts) = channel::channel(Some(post));
+        context.peers.insert(DEAD, dead.clone());
+        let (sender, leadership) = channel::channel(Some(context));
         let asked = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&asked);
         let qdrant = axum::Router::new().fallback(move || async move {
             counted.fetch_add(1, Ordering::Relaxed);
-            rounds.send_modify(|post| meanwhile(post.as_mut().unwrap()));
+            sender.send_modify(|context| meanwhile(context.as_mut().unwrap()));
             axum::Json(json!({"result": true, "status": "ok", "time": 0.0}))
         });
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -243,21 +258,21 @@ mod tests {
             settings,
             RepairMode::Act,
             channel::channel(board()).0,
-            posts.clone(),
+            leadership.clone(),
         );
-        controller.carry_out(&drops, view, true, &posts).await;
+        controller.carry_out(&drops, view, true, &leadership).await;
         asked.load(Ordering::Relaxed)
     }
 
     #[tokio::test]
-    async fn each_wave_is_permitted_by_what_is_known_of_the_peers_then() {
+    async fn each_batch_is_checked_against_the_latest_peer_information() {
         assert_eq!(dropped(|_| {}).await, 3);
-        let returns = |post: &mut LeaderContext| {
-            post.peers.get_mut(&DEAD).unwrap().liveness = Liveness::Alive
+        let returns = |context: &mut LeaderContext| {
+            context.peers.get_mut(&DEAD).unwrap().liveness = Liveness::Alive
         };
         assert_eq!(dropped(returns).await, 1);
         assert_eq!(
-            dropped(|post| post.ourselves.details.ending = true).await,
+            dropped(|context| context.ourselves.details.ending = true).await,
             1
         );
     }

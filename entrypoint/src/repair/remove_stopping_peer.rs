@@ -1,7 +1,7 @@
 //! Removes the peer of a stopping task from Raft before the task runs out of time.
 //!
-//! Raft drops a membership change without an error while another one is uncommitted, and the task's replacement
-//! joins at about this moment. Qdrant reports the drop only by its timeout, so the first timeouts are short.
+//! Raft silently drops a membership change while another one is uncommitted, and the task's replacement joins at about
+//! the same time. In Qdrant the drop only shows as a timeout, so the first attempts use short timeouts.
 
 use planner::ids::PeerId;
 use qdrant_api::{Client, Error};
@@ -9,8 +9,8 @@ use qdrant_api::{Client, Error};
 use crate::events;
 use crate::log::chain;
 
-/// Timeouts in seconds of the attempts before the last. No proposal is made later than their sum after the
-/// precondition was checked, and Qdrant checks each time that the peer holds no replica.
+/// The timeouts, in seconds, of all attempts but the last. Their sum bounds the age of the precondition check, and
+/// Qdrant itself verifies on each attempt that the peer holds no replica.
 const EARLY_TIMEOUTS: [u64; 2] = [1, 2];
 
 /// Removes the peer, without force. The last attempt waits for `timeout_secs`.
@@ -38,7 +38,8 @@ mod tests {
 
     use super::*;
 
-    /// The status of the error, if any, and the queries that a Qdrant with these answers received.
+    /// Runs a removal against a mock that returns `answers`. Returns the error status, if any, and the queries
+    /// received.
     async fn removal(answers: &'static [u16]) -> (Option<u16>, Vec<String>) {
         let queries = Arc::new(Mutex::new(Vec::new()));
         let received = Arc::clone(&queries);

@@ -1,5 +1,4 @@
-//! Works out from node reports which tasks wait outside the cluster, and what is wanted of the
-//! service.
+//! Derives the waiting tasks and the service's desired state from the node reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +8,7 @@ use planner::observation::{Observation, Probe};
 use planner::records::{NodeDetails, NodeReport};
 use planner::repair::cluster_view::WaitingTask;
 
-/// The tasks of our service that answered.
+/// Returns the node reports of this service's reachable tasks.
 pub(crate) fn node_reports<'a>(
     seen: &'a Observation,
     service: &'a str,
@@ -20,7 +19,7 @@ pub(crate) fn node_reports<'a>(
     })
 }
 
-/// Those of them that are none of the listed peers.
+/// Returns the reachable tasks that are not among the `listed` Raft peers.
 pub(crate) fn outside(
     seen: &Observation,
     service: &str,
@@ -29,35 +28,35 @@ pub(crate) fn outside(
     node_reports(seen, service)
         .filter(|report| report.peer_id.is_none_or(|peer| !listed.contains(&peer)))
         .map(|report| {
-            let there = WaitingTask {
+            let waiting = WaitingTask {
                 state: report.state,
                 zone: report.zone.clone().map(Zone),
                 peer_id: report.peer_id,
                 details: report.details.clone(),
             };
-            (report.task.clone(), there)
+            (report.task.clone(), waiting)
         })
         .collect()
 }
 
-/// What is wanted of the service.
+/// The service's desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
-    /// The `family:revision`, when it is known.
+    /// The desired task definition as `family:revision`, if known.
     pub revision: Option<String>,
-    /// How many tasks, when anybody says.
+    /// The desired task count, if known.
     pub tasks: Option<u32>,
-    /// ECS says so.
+    /// These values come from the ECS API.
     pub told: bool,
-    /// And that it has no room to start a task of that revision before another ends.
+    /// ECS has no room to start a task of that revision until another task stops.
     pub full: bool,
     /// The id of the primary deployment.
     pub deployment: Option<String>,
 }
 
-/// What the ECS API told a task, ourselves first; else the word of the task that ECS created last: it
-/// is of the revision that ECS starts now, and was told the size that is wanted now. Without any
-/// time of creation the revision is not known.
+/// Returns the desired state that the ECS API reported to this task or, failing that, to another. Otherwise uses the
+/// most recently created task, which has the current revision and cluster size. If no task knows its creation time, the
+/// revision is unknown.
 pub(crate) fn wanted<'a>(
     task: &'a TaskId,
     details: &'a NodeDetails,
@@ -83,7 +82,7 @@ pub(crate) fn wanted<'a>(
             deployment: told.deployments.as_ref().map(|ids| ids.primary.clone()),
         };
     }
-    // The newest task may be of the very revision that failed.
+    // Do not fall back to the newest task's revision: it may be the one whose deployment failed.
     if let Some(tasks) = all.iter().rev().find_map(|(_, details)| details.undecided) {
         return Wanted {
             revision: None,
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_task_has_the_word_whatever_its_number() {
+    fn the_newest_task_decides_regardless_of_its_revision_number() {
         let own = details("app:7", Some(10), 6);
         let older = ("old", details("app:8", Some(5), 9));
         let newer = ("new", details("app:3", Some(20), 3));
@@ -175,14 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn without_any_time_of_creation_no_revision_is_wanted() {
+    fn the_revision_is_unknown_without_a_creation_time() {
         let own = details("app:7", None, 6);
         let other = ("other", details("app:8", None, 3));
         assert_eq!(of(&own, &[other]), wants(None, 6, false));
     }
 
     #[test]
-    fn the_word_of_ecs_outranks_every_task() {
+    fn the_ecs_api_takes_precedence_over_the_newest_task() {
         let mut own = details("app:7", Some(10), 6);
         let mut newer = details("app:8", Some(20), 3);
         let told = |revision: &str, tasks| {

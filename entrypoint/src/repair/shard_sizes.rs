@@ -9,54 +9,56 @@ use qdrant_api::Client;
 
 use crate::log::chain;
 
-/// A shard with no more bytes is small: of sixteen at a time the archives take half a gigabyte.
+/// The maximum size of a small shard. The snapshots of 16 concurrent transfers then take at most 512 MiB.
 const SMALL: u64 = 32 << 20;
-/// So long an answer holds, …
-const HOLDS: Duration = Duration::from_secs(60);
-/// … and a missing one is not asked for again.
-const AGAIN: Duration = Duration::from_secs(15);
-/// A node that is silent must not hold up what waits.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CACHE_TTL: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(15);
+/// An unreachable node must not delay pending repairs for long.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is known of them.
+/// A cache of the shards that are small.
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
-    holds_until: Option<Instant>,
+    valid_until: Option<Instant>,
     small: Small,
 }
 
 type Small = BTreeMap<CollectionName, BTreeSet<ShardId>>;
 
 impl Sizes {
-    /// Asks when it is worth it, and shows the small ones to whoever plans. `transfers`: we have begun one, which
-    /// may be over before any look sees it.
+    /// Refreshes the cache if it has expired and transfers are running, and adds the small shards to `view`.
+    /// `transfers` means that the controller has started one, which may finish before any survey sees it.
     pub(crate) async fn observe(
         &mut self,
         client: &Client,
         view: &mut ClusterView,
         transfers: bool,
     ) {
-        if self.holds_until.is_none_or(|end| Instant::now() > end) {
-            // Shards grow: what is not asked for again counts as large.
+        if self.valid_until.is_none_or(|end| Instant::now() > end) {
+            // Shards grow, so a shard whose size has expired counts as large.
             *self = Self::default();
             if transfers || view.transfers().next().is_some() {
                 let small = ask(client).await;
-                let holds = if small.is_some() { HOLDS } else { AGAIN };
-                self.holds_until = Some(Instant::now() + holds);
+                let ttl = if small.is_some() {
+                    CACHE_TTL
+                } else {
+                    RETRY_DELAY
+                };
+                self.valid_until = Some(Instant::now() + ttl);
                 self.small = small.unwrap_or_default();
             }
         }
         self.mark(&mut view.service);
     }
 
-    /// Shows them to whoever asks a precondition.
+    /// Adds the small shards to the view, for the planner and the precondition checks.
     pub(crate) fn mark(&self, service: &mut ServiceView) {
         service.small.clone_from(&self.small);
     }
 }
 
 async fn ask(client: &Client) -> Option<Small> {
-    match client.with_timeout(PATIENCE).shard_sizes().await {
+    match client.with_timeout(REQUEST_TIMEOUT).shard_sizes().await {
         Ok(sizes) => {
             let small = |shards: BTreeMap<u32, u64>| {
                 let small = shards.into_iter().filter(|(_, bytes)| *bytes <= SMALL);
@@ -67,7 +69,7 @@ async fn ask(client: &Client) -> Option<Small> {
             Some(all.collect())
         }
         Err(error) => {
-            tracing::debug!("which shards are small is not known: {}", chain(&error));
+            tracing::debug!("Cannot read the shard sizes: {}", chain(&error));
             None
         }
     }

@@ -1,4 +1,4 @@
-//! Shows the repair plan to people: `/v1/plan`, `entrypoint plan`, and the log.
+//! Renders the repair plan for `/v1/plan`, `entrypoint plan` and the log.
 
 use planner::repair::RepairPlan;
 use planner::repair::cluster_view::ServiceView;
@@ -8,20 +8,20 @@ use serde_json::{Value, json};
 
 use crate::config::RepairMode;
 
-/// Another task is the controller.
+/// The plan output of a task that is not the controller.
 pub(crate) fn idle() -> Value {
-    json!({ "steward": false, "why": "another task's Qdrant leads" })
+    json!({ "steward": false, "why": "another task is the Raft leader" })
 }
 
-/// There is nothing to plan upon.
+/// The plan output of a controller that cannot observe the cluster.
 pub(crate) fn blind(why: &str) -> Value {
     json!({ "steward": true, "why": why })
 }
 
-/// What was decided, what not and why, and the state of the cluster in figures.
+/// Returns the planned and the withheld actions, the reasons for waiting, and peer and shard counts.
 pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> Value {
     let report = &plan.report;
-    // Whether consensus commits is only asked when there is something to do.
+    // The test write is only made when there is work to do, so an unknown result is otherwise not worth showing.
     let waits = plan.waiting_on.iter().filter(|why| {
         plan.withheld.is_some() || !matches!(why, Waiting::Closed(Refusal::CommitUnknown(_)))
     });
@@ -42,8 +42,8 @@ pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> 
             "grant": service.orders.grant,
             "leaving": service.orders.leaving,
         },
-        "outside": service.outside.iter().map(|(task, there)| {
-            json!({ "task": task, "state": there.state, "revision": there.details.revision })
+        "outside": service.outside.iter().map(|(task, waiting)| {
+            json!({ "task": task, "state": waiting.state, "revision": waiting.details.revision })
         }).collect::<Vec<_>>(),
         "wanted_revision": service.wanted_revision,
         "shards": {
@@ -57,7 +57,7 @@ pub(crate) fn of(plan: &RepairPlan, service: &ServiceView, mode: RepairMode) -> 
     })
 }
 
-/// The part of a plan whose change is worth a line: running times do not count.
+/// Returns a one-line summary that is logged when it changes, and therefore contains no durations.
 pub(crate) fn gist(plan: &RepairPlan) -> String {
     let report = &plan.report;
     let next = match (plan.actions.first(), &plan.withheld) {
@@ -66,7 +66,7 @@ pub(crate) fn gist(plan: &RepairPlan) -> String {
         (None, None) => "nothing to do".to_owned(),
     };
     format!(
-        "{next}; {} peers alive, {} dead; {} of {} shards complete",
+        "Repair plan: {next}; {} peers alive, {} dead; {} of {} shards complete",
         report.alive, report.dead, report.complete, report.shards
     )
 }

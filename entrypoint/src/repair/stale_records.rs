@@ -1,8 +1,8 @@
 //! Stops unreachable tasks and removes their records from the store, when
 //! `planner::membership::stale_records` permits it.
 //!
-//! A loop of its own beside the controller's, for the store may be slow. It works only while our
-//! Qdrant leads, and looks for itself at everything that it acts upon.
+//! This job runs separately from the controller, because the store may be slow. It runs only on the leader, and
+//! collects its own evidence for everything that it acts on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,16 +26,16 @@ use crate::runtime::leader::{LeaderJob, Next};
 use crate::runtime::pause;
 use crate::store::records::StoreRecords;
 
-/// At most so many records go in one sweep.
-const FEW: usize = 4;
+/// The maximum number of stale records handled in one sweep.
+const MAX_PER_SWEEP: usize = 4;
 
-/// The sweeper of one term.
+/// The leader job that stops unreachable tasks and removes stale member records.
 pub(crate) struct StaleRecordRemover {
     client: Client,
     ledger: StoreRecords,
     prober: Prober,
     ecs: Option<Api>,
-    /// The tasks that ECS was told to stop.
+    /// The tasks for which `StopTask` has succeeded.
     stopped: BTreeSet<TaskId>,
     mode: RepairMode,
     loss_timeout: Duration,
@@ -45,7 +45,7 @@ pub(crate) struct StaleRecordRemover {
 }
 
 impl StaleRecordRemover {
-    /// A sweeper that has counted nothing yet. `client` asks our own Qdrant.
+    /// `client` is for the local Qdrant.
     pub(crate) fn new(
         client: Client,
         ledger: StoreRecords,
@@ -68,7 +68,7 @@ impl StaleRecordRemover {
         }
     }
 
-    /// Half a loss time-out between two sweeps: whoever lives writes many heartbeats between them.
+    /// The sweep interval. A live task writes many heartbeats in half a loss timeout.
     fn every(&self) -> Duration {
         self.loss_timeout / 2
     }
@@ -77,32 +77,32 @@ impl StaleRecordRemover {
         let now = Instant::now();
         let step = self.last.map(|last| now - last);
         self.last = Some(now);
-        // After a pause of our own, or a read that took as long, nobody's silence is known.
+        // A gap caused by a freeze or a slow read must not count as time without heartbeats.
         let step = step.filter(|step| *step <= self.every() * 2);
         let (store, own) = self.ledger.census().await;
         self.heartbeats.observe(step, &store, own);
-        let mut still = self.heartbeats.still_for(self.loss_timeout, usize::MAX);
-        let is_still = |task: &TaskId| still.iter().any(|(at, ..)| at == task);
-        self.kept.retain(|task, _| is_still(task));
-        self.stopped.retain(is_still);
+        let mut stale = self.heartbeats.still_for(self.loss_timeout, usize::MAX);
+        let is_stale = |task: &TaskId| stale.iter().any(|(at, ..)| at == task);
+        self.kept.retain(|task, _| is_stale(task));
+        self.stopped.retain(is_stale);
         let expired = self.loss_timeout * PATIENCE;
-        still.retain(|(task, _, for_)| *for_ >= expired || self.ecs_for(task).is_some());
-        still.truncate(FEW);
-        if still.is_empty() || self.mode != RepairMode::Act || pause::may_hold(&self.client).await {
+        stale.retain(|(task, _, stale_for)| *stale_for >= expired || self.ecs_for(task).is_some());
+        stale.truncate(MAX_PER_SWEEP);
+        if stale.is_empty() || self.mode != RepairMode::Act || pause::may_hold(&self.client).await {
             return;
         }
         let commits = observed(probe_commit(&self.client).await.map(|()| true));
-        for (task, record, for_) in still {
-            self.consider(&task, &record, for_, &commits).await;
+        for (task, record, stale_for) in stale {
+            self.consider(&task, &record, stale_for, &commits).await;
         }
     }
 
-    /// The API, unless this task was stopped already.
+    /// Returns the ECS API, unless `task` has already been stopped.
     fn ecs_for(&self, task: &TaskId) -> Option<&Api> {
         self.ecs.as_ref().filter(|_| !self.stopped.contains(task))
     }
 
-    /// Looks at one of them once more, asks the precondition, and removes its record.
+    /// Probes a stale task again, then stops it and removes its record if the respective preconditions hold.
     async fn consider(
         &mut self,
         task: &TaskId,
@@ -133,14 +133,20 @@ impl StaleRecordRemover {
             };
             match stopped {
                 Ok(()) => _ = self.stopped.insert(task.clone()),
-                Err(why) => self.keep(task, format!("The task is not stopped: {why:#}")),
+                Err(why) => self.keep(
+                    task,
+                    format!("Not stopping unreachable task {task}: {why:#}"),
+                ),
             }
             if still < self.loss_timeout * PATIENCE {
                 return;
             }
         }
         if let Err(why) = may_remove_record(self.loss_timeout, task, evidence) {
-            self.keep(task, why.to_string());
+            self.keep(
+                task,
+                format!("Keeping the member record of task {task}: {why}"),
+            );
             return;
         }
         match self.ledger.forget(task).await {
@@ -148,14 +154,20 @@ impl StaleRecordRemover {
                 event = events::MEMBER_FORGOTTEN,
                 task = task.to_string(),
                 address = %record.address,
-                "silent for {} s and no peer",
+                "Removed the member record of task {task}: no heartbeat for {} s, and not a Raft peer",
                 still.as_secs()
             ),
-            Err(error) => self.keep(task, chain(&error)),
+            Err(error) => self.keep(
+                task,
+                format!(
+                    "Failed to remove the member record of task {task}: {}",
+                    chain(&error)
+                ),
+            ),
         }
     }
 
-    /// Says why a record stays, once for each reason.
+    /// Logs why a task or its record is kept, once for each reason.
     fn keep(&mut self, task: &TaskId, why: String) {
         if self.kept.get(task) != Some(&why) {
             let name = task.to_string();
@@ -176,18 +188,18 @@ impl LeaderJob for StaleRecordRemover {
     }
 }
 
-async fn stop(ecs: Api, task: TaskId, still: Duration) -> anyhow::Result<()> {
+async fn stop(ecs: Api, task: TaskId, stale_for: Duration) -> anyhow::Result<()> {
     let reason = format!(
         "Unreachable for {} s and removed from the Qdrant cluster",
-        still.as_secs()
+        stale_for.as_secs()
     );
-    // In a task of its own, so that a stop is logged even if this term ends meanwhile.
+    // Spawned, so that the stop is logged even if the leader's term ends in the meantime.
     tokio::spawn(async move {
         ecs.stop_task(&task, &reason).await?;
         tracing::info!(
             event = events::MEMBER_STOPPED,
             task = task.to_string(),
-            "{reason}"
+            "Stopped task {task}: {reason}"
         );
         Ok(())
     })
@@ -210,13 +222,13 @@ async fn trust_in(client: &Client, address: IpAddr) -> Trust {
     }
 }
 
-/// The peers that our Qdrant lists, while it leads.
+/// Returns the Raft peers, provided that the local Qdrant is the leader.
 async fn listed(client: &Client) -> Observed<BTreeSet<PeerId>> {
     match client.cluster().await {
         Ok(Cluster::Enabled(info)) if info.leads_itself() => {
             Observed::Known(info.peers.keys().copied().map(PeerId).collect())
         }
-        Ok(_) => Observed::Unknown("our Qdrant does not lead".to_owned()),
+        Ok(_) => Observed::Unknown("the local Qdrant is not the Raft leader".to_owned()),
         Err(error) => Observed::Unknown(chain(&error)),
     }
 }

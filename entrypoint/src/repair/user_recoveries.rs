@@ -1,8 +1,8 @@
-//! Finds the collections into which a user recovers a snapshot, so that the controller lets that finish.
+//! Finds the collections that a user is recovering from a snapshot, so that the controller does not interfere.
 //!
-//! Qdrant creates the collection empty and replaces its shards later. A replica that is made in between
-//! stays empty, and the recovery fails on a shard that is being transferred. Raft does not know about a
-//! recovery, so every node is asked before the controller changes a replica.
+//! Qdrant creates the collection empty and replaces its shards later. A replica created in between stays empty, and the
+//! recovery fails on a shard that is being transferred. Raft does not know about a recovery, so every node is queried
+//! before the controller changes a replica.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +15,21 @@ use qdrant_api::Client;
 use crate::platform::discovery::host_of;
 use crate::qdrant::other_qdrant;
 
-/// What each peer last said: the number of running recoveries by collection.
+/// The number of running recoveries per collection, as each peer last reported it.
 #[derive(Debug, Default)]
 pub(super) struct UserRecoveries(BTreeMap<PeerId, BTreeMap<CollectionName, usize>>);
 
 impl UserRecoveries {
-    /// Asks every peer that serves. One that fails keeps its last answer: repairs must not depend on
-    /// telemetry. `client` asks our own Qdrant.
+    /// Queries every live peer. If a query fails, the peer's previous result is kept, because repairs must not depend
+    /// on telemetry. `client` is for the local Qdrant.
     pub(super) async fn observe(&mut self, client: &Client, view: &ClusterView) {
         self.0.retain(|peer, _| view.alive(*peer));
         let serving = view.peers.iter().filter(|(peer, _)| view.alive(**peer));
-        let answers = serving.map(|(peer, there)| async move {
-            let qdrant = match host_of(&there.uri) {
+        let answers = serving.map(|(peer, state)| async move {
+            let qdrant = match host_of(&state.uri) {
                 _ if *peer == view.us => Ok(client.clone()),
                 Some(host) => other_qdrant::at(client, host),
-                None => Err(anyhow::anyhow!("its address is not known")),
+                None => Err(anyhow::anyhow!("the peer's address is unknown")),
             };
             let running = async { anyhow::Ok(qdrant?.snapshot_recoveries().await?) };
             (*peer, running.await)
@@ -48,7 +48,7 @@ impl UserRecoveries {
         }
     }
 
-    /// Marks those collections in the view.
+    /// Marks the collections with running recoveries in `view`.
     pub(super) fn mark(&self, view: &mut ClusterView) {
         for (peer, running) in &self.0 {
             for (name, count) in running {

@@ -1,7 +1,7 @@
 //! Runs the jobs that only the leader runs.
 //!
-//! A job is built when a term begins and dropped when it ends, so nothing that it remembers can outlive the
-//! term. A term here is an unbroken time in which the reconcile loop reports a healthy leader.
+//! A job is built when a term begins and dropped when it ends, so its state cannot outlive the term. A term here is an
+//! uninterrupted period in which the reconcile loop reports a healthy leader.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -13,30 +13,29 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-/// What a member's round hands over when its Qdrant leads and all is well with it.
+/// What the reconcile loop passes to the leader jobs while the local Qdrant is a healthy Raft leader.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderContext {
-    /// Ourselves.
     pub ourselves: Peer,
-    /// The other peers.
+    /// All peers except the local one.
     pub peers: BTreeMap<PeerId, Peer>,
-    /// The tasks of our service that are no peers.
+    /// The service's tasks that are not Raft peers.
     pub outside: BTreeMap<TaskId, WaitingTask>,
-    /// The wanted `family:revision`, when it is known.
+    /// The desired task definition as `family:revision`, if known.
     pub wanted_revision: Option<String>,
     /// The id of the primary deployment.
     pub deployment: Option<String>,
-    /// How many tasks the service is meant to have.
+    /// The service's desired task count.
     pub wanted_tasks: usize,
-    /// ECS itself says so.
+    /// The desired state comes from the ECS API.
     pub told: bool,
-    /// ECS says that it has no room to start a task of the wanted revision before another ends.
+    /// ECS has no room to start a task of the desired revision until another task stops.
     pub full: bool,
     /// The generation began with a restore that is not known to be finished.
     pub restoring: bool,
-    /// When this was seen.
+    /// When this context was observed.
     pub at: Instant,
-    /// For how long it may be acted upon.
+    /// How long after `at` jobs may act on this context.
     pub fresh_for: Duration,
 }
 
@@ -54,7 +53,7 @@ pub(crate) enum Next {
 
 /// A job for one term.
 pub(crate) trait LeaderJob: Send + 'static {
-    /// The term survives a shorter gap in the leadership.
+    /// A gap in leadership that is shorter than this does not end the term.
     const GRACE: Duration = Duration::ZERO;
     /// Whether the end of the term cancels a running step. Otherwise the step must check the leadership itself.
     const CANCELS: bool = false;
@@ -157,7 +156,7 @@ mod tests {
         }
     }
 
-    /// Leads or not for so many seconds each, then closes the channel. Returns what the jobs did.
+    /// Runs the driver through `phases` of (is leader, seconds), then closes the channel. Returns the jobs' log.
     async fn run<const GRACE: u64, const CANCELS: bool>(phases: &[(bool, u32)]) -> String {
         let (sender, leadership) = watch::channel(None);
         let log = Log::default();
@@ -190,14 +189,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_end_of_a_term_cancels_a_step_only_if_the_job_says_so() {
+    async fn the_end_of_a_term_cancels_a_step_only_if_the_job_opts_in() {
         let phases = [(true, 1), (false, 30)];
         assert_eq!(run::<0, true>(&phases).await, "end");
         assert_eq!(run::<0, false>(&phases).await, "step 1, end");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_gap_shorter_than_the_grace_ends_nothing() {
+    async fn a_gap_shorter_than_the_grace_period_does_not_end_the_term() {
         let gap = |seconds| [(true, 1), (false, seconds), (true, 30)];
         assert_eq!(run::<5, true>(&gap(4)).await, "step 1, step 2, end");
         assert_eq!(run::<5, true>(&gap(6)).await, "end, step 1, end");

@@ -1,4 +1,4 @@
-//! What all jobs stand on: the leader-job driver, the status, the view of the cluster, and the operator's pause.
+//! Shared infrastructure for the jobs: the leader-job driver, the status, the cluster view and the operator's pause.
 
 pub(crate) mod cluster;
 pub(crate) mod leader;

@@ -1,7 +1,7 @@
-//! An operator's request for no changes, in Qdrant's key map, so that every controller sees it.
+//! An operator's pause of the controller. It is kept in the cluster metadata, so that it survives a change of leader.
 //!
-//! It names who asked and why, and ends by itself: a pause that is forgotten would cost copies. Its
-//! end is a wall-clock time; a clock that is wrong by minutes moves it by minutes.
+//! A pause has an owner and a reason, and it expires, because a forgotten pause would leave lost replicas unrepaired.
+//! The expiry is a wall-clock time, so clock skew shifts it.
 
 use std::time::Duration;
 
@@ -13,24 +13,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
-/// Where it is kept.
 const KEY: MetadataKey<Record> = MetadataKey::plain("entrypoint.pause");
-/// Nobody needs a longer one without asking again.
+/// The maximum duration of a pause; a longer one must be renewed.
 pub(crate) const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The body of `POST /v1/pause`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Request {
-    /// Who asks.
+    /// The person or system that requests the pause.
     pub owner: String,
-    /// What for.
     pub reason: String,
-    /// For how long, in seconds.
     pub seconds: u64,
 }
 
-/// A pause as it is on record.
+/// The stored form of a pause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     format: u32,
@@ -42,11 +39,9 @@ struct Record {
 /// Why a pause could not be set or ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PauseError {
-    /// What is asked for makes no sense.
     #[error("{0}")]
     Bad(&'static str),
-    /// The key map was not written.
-    #[error("write the key {} into the cluster metadata", KEY.name)]
+    #[error("cannot write key {} to the cluster metadata", KEY.name)]
     Metadata(#[from] MetadataError),
 }
 
@@ -56,11 +51,13 @@ pub(crate) async fn set(client: &Client, request: Request) -> Result<Timestamp, 
         return Err(PauseError::Bad("a pause needs an owner and a reason"));
     }
     if request.seconds == 0 || request.seconds > LONGEST.as_secs() {
-        return Err(PauseError::Bad("a pause lasts from a second to seven days"));
+        return Err(PauseError::Bad(
+            "a pause must last between one second and seven days",
+        ));
     }
     let until = Timestamp::now()
         .checked_add(Duration::from_secs(request.seconds))
-        .map_err(|_| PauseError::Bad("a pause cannot end that late"))?;
+        .map_err(|_| PauseError::Bad("the end of the pause is out of range"))?;
     let record = Record {
         format: FORMAT,
         owner: request.owner,
@@ -76,17 +73,17 @@ pub(crate) async fn end(client: &Client) -> Result<(), PauseError> {
     Ok(KEY.delete(client).await?)
 }
 
-/// The pause in force. One that cannot be read is in force: somebody has asked for something.
+/// Returns the pause in effect. An invalid record counts as a pause, because an operator probably intended one.
 pub(crate) async fn read(client: &Client) -> Result<Option<Pause>, MetadataError> {
     in_force(KEY.read(client).await, Timestamp::now())
 }
 
-/// Whether changes are forbidden. A pause that Qdrant does not answer for may be in force.
+/// Whether the controller is paused. Also true if the pause cannot be read from Qdrant.
 pub(crate) async fn may_hold(client: &Client) -> bool {
     !matches!(read(client).await, Ok(None))
 }
 
-/// Fails while a pause is in force, or may be.
+/// Fails if the controller is paused, or if the pause cannot be read.
 pub(crate) async fn ensure_none(client: &Client) -> anyhow::Result<()> {
     match read(client).await? {
         Some(Pause { owner, reason }) => {
@@ -110,7 +107,7 @@ fn in_force(
         Err(MetadataError::Invalid { key, why }) => Ok(Some(Pause {
             owner: "unknown".to_owned(),
             reason: format!(
-                "the key {key} cannot be read ({why}): end it with `entrypoint resume`"
+                "cluster metadata key {key} is invalid ({why}); run `entrypoint resume` to clear it"
             ),
         })),
         Err(error) => Err(error),
@@ -131,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_holds_until_its_end() {
+    fn a_pause_is_in_effect_until_it_expires() {
         let record = Record {
             format: FORMAT,
             owner: "on call".to_owned(),
@@ -146,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_holds_and_says_how_to_end_it() {
+    fn an_invalid_record_counts_as_a_pause_and_explains_how_to_resume() {
         for value in [json!("yes"), json!({"owner": "x"}), json!([])] {
             let pause = in_force(value, at(0)).unwrap();
             assert!(pause.reason.contains("entrypoint resume"), "{pause:?}");

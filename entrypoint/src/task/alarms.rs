@@ -1,4 +1,4 @@
-//! Asks `planner::alarms::standing` which alarms stand, by what this task has seen.
+//! Evaluates the alarm conditions of `planner::alarms::standing` against this task's status.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use planner::records::backup::ids::BackupId;
 
 use crate::runtime::status::Status;
 
-/// All of them. `interval`: how often a backup is made, where any is.
+/// Returns the active alarms. `interval` is the backup interval, or `None` if backups are disabled.
 pub(crate) fn standing(status: &Status, interval: Option<Duration>, now: Timestamp) -> Vec<Raised> {
     let seen = &status.seen;
     let mut alarms = seen.strained.clone();
@@ -58,7 +58,7 @@ mod tests {
     use crate::runtime::status::BackupSummary;
     use crate::runtime::status::{Outcome, Step, StepName};
 
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const ALARM_DELAY: Duration = Duration::from_secs(5);
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn peer(lasted: Duration, ending: bool) -> Peer {
@@ -86,13 +86,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_killed_is_told_within_seconds_and_one_that_ends_is_not() {
+    fn a_killed_node_raises_an_alarm_within_seconds_and_a_stopping_node_does_not() {
         let mut status = board().status;
         let now = Timestamp::now();
-        for (lasted, ending, told) in [(4, false, false), (6, false, true), (60, true, false)] {
-            let there = peer(Duration::from_secs(lasted), ending);
-            status.seen.peers = Some(Arc::new([(PeerId(7), there)].into()));
-            let expected: &[AlarmName] = if told { &[AlarmName::NodeSilent] } else { &[] };
+        for (lasted, ending, raised) in [(4, false, false), (6, false, true), (60, true, false)] {
+            let unreachable = peer(Duration::from_secs(lasted), ending);
+            status.seen.peers = Some(Arc::new([(PeerId(7), unreachable)].into()));
+            let expected: &[AlarmName] = if raised {
+                &[AlarmName::NodeSilent]
+            } else {
+                &[]
+            };
             assert_eq!(names(&status, now), expected, "{lasted} {ending}");
         }
         let first = standing(&status, None, now);
@@ -104,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_canary_that_fails_twice_is_told_by_the_controller() {
+    fn the_controller_raises_an_alarm_after_two_canary_failures() {
         let step = |name, problems: &[&str]| Step {
             name,
             seconds: 0.1,
@@ -124,15 +128,23 @@ mod tests {
         status.canary.last = Some(failed(1));
         assert_eq!(names(&status, Timestamp::now()), []);
         status.canary.last = Some(failed(2));
-        let said = standing(&status, None, Timestamp::now());
-        assert_eq!(said.len(), 1);
-        assert!(said[0].text.contains("fails to read:"), "{}", said[0].text);
+        let alarms = standing(&status, None, Timestamp::now());
+        assert_eq!(alarms.len(), 1);
+        assert!(
+            alarms[0].text.contains("fails to read:"),
+            "{}",
+            alarms[0].text
+        );
         status.controller = Default::default();
-        assert_eq!(names(&status, Timestamp::now()), [], "another task's now");
+        assert_eq!(
+            names(&status, Timestamp::now()),
+            [],
+            "another task is the controller now"
+        );
     }
 
     #[test]
-    fn a_backup_is_overdue_by_its_own_age_and_the_age_of_the_data() {
+    fn backup_overdue_depends_on_the_age_of_the_backup_and_of_the_data() {
         const NOW: u64 = 1_800_000_000;
         let now = Timestamp::from_second(NOW.cast_signed()).unwrap();
         let aged = |seconds: u64| BackupSummary {
@@ -162,15 +174,15 @@ mod tests {
     }
 
     #[test]
-    fn missing_copies_are_told_after_a_moment() {
+    fn missing_replicas_raise_an_alarm_after_a_delay() {
         let mut status = board().status;
         status.controller.repair = Default::default();
         status.controller.repair.observe(false);
         assert_eq!(names(&status, Timestamp::now()), []);
-        status.controller.repair.since = Instant::now().checked_sub(PATIENCE);
+        status.controller.repair.since = Instant::now().checked_sub(ALARM_DELAY);
         assert_eq!(names(&status, Timestamp::now()), [AlarmName::CopiesMissing]);
         status.controller.repair.observe(true);
         assert_eq!(names(&status, Timestamp::now()), []);
-        assert!(status.controller.repair.last.unwrap() >= PATIENCE);
+        assert!(status.controller.repair.last.unwrap() >= ALARM_DELAY);
     }
 }

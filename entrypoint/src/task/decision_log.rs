@@ -1,4 +1,4 @@
-//! Logs each decision: what a round observed, what it decided, and why.
+//! Logs what each iteration of the reconcile loop observed, what it decided, and why.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::events;
 
-/// One round as one JSON object.
+/// Returns the decision record: one iteration's decision and observations as a JSON object.
 pub(crate) fn decision(seen: &Observation, decision: &Decision) -> Value {
     json!({
         "phase": decision.phase.to_string(),
@@ -23,7 +23,7 @@ pub(crate) fn decision(seen: &Observation, decision: &Decision) -> Value {
     })
 }
 
-/// Why nothing else was decided, with what our own Qdrant does instead of answering.
+/// Returns the reason for the decision. While Qdrant is starting, appends the error from the last request to it.
 pub(crate) fn reason(seen: &Observation, decision: &Decision) -> String {
     match (&decision.reason, &seen.child) {
         (Reason::QdrantStarting, Child::Running(Observed::Unknown(why))) => {
@@ -40,20 +40,22 @@ fn action(action: &Action) -> String {
         Action::RepeatClaim => "repeat the claim".to_owned(),
         Action::Abandon { number, .. } => format!("abandon the claim to generation {number}"),
         Action::Form => "form the generation".to_owned(),
-        Action::Settle(formed) => format!("settle in generation {}", formed.generation.number),
-        Action::StartFounder => "start Qdrant as the first peer".to_owned(),
-        Action::StartJoiner { via, .. } => format!("start Qdrant to join through {via}"),
-        Action::StartMember => "start Qdrant with its data".to_owned(),
-        Action::ClaimRecovery { number, .. } => {
-            format!("claim generation {number} for the survivors")
+        Action::Settle(formed) => {
+            format!("become a member of generation {}", formed.generation.number)
         }
-        Action::StartReinit => "begin Raft anew with the data of this disk".to_owned(),
-        Action::Resume => "go on in the old generation".to_owned(),
+        Action::StartFounder => "start Qdrant to bootstrap the cluster".to_owned(),
+        Action::StartJoiner { via, .. } => format!("start Qdrant to join through {via}"),
+        Action::StartMember => "start Qdrant with its existing data".to_owned(),
+        Action::ClaimRecovery { number, .. } => {
+            format!("claim generation {number} for quorum recovery")
+        }
+        Action::StartReinit => "reinitialize Raft with the local data".to_owned(),
+        Action::Resume => "resume the previous generation".to_owned(),
         Action::StartRejoin { via, .. } => {
-            format!("begin Raft anew to go over through {via} with the data of this disk")
+            format!("reinitialize Raft and rejoin through {via} with the local data")
         }
         Action::FinishRejoin { formed, .. } => {
-            format!("belong to generation {}", formed.generation.number)
+            format!("finish rejoining generation {}", formed.generation.number)
         }
         Action::Publish(formed) => format!("publish generation {}", formed.generation.number),
         Action::Recreate(formed) => {
@@ -62,22 +64,27 @@ fn action(action: &Action) -> String {
                 formed.generation.number
             )
         }
-        Action::FinishRestore => "take note that the restore is finished".to_owned(),
+        Action::FinishRestore => "record that the restore has finished".to_owned(),
         Action::RequestRaftSnapshot => "request a Raft snapshot".to_owned(),
         Action::Kill => "kill Qdrant".to_owned(),
-        Action::Discard(_) => "free the disk".to_owned(),
+        Action::Discard(_) => "delete Qdrant's local files".to_owned(),
         Action::Quarantine(QuarantineReason::Superseded { newer }) => {
-            format!("quarantine the data for generation {}", newer.number)
+            format!(
+                "quarantine the local data, which is superseded by generation {}",
+                newer.number
+            )
         }
         Action::StopForClaim(held) => format!(
-            "rest for the claim of task {} to generation {}",
+            "stop Qdrant while task {} claims generation {}",
             held.task, held.claim.number
         ),
         Action::Quarantine(QuarantineReason::Permitted { leader }) => {
-            format!("quarantine the data, the controller permits it at {leader}")
+            format!("quarantine the local data, as permitted by the controller at {leader}")
         }
         Action::Quarantine(QuarantineReason::Removed { leader }) => {
-            format!("quarantine the data, {leader} says that the cluster is complete without it")
+            format!(
+                "quarantine the local data, because {leader} reports that the cluster is complete without it"
+            )
         }
     }
 }
@@ -165,10 +172,10 @@ fn without_digits(text: &str) -> String {
     text.chars().filter(|c| !c.is_ascii_digit()).collect()
 }
 
-/// Logs what changed between rounds; a state that lasts is logged once.
+/// Logs changes between iterations, so that a persistent state is logged only once.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    said: Option<(String, String, String)>,
+    last_logged: Option<(String, String, String)>,
     alarms: Vec<Raised>,
     ready: bool,
     failure: Option<String>,
@@ -176,8 +183,8 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// A round has decided; `record` is its [`decision`], `alarms` are its own and those of what runs
-    /// beside the rounds. Gives whether it decided something else than the one before.
+    /// Logs the decision, alarms and readiness if they changed, and returns whether the decision changed. `record` is
+    /// the result of [`decision`]; `alarms` includes those of the background jobs.
     pub(crate) fn decided(
         &mut self,
         seen: &Observation,
@@ -186,13 +193,13 @@ impl Journal {
         alarms: Vec<Raised>,
     ) -> bool {
         let kind = std::mem::discriminant(&decided.reason);
-        // A reason with a running count is one reason; its kind tells.
+        // Compare reasons by variant, because some contain a counter that changes in every iteration.
         let now = (
             decided.phase.to_string(),
             action(&decided.action),
             format!("{kind:?}"),
         );
-        let changed = self.said.as_ref() != Some(&now);
+        let changed = self.last_logged.as_ref() != Some(&now);
         if changed {
             tracing::info!(
                 event = events::DECISION,
@@ -201,22 +208,22 @@ impl Journal {
                 reason = reason(seen, decided),
                 record = record.to_string(),
             );
-            self.said = Some(now);
+            self.last_logged = Some(now);
         }
         for alarm in alarms.iter().filter(|alarm| !self.alarms.contains(alarm)) {
             let (name, text) = (alarm.name, &alarm.text);
-            // Who watches the log for ERROR and WARN wants to hear of what needs a person now.
+            // Only critical alarms are logged above INFO: operators alert on ERROR and WARN lines.
             match name.entry().severity {
                 Severity::Critical => tracing::error!(event = events::ALARM, %name, "{text}"),
                 Severity::Warning => tracing::info!(event = events::ALARM_WARNING, %name, "{text}"),
             }
         }
-        for over in self.alarms.iter().filter(|alarm| !alarms.contains(alarm)) {
-            tracing::info!(event = events::ALARM_OVER, name = %over.name, "{}", over.text);
+        for cleared in self.alarms.iter().filter(|alarm| !alarms.contains(alarm)) {
+            tracing::info!(event = events::ALARM_OVER, name = %cleared.name, "Alarm cleared: {}", cleared.text);
         }
         self.alarms = alarms;
         if decided.ready.is_ok() && !self.ready {
-            tracing::info!(event = events::READY, "ready for traffic");
+            tracing::info!(event = events::READY, "Task is ready for traffic");
             self.ready = true;
         }
         if let Observed::Known(_) = seen.store {
@@ -227,40 +234,39 @@ impl Journal {
         changed
     }
 
-    /// An action was carried out.
+    /// Records a successful action, so that the next failure is logged again.
     pub(crate) fn acted(&mut self) {
         self.failure = None;
     }
 
-    /// An action failed; the same failure again and again is one line, whatever times its text
-    /// names.
+    /// Logs a failed action. Repeated failures that differ only in numbers, such as durations, are logged once.
     pub(crate) fn failed(&mut self, what: &Action, why: &str) {
         let what = action(what);
         let same = format!("{what}: {}", without_digits(why));
         if self.failure.as_ref() != Some(&same) {
-            tracing::warn!(event = events::ACTION_FAILED, "{what}: {why}");
+            tracing::warn!(event = events::ACTION_FAILED, "Failed to {what}: {why}");
             self.failure = Some(same);
         }
     }
 
-    /// What the store does not do at the moment: `write our heartbeat: …read-only…`.
+    /// Returns one alarm text for each store operation that is currently failing.
     pub(crate) fn store_troubles(&self) -> impl Iterator<Item = String> {
         self.store
             .iter()
-            .map(|(what, why)| format!("the store fails to {what}: {why}"))
+            .map(|(what, why)| format!("failed to {what}: {why}"))
     }
 
-    /// How the store took something: an error, or that it is well.
+    /// Records the result of a store operation, and logs when it starts failing or recovers.
     pub(crate) fn store(&mut self, what: &'static str, error: Option<String>) {
         match error {
             Some(why) => {
                 if self.store.insert(what, why.clone()).is_none() {
-                    tracing::warn!(event = events::STORE_LOST, "{what}: {why}");
+                    tracing::warn!(event = events::STORE_LOST, "Failed to {what}: {why}");
                 }
             }
             None => {
                 if self.store.remove(what).is_some() {
-                    tracing::info!(event = events::STORE_BACK, "{what}");
+                    tracing::info!(event = events::STORE_BACK, "This task can {what} again");
                 }
             }
         }

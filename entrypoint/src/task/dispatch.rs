@@ -1,4 +1,4 @@
-//! Hands what a round saw to those who work beside it: the controller, the backup worker and the verifier.
+//! Passes each iteration's observations to the background jobs: the controller, the backup worker and the verifier.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::runtime::leader::LeaderContext;
 use super::Task;
 
 impl Task {
-    /// Counts on who lives, in every member; hands over to the controller where Qdrant leads.
-    pub(super) fn look_after_peers(
+    /// Updates peer liveness on every member. On a healthy leader, also publishes the context for the leader jobs.
+    pub(super) fn dispatch(
         &mut self,
         seen: &Observation,
         decision: &Decision,
@@ -34,9 +34,9 @@ impl Task {
         else {
             self.posts.send_replace(None);
             self.watch.blind();
-            self.tell_of_peers(None);
+            self.publish_peers(None);
             match seen.child {
-                // It did not answer for a moment.
+                // Qdrant is running but did not respond, which may be transient.
                 ChildView::Running(_) => {
                     self.calls.hear(None);
                     self.orders.hear(None);
@@ -55,8 +55,8 @@ impl Task {
             seen,
             heartbeats,
         });
-        self.tell_of_peers(Some(&peers));
-        let well = decision.phase == Phase::Member
+        self.publish_peers(Some(&peers));
+        let healthy_leader = decision.phase == Phase::Member
             && decision.state == NodeState::Member
             && self.memory.verified
             && qdrant.leads
@@ -65,12 +65,17 @@ impl Task {
             && matches!(&qdrant.cluster_identity, Observed::Known(Some(identity)) if identity.generation == *generation);
         let ourselves = {
             let zone = self.identity.zone.as_deref();
-            let said = self.board.borrow().report().details;
-            crate::runtime::cluster::ourselves(&self.settings.task, zone, self.qdrant.uri(), said)
+            let details = self.board.borrow().report().details;
+            crate::runtime::cluster::ourselves(
+                &self.settings.task,
+                zone,
+                self.qdrant.uri(),
+                details,
+            )
         };
         let service = &self.settings.service;
-        let leads = well.then(|| self.board.borrow().status.backups.running);
-        let call = called(leads, listed, seen, service, generation);
+        let leads = healthy_leader.then(|| self.board.borrow().status.backups.running);
+        let call = current_backup(leads, listed, seen, service, generation);
         let ordered = match leads {
             Some(_) => self
                 .board
@@ -85,8 +90,8 @@ impl Task {
         };
         let ordered = ordered.filter(|order| order.peer == PeerId(listed.peer_id));
         let known = decision.state == NodeState::Member && self.memory.verified;
-        let shut = self.board.borrow().status.shut.is_some();
-        match known && (!self.ending || shut) {
+        let closed_to_clients = self.board.borrow().status.shut.is_some();
+        match known && (!self.ending || closed_to_clients) {
             true => self.calls.hear(call),
             false => self.calls.end(),
         }
@@ -94,8 +99,8 @@ impl Task {
             true => self.orders.hear(ordered),
             false => self.orders.end(),
         }
-        if shut {
-            // Nobody who goes by this has anything to do any more.
+        if closed_to_clients {
+            // The leader jobs have no work once Qdrant is closed to clients for the final backup.
             return;
         }
         let began = seen.disk.label.as_ref().is_some_and(|label| label.restore);
@@ -105,7 +110,7 @@ impl Task {
         let others = repair::service_view::node_reports(seen, service);
         let wanted = repair::service_view::wanted(&self.settings.task, &ourselves.details, others);
         self.posts.send_replace(
-            well.then_some(LeaderContext {
+            healthy_leader.then_some(LeaderContext {
                 ourselves,
                 peers,
                 outside,
@@ -122,8 +127,8 @@ impl Task {
         );
     }
 
-    /// For metrics and the page, which nobody has to be woken for.
-    fn tell_of_peers(&self, peers: Option<&BTreeMap<PeerId, Peer>>) {
+    /// Stores the peers for the metrics and the status page, without notifying the status watchers.
+    fn publish_peers(&self, peers: Option<&BTreeMap<PeerId, Peer>>) {
         self.board.send_if_modified(|board| {
             board.status.seen.peers = peers.cloned().map(Arc::new);
             false
@@ -131,9 +136,9 @@ impl Task {
     }
 }
 
-/// The backup that is being made, by the word of whoever leads: our own controller, with `leads`,
-/// or the task that our Qdrant takes for the leader's.
-fn called(
+/// Returns the backup in progress according to the leader. If this task is the leader, `leads` holds the answer;
+/// otherwise it comes from the leader's node report.
+fn current_backup(
     leads: Option<Option<BackupId>>,
     listed: &ClusterInfo,
     seen: &Observation,
@@ -148,7 +153,7 @@ fn called(
     })
 }
 
-/// The node report of the task that our Qdrant takes for the leader's.
+/// Returns the node report of the task whose peer the local Qdrant considers the Raft leader.
 fn leader<'a>(
     listed: &ClusterInfo,
     seen: &'a Observation,

@@ -1,4 +1,4 @@
-//! The loop of one task: observe, decide, report, act, until a signal ends it.
+//! The reconcile loop of one task: observe, decide, report and act, until a signal stops it.
 
 mod alarms;
 mod decision_log;
@@ -48,53 +48,47 @@ use crate::runtime::leader::LeaderContext;
 use crate::runtime::status::Board;
 use crate::store::records::StoreRecords;
 
-/// The controller's task reads the store's members once in so many settled rounds.
+/// A settled controller reads the member records from the store once in this many iterations.
 const MEMBERS_EVERY: u32 = 10;
 
-/// What a task is made of.
+/// The dependencies that [`Task::new`] takes.
 pub(crate) struct TaskParts {
-    /// What it was told.
     pub config: Arc<Config>,
-    /// Who it is.
     pub identity: Identity,
-    /// Its disk.
     pub disk: Disk,
-    /// Its side of the store.
+    /// This task's access to the cluster records in the store.
     pub ledger: StoreRecords,
-    /// Its Qdrant.
     pub qdrant: Qdrant,
-    /// Its eyes.
     pub observer: Observer,
-    /// How the time from SIGTERM to SIGKILL is divided.
+    /// How the time between SIGTERM and SIGKILL is divided among the shutdown steps.
     pub stop_budget: StopBudget,
-    /// Who keeps its protection; `None` where there is none.
+    /// Maintains ECS task protection; `None` if protection is unavailable.
     pub protection: Option<ProtectionKeeper>,
-    /// Who asks what ECS wants; `None` where nobody may.
+    /// Polls ECS for the service's desired state; `None` if the ECS API is unavailable.
     pub wanted: Option<WantedByEcs>,
-    /// The ECS API, where it can be called.
+    /// `None` if the ECS API is unavailable.
     pub ecs: Option<crate::platform::aws::service_api::Api>,
-    /// Who waits at its control port.
+    /// The tasks that have asked for admission on the control port.
     pub waiting_tasks: WaitingTasks,
-    /// Who notices that this process slept.
+    /// Detects that this process was frozen.
     pub wakefulness: Wakefulness,
-    /// The backups in the store.
     pub backup_store: BackupStore,
 }
 
-enum Round {
+enum Iteration {
     Done { acted: bool },
     Replace,
 }
 
-/// What one look came to.
+/// The observation and the decision of one iteration.
 pub(crate) struct ObservedRound {
     pub(crate) seen: Observation,
     pub(crate) decision: Decision,
-    /// Since the look before.
+    /// The time since the previous observation.
     pub(crate) passed: Duration,
 }
 
-/// A task between its rounds.
+/// The state that the reconcile loop keeps between iterations.
 pub(crate) struct Task {
     pub(crate) config: Arc<Config>,
     pub(crate) identity: Identity,
@@ -106,17 +100,17 @@ pub(crate) struct Task {
     pub(crate) qdrant: Qdrant,
     pub(crate) observer: Observer,
     pub(crate) board: watch::Sender<Board>,
-    /// What we say in our member record until the next decision.
+    /// The state that heartbeats report until the next decision.
     pub(crate) state: NodeState,
-    /// A signal has asked us to stop: rounds go on, and nothing is done any more.
+    /// Shutdown has begun: the loop still observes and reports, but runs no actions.
     pub(crate) ending: bool,
     pub(crate) generation: Option<GenerationId>,
     pub(crate) lease: u64,
     pub(crate) probe_commit: bool,
     pub(crate) last_round: Option<Instant>,
     pub(crate) wakefulness: Wakefulness,
-    /// When something last happened here: rounds slow down while nothing does.
-    pub(crate) stirred: Instant,
+    /// When the task last acted or changed its decision. The loop slows down while it is idle.
+    pub(crate) last_activity: Instant,
     pub(crate) stop_budget: StopBudget,
     pub(crate) journal: decision_log::Journal,
     pub(crate) watch: PeerWatch,
@@ -124,14 +118,14 @@ pub(crate) struct Task {
     pub(crate) protection: Option<ProtectionKeeper>,
     pub(crate) wanted: Option<WantedByEcs>,
     pub(crate) waiting_tasks: WaitingTasks,
-    /// Rounds since the store's members were last read.
+    /// The number of iterations since the member records were last read from the store.
     pub(crate) members_read: u32,
     pub(crate) controller: AbortOnDropHandle<()>,
-    /// Which backup this task has a part in.
+    /// The backup that this task currently takes part in.
     pub(crate) calls: CurrentWork,
     pub(crate) backups: Option<BackupHandles>,
     pub(crate) backup_store: BackupStore,
-    /// Which verification of a backup this task is to do.
+    /// The backup verification that is currently assigned to this task.
     pub(crate) orders: CurrentWork<VerificationOrder>,
     pub(crate) _verifications: Option<Verification>,
     pub(crate) restorer: AbortOnDropHandle<()>,
@@ -139,30 +133,31 @@ pub(crate) struct Task {
     pub(crate) _jobs: Vec<AbortOnDropHandle<()>>,
 }
 
-/// What makes backups.
+/// Keeps the backup scheduler and worker running; dropping it aborts both.
 pub(crate) struct BackupHandles {
     _scheduler: AbortOnDropHandle<()>,
     _worker: AbortOnDropHandle<()>,
 }
 
 impl Task {
-    /// Reconciles until this task should be replaced: its Qdrant hangs, and the controller says that nothing is lost
-    /// with it. ECS ignores failed health checks during its grace period, which may have no end.
+    /// Runs the reconcile loop until this task should be replaced: its Qdrant is hung, and the controller confirms that
+    /// no data would be lost. The task must exit by itself, because ECS ignores failed health checks during the grace
+    /// period, which may be unlimited.
     pub(crate) async fn run(&mut self) {
         loop {
             let pause = match self.round().await {
-                Ok(Round::Replace) => return,
-                Ok(Round::Done { acted }) => self.pause(acted),
+                Ok(Iteration::Replace) => return,
+                Ok(Iteration::Done { acted }) => self.pause(acted),
                 Err(error) => {
-                    self.blind(&error);
+                    self.report_unreadable_disk(&error);
                     self.config.heartbeat
                 }
             };
-            // The end of Qdrant is never waited out.
+            // Wake up immediately if Qdrant exits.
             let child = self.qdrant.running();
             let round = self.config.round;
-            let knocked = async {
-                // Whoever waits is not waited for faster than by any round that forms.
+            let admission_requested = async {
+                // Admission requests wake the leader early, but at most once per `ENTRYPOINT_ROUND`.
                 tokio::time::sleep(round).await;
                 match self.leads() {
                     true => self.waiting_tasks.next().await,
@@ -171,21 +166,21 @@ impl Task {
             };
             tokio::select! {
                 _ = timeout(pause, Qdrant::ended(child)) => {}
-                () = knocked => {}
+                () = admission_requested => {}
             }
         }
     }
 
-    /// The controller is here.
+    /// Whether this task runs the controller.
     fn leads(&self) -> bool {
         self.posts.borrow().is_some()
     }
 
-    /// Our own disk cannot be read: nothing can be decided, so nothing is changed. Qdrant goes on as
-    /// it is, and so do we: ending would make ECS delete the disk.
-    fn blind(&mut self, error: &DiskError) {
+    /// Raises an alarm and stops the leader jobs, because no decision is possible without the local disk. Qdrant and
+    /// this process keep running: if the task exited, ECS would delete the disk.
+    fn report_unreadable_disk(&mut self, error: &DiskError) {
         let why = crate::log::chain(error);
-        let alarm = format!("this task's own disk: {why}");
+        let alarm = format!("cannot read this task's disk: {why}");
         if self.board.borrow().status.alarms.first() != Some(&alarm) {
             let name = AlarmName::DiskUnreadable;
             tracing::error!(event = events::ALARM, %name, "{alarm}");
@@ -197,10 +192,10 @@ impl Task {
         self.board.send_modify(|board| {
             board.turned = Instant::now();
             board.status.hears.clear();
-            // Qdrant is not observed meanwhile, so the others must not count on it.
+            // Qdrant is not observed in this state, so other tasks must not rely on it.
             (board.status.is_voter, board.status.role) = (None, None);
             board.status.controller.complete = false;
-            board.status.reason = "this task's own disk cannot be read".to_owned();
+            board.status.reason = "cannot read this task's disk".to_owned();
             board.status.raised = vec![Raised::new(AlarmName::DiskUnreadable, &alarm)];
             board.status.alarms = vec![alarm];
             board.status.seen.raft = None;
@@ -208,47 +203,48 @@ impl Task {
         });
     }
 
-    /// Forming is quick, waiting gets calmer the longer nothing happens, membership is calm.
+    /// Returns the delay before the next iteration: short while the cluster forms, growing while the task is idle, and
+    /// up to one heartbeat for a settled member.
     fn pause(&mut self, acted: bool) -> Duration {
-        let (quick, calm) = (self.config.round, self.config.heartbeat);
+        let (shortest, longest) = (self.config.round, self.config.heartbeat);
         if acted {
-            // What was done shows in the next look, after a moment.
-            self.stirred = Instant::now();
-            return quick / 4;
+            // Observe the effect of the action soon.
+            self.last_activity = Instant::now();
+            return shortest / 4;
         }
         if self.memory.dns.arriving() {
-            return quick / 4;
+            return shortest / 4;
         }
         if self.qdrant.suspension().is_still() {
-            return quick;
+            return shortest;
         }
         if self.settled() {
-            // A round at the very moment when a silence is long enough, not up to a heartbeat
-            // later.
-            let due = self.watch.due().unwrap_or(calm);
-            return due.clamp(quick, calm);
+            // Wake up exactly when an unreachable peer's timeout expires, rather than up to a heartbeat later.
+            let due = self.watch.due().unwrap_or(longest);
+            return due.clamp(shortest, longest);
         }
-        (self.stirred.elapsed() / 20).clamp(quick, calm)
+        (self.last_activity.elapsed() / 20).clamp(shortest, longest)
     }
 
-    /// A ready member in a cluster that works looks less often.
+    /// Whether this task is a ready member of a working cluster, which can reconcile less often.
     fn settled(&self) -> bool {
         self.memory.ready
             && self.memory.verified
             && self.state == NodeState::Member
             && !self.probe_commit
-            // A Qdrant that cannot start probes nothing, and quorum recovery needs the whole store.
+            // A Qdrant that cannot start makes no test writes, but quorum recovery still needs a full read of the
+            // store.
             && self.memory.no_commit.is_zero()
             && self.health.fault().is_none()
     }
 
-    async fn round(&mut self) -> Result<Round, DiskError> {
+    async fn round(&mut self) -> Result<Iteration, DiskError> {
         self.board
             .send_modify(|board| board.turned = Instant::now());
         if self.disk.finish()? {
             tracing::warn!(
                 event = events::FREED_LATE,
-                "an interrupted freeing of the disk was finished"
+                "Finished an interrupted cleanup of Qdrant's local files"
             );
         }
         let disk = self.disk.look()?;
@@ -259,34 +255,34 @@ impl Task {
         if self.last_round.is_none() && disk == empty {
             self.state = NodeState::Empty;
         }
-        let looked = self.look(disk).await;
-        let ObservedRound { seen, decision, .. } = &looked;
+        let observed = self.look(disk).await;
+        let ObservedRound { seen, decision, .. } = &observed;
         match (decision.ready.is_ok(), seen.disk.served) {
             (true, false) => self.disk.mark_served(&self.settings.task.0)?,
             (false, true) => self.disk.unmark_served()?,
             _ => {}
         }
-        // Said before it is done, so that nobody takes us for empty while we act.
+        // Publish the decision before acting, so that other tasks do not treat this one as empty in the meantime.
         let record = decision_log::decision(seen, decision);
         let alarms = self.alarms(seen, decision);
         self.publish(seen, decision, &record, alarms.clone());
         if self.journal.decided(seen, decision, &record, alarms) {
-            self.stirred = Instant::now();
+            self.last_activity = Instant::now();
         }
         if decision.ready == Err(NotReady::Hangs) && self.identity.ecs_service.is_some() {
-            return Ok(Round::Replace);
+            return Ok(Iteration::Replace);
         }
         self.renew(seen, decision.renew_lease).await;
         let acted = self.act(&decision.action, seen).await;
-        Ok(Round::Done { acted })
+        Ok(Iteration::Done { acted })
     }
 
-    /// Sees everything once and decides upon it; what is to be done is not done here.
+    /// Writes the heartbeat, observes and decides. The caller runs the resulting action.
     pub(crate) async fn look(&mut self, disk: DiskView) -> ObservedRound {
         self.heartbeat(&disk).await;
         let label = disk.label.clone();
         let wanted_settled = self.settled();
-        // Now and then the controller's task looks for newcomers whom DNS does not list.
+        // The controller periodically reads all member records to find new tasks that DNS does not list.
         let all_members = self.leads() && self.members_read >= MEMBERS_EVERY;
         self.members_read = match all_members || !wanted_settled {
             true => 0,
@@ -317,12 +313,12 @@ impl Task {
         if self.health.fault() == Some(Fault::LayoutDiffers) {
             self.qdrant.inspect_again();
         }
-        let still = self.qdrant.suspension();
-        still.decided(decision.suspend, wakes);
+        let suspension = self.qdrant.suspension();
+        suspension.decided(decision.suspend, wakes);
         self.state = decision.state;
         self.generation.clone_from(&decision.generation);
         self.probe_commit = decision.probe_commit;
-        self.look_after_peers(&seen, &decision, passed, !wanted_settled);
+        self.dispatch(&seen, &decision, passed, !wanted_settled);
         ObservedRound {
             seen,
             decision,
@@ -368,19 +364,20 @@ impl Task {
         };
         let heartbeat = self.ledger.heartbeat(member, self.config.heartbeat).await;
         self.journal.store(
-            "write our heartbeat",
+            "write the heartbeat to the store",
             heartbeat.err().map(|e| crate::log::chain(&e)),
         );
     }
 
     async fn renew(&mut self, seen: &Observation, wanted: bool) {
-        let mut trouble = None;
+        let mut failure = None;
         if let (true, Some(label)) = (wanted, &seen.disk.label) {
             self.lease += 1;
             let claim = label.claims().map_or(&label.generation, |(claim, _)| claim);
             let renewed = self.ledger.renew(claim, self.lease).await;
-            trouble = renewed.err().map(|error| crate::log::chain(&error));
+            failure = renewed.err().map(|error| crate::log::chain(&error));
         }
-        self.journal.store("renew our lease", trouble);
+        self.journal
+            .store("renew the claim's lease in the store", failure);
     }
 }

@@ -1,5 +1,5 @@
-//! Observes for one round: disk, store, DNS, peers and our own Qdrant. A failure is an observation
-//! too.
+//! Collects one iteration's observations: disk, store, DNS, peers and the local Qdrant. A failed read is recorded as an
+//! observation rather than returned as an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,46 +20,45 @@ use crate::qdrant::other_qdrant;
 use crate::qdrant::{Qdrant, metadata};
 use crate::store::records::{Depth, StoreRecords};
 
-/// At most so many cluster identities are read at a time.
-const PROOFS_AT_ONCE: usize = 8;
-/// At most so many addresses from the store are asked; DNS adds its own.
+const CONCURRENT_IDENTITY_READS: usize = 8;
+/// The maximum number of addresses from the store to probe, in addition to those from DNS.
 const STORE_ADDRESSES: usize = 64;
 
-/// What a task observes with.
+/// The clients and the address cache that observations need.
 #[derive(Debug)]
 pub(crate) struct Observer {
     resolver: Option<Resolver>,
     prober: Prober,
     own: IpAddr,
-    /// Asks the peers' Qdrants; where, is said each time.
+    /// The template from which the client for each peer's Qdrant is derived.
     qdrants: Client,
-    /// Addresses that the store named last; asked also while the store does not answer.
+    /// The addresses from the last full read of the store. They are still probed while the store is unavailable.
     known: BTreeSet<IpAddr>,
     live: LiveAddresses,
-    /// When the others were last asked.
+    /// When the other tasks were last probed.
     asked: Instant,
 }
 
-/// What a round needs to know beforehand.
+/// Selects what an iteration has to observe.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted<'a> {
-    /// Our generation and how far we are in it.
+    /// The stage and generation from the local data label.
     pub stage: Option<(Stage, &'a GenerationId)>,
-    /// Our data has been found to be the cluster's, and we serve.
+    /// This task is a ready member whose data is verified to belong to the cluster.
     pub settled: bool,
-    /// Find out by a write whether consensus commits.
+    /// Make a test write to check that Raft commits.
     pub probe_commit: bool,
-    /// This task waits for the controller: to join, or to be ready.
+    /// This task is waiting for the controller's permission to join or to become ready.
     pub waits: bool,
-    /// Read the whole store although we are settled: somebody may be there whom DNS does not list.
+    /// Read all member records even when settled, to find tasks that DNS does not list.
     pub all_members: bool,
-    /// Addresses of tasks that wait for us.
+    /// The addresses of the tasks that have asked this one for admission.
     pub knocked: &'a [IpAddr],
 }
 
 impl Observer {
-    /// Sets the observer up; `qdrant` is the client of our own Qdrant, whose key and connections
-    /// serve for the peers' as well. Other tasks are asked over `tls` where there is one.
+    /// `qdrant` is the client of the local Qdrant; its API key and connection pool are reused for the peers. Other
+    /// tasks are probed over `tls` if it is set.
     pub(crate) fn new(
         config: &Config,
         own: IpAddr,
@@ -84,12 +83,12 @@ impl Observer {
         })
     }
 
-    /// When the others were last asked.
+    /// When the other tasks were last probed.
     pub(crate) fn asked(&self) -> Instant {
         self.asked
     }
 
-    /// Sees everything once.
+    /// Queries DNS, the store and the local Qdrant concurrently, then probes every known address.
     pub(crate) async fn look(
         &mut self,
         disk: DiskView,
@@ -114,9 +113,9 @@ impl Observer {
             self.live.observe_heartbeats(&store.members, Instant::now());
         }
         let mut addresses: BTreeSet<IpAddr> = wanted.knocked.iter().copied().collect();
-        // Presence in an answer that lacks others is presence all the same.
+        // The addresses in a partial DNS answer are still valid.
         addresses.extend(answer.iter().flat_map(Answer::addresses));
-        let dns = heard(answer);
+        let dns = dns_observation(answer);
         if let Some(info) = qdrant.last() {
             addresses.extend(
                 info.peers
@@ -168,7 +167,7 @@ impl Observer {
             .map(|(address, probe, trust)| async move {
                 (address, observer.read(address, probe, trust, wanted).await)
             })
-            .buffer_unordered(PROOFS_AT_ONCE)
+            .buffer_unordered(CONCURRENT_IDENTITY_READS)
             .collect()
             .await
     }
@@ -180,13 +179,13 @@ impl Observer {
                 let same = wanted.stage.is_some_and(|(stage, generation)| {
                     stage == Stage::Member && report.generation.as_ref() == Some(generation)
                 });
-                // A settled member needs no proof of what it is itself part of.
-                let needs_proof = report.state == NodeState::Member && !(same && wanted.settled);
-                // Whoever is not in waits for a permission, and one that was released for its end; a
-                // member that serves reads its own key map.
+                // A settled member does not need the cluster identity of a peer in its own generation.
+                let needs_identity = report.state == NodeState::Member && !(same && wanted.settled);
+                // A task that is not settled reads the controller's permissions from its peers. A settled member reads
+                // them from its own cluster metadata.
                 let outside = !wanted.settled;
-                let (cluster_identity, orders) = match needs_proof {
-                    true => self.key_map(address, outside).await,
+                let (cluster_identity, orders) = match needs_identity {
+                    true => self.read_metadata(address, outside).await,
                     false => (None, None),
                 };
                 Seen::Task {
@@ -199,14 +198,13 @@ impl Observer {
         }
     }
 
-    /// What asks an address who lives there.
     pub(crate) fn prober(&self) -> &Prober {
         &self.prober
     }
 
-    /// What the key map of the Qdrant at this address says: the cluster identity, and the orders
-    /// when asked for.
-    async fn key_map(
+    /// Reads the cluster identity from the cluster metadata of the Qdrant at `address`, and the controller's
+    /// permissions if `orders` is set.
+    async fn read_metadata(
         &self,
         address: IpAddr,
         orders: bool,
@@ -214,20 +212,20 @@ impl Observer {
         let Ok(qdrant) = other_qdrant::at(&self.qdrants, address) else {
             return (None, None);
         };
-        let known = |what: &str, error: metadata::MetadataError| {
+        let log_failure = |what: &str, error: metadata::MetadataError| {
             let error = crate::log::chain(&error);
-            tracing::debug!("{address} says that it is a member and gives no {what}: {error}");
+            tracing::debug!("Cannot read the {what} from member {address}: {error}");
         };
         let cluster_identity = metadata::CLUSTER_IDENTITY.read(&qdrant).await;
         let cluster_identity = cluster_identity
-            .map_err(|why| known("proof", why))
+            .map_err(|why| log_failure("cluster identity", why))
             .ok()
             .flatten();
         let orders = match (orders, &cluster_identity) {
             (true, Some(_)) => metadata::ORDERS
                 .read_or_default(&qdrant)
                 .await
-                .map_err(|why| known("orders", why)),
+                .map_err(|why| log_failure("controller's permissions", why)),
             _ => Err(()),
         };
         (cluster_identity, orders.ok())
@@ -241,7 +239,7 @@ async fn lookup(resolver: Option<&Resolver>) -> Option<Answer> {
     }
 }
 
-fn heard(answer: Option<Answer>) -> Dns {
+fn dns_observation(answer: Option<Answer>) -> Dns {
     match answer {
         None => Dns::NotConfigured,
         Some(Answer::Addresses(addresses)) => Dns::Arrived(addresses.into_iter().collect()),
@@ -256,7 +254,7 @@ fn addresses_in(store: &Store) -> BTreeSet<IpAddr> {
         .values()
         .rev()
         .filter_map(|g| host_of(&g.claim.uri));
-    // Whoever claims matters most; of the members those who say that they hold something.
+    // The list is truncated, so claimants come first, then the members that hold data.
     let mut members: Vec<_> = store.members.values().collect();
     members.sort_by_key(|member| member.state == NodeState::Empty);
     let members = members.into_iter().map(|member| member.address);
@@ -303,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_from_the_store_gets_the_key_only_once_it_is_confirmed() {
+    async fn an_address_from_the_store_gets_the_api_key_only_once_it_is_confirmed() {
         let requests = Requests::default();
         let (control, http) = (serve(requests.clone()).await, serve(requests.clone()).await);
         let env = BTreeMap::from([
@@ -318,7 +316,7 @@ mod tests {
         observer.known.insert(PEER);
         let take = || std::mem::take(&mut *requests.lock().unwrap());
 
-        // A node report that needed no key confirms nothing.
+        // A node report that was fetched without the API key does not confirm the address.
         for _ in 0..2 {
             let peers = observer.ask(BTreeSet::new(), WANTED).await;
             assert!(matches!(peers[&PEER], Seen::Task { .. }), "{peers:?}");

@@ -1,4 +1,4 @@
-//! Makes the planner's settings from the configuration.
+//! Derives the planner's settings from the configuration.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use planner::settings::Settings;
 use crate::config::{Config, QuorumRecoveryMode, RestoreMode};
 use crate::platform::identity::Identity;
 
-/// The healing planner's numbers from ours; what nobody needs to set stays at its default.
+/// Settings that are not configurable keep their defaults.
 pub(super) fn controller_settings(
     config: &Config,
 ) -> planner::repair::settings::ControllerSettings {
@@ -17,16 +17,15 @@ pub(super) fn controller_settings(
         lost_copy_timeout: config.lost_copy_timeout,
         replacement_wait: config.replacement_wait,
         release_timeout: config.release_timeout,
-        // The count that ECS told is forgotten after so long.
+        // The desired count from ECS expires after three poll intervals.
         surplus_delay: config.ecs_poll * 3,
-        // A task that answers is heard at every heartbeat.
+        // A reachable task responds at least once per heartbeat.
         sight_timeout: config.heartbeat * 5,
         wanted_factor: config.copies.wanted(),
         ..Default::default()
     }
 }
 
-/// The planner's numbers from ours.
 pub(super) fn settings(config: &Config, identity: &Identity) -> Settings {
     Settings {
         task: identity.task.as_str().into(),
@@ -49,7 +48,7 @@ pub(super) fn settings(config: &Config, identity: &Identity) -> Settings {
     }
 }
 
-/// A sleep that may have been long enough for the others to remove our peer.
+/// The shortest process freeze after which the cluster may have removed this peer.
 pub(crate) fn long_sleep(config: &Config) -> Duration {
     config.dead_timeout / 2
 }

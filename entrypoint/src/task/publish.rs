@@ -1,4 +1,4 @@
-//! Publishes what a round decided: status, node report and alarms.
+//! Publishes each iteration's result: the status, the node report and the alarms.
 
 use std::time::Instant;
 
@@ -24,24 +24,24 @@ use crate::runtime::status::{Peer, Raft, Status};
 use crate::task::decision_log;
 
 impl Task {
-    /// Tells the task that keeps protection what this round wishes; gives all that a person must
-    /// look at.
+    /// Collects all active alarms. Also passes the desired task protection to the protection job.
     pub(crate) fn alarms(&self, seen: &Observation, decision: &Decision) -> Vec<Raised> {
         let decided = decision.alarms.iter();
         let mut alarms: Vec<_> = decided
             .map(|alarm| Raised::new(alarm.name(), alarm))
             .collect();
         let settings = &self.settings;
-        let told = self.wanted.as_ref().and_then(WantedByEcs::now);
-        let wish = wanted_protection(&settings.task, &settings.service, seen, told.as_ref());
-        if wish == WantedProtection::Free(NoProtectionReason::NoneWanted) {
+        let desired = self.wanted.as_ref().and_then(WantedByEcs::now);
+        let wanted_state =
+            wanted_protection(&settings.task, &settings.service, seen, desired.as_ref());
+        if wanted_state == WantedProtection::Free(NoProtectionReason::NoneWanted) {
             alarms.push(Raised::new(
                 AlarmName::NoTaskWanted,
-                "ECS wants no task of this service: nothing holds the tasks any more, and their data ends with them",
+                "the ECS service's desired count is 0: task protection is released, and each task's local data is deleted when it stops",
             ));
         }
         if let Some(keeper) = &self.protection {
-            keeper.wish(wish);
+            keeper.wish(wanted_state);
             let alarm = keeper.alarm();
             alarms.extend(alarm.map(|text| Raised::new(AlarmName::NotProtected, text)));
         }
@@ -49,17 +49,17 @@ impl Task {
         alarms.extend(alarm.map(|text| Raised::new(AlarmName::KeyRefused, text)));
         let status = &self.board.borrow().status;
         alarms.extend(status.controller.concerns.iter().cloned());
-        for (name, wrong) in [
+        for (name, alarm) in [
             (AlarmName::BackupsNeedAttention, &status.backups.alarm),
             (AlarmName::RestoreFails, &status.restore.alarm),
             (AlarmName::VerificationFails, &status.verification.alarm),
         ] {
-            alarms.extend(wrong.iter().map(|text| Raised::new(name, text)));
+            alarms.extend(alarm.iter().map(|text| Raised::new(name, text)));
         }
         let attention = status.verification.attention.iter();
         alarms.extend(attention.map(|text| Raised::new(AlarmName::BackupsNeedAttention, text)));
         if let Some(exit) = self.qdrant.crash_loop() {
-            let text = format!("Qdrant ends again and again: {exit}");
+            let text = format!("Qdrant is in a crash loop: {exit}");
             alarms.push(Raised::new(AlarmName::QdrantRestarts, text));
         }
         let interval = match self.config.backups {
@@ -89,13 +89,13 @@ impl Task {
         }
         let wanted = self.wanted.as_ref().and_then(WantedByEcs::now);
         let undecided = self.wanted.as_ref().and_then(WantedByEcs::undecided);
-        // What a stop has said stays said.
+        // During shutdown, keep the phase, reason and readiness that the shutdown code has set.
         let ending = self.ending;
         let info = self.qdrant.last();
-        let still = self.qdrant.suspension().is_still();
+        let suspended = self.qdrant.suspension().is_still();
         let child = self.qdrant.describe();
         let hears = self.watch.hears();
-        let troubles: Vec<_> = self.journal.store_troubles().collect();
+        let store_failures: Vec<_> = self.journal.store_troubles().collect();
         let oldest_qdrant = self.oldest_qdrant(seen, decision);
         let health = NodeHealth {
             fault: self.health.fault().map(|fault| fault.to_string()),
@@ -140,10 +140,10 @@ impl Task {
                 status.role = info.raft.role.as_ref().map(|role| format!("{role:?}"));
                 status.is_voter = Some(info.raft.is_voter);
             }
-            // While it is suspended it lists whom it listed: others that slept as well wait for
-            // that.
+            // Keep reporting the last known peers while Qdrant is suspended. Other tasks that were frozen at the same
+            // time need that list to resume.
             let known = matches!(&seen.child, ChildView::Running(Observed::Known(_)));
-            if let (true, Some(info)) = (known || still, info) {
+            if let (true, Some(info)) = (known || suspended, info) {
                 status.peer_id = Some(PeerId(info.peer_id));
                 status.peers = info
                     .peers
@@ -171,11 +171,12 @@ impl Task {
             status.details.served = Some(self.backup_store.served()).filter(|bytes| *bytes > 0);
             status.hears = hears;
             status.oldest_qdrant = oldest_qdrant;
-            let troubles = troubles.iter();
-            let troubles = troubles.map(|text| Raised::new(AlarmName::StoreFails, text));
-            status.raised.extend(troubles);
+            let store_failures = store_failures.iter();
+            let store_failures =
+                store_failures.map(|text| Raised::new(AlarmName::StoreFails, text));
+            status.raised.extend(store_failures);
             let differ = |shard: &String| {
-                let text = format!("copies have diverged, {shard}");
+                let text = format!("replicas have diverged: {shard}");
                 Raised::new(AlarmName::CopiesDiverged, text)
             };
             status
@@ -200,7 +201,7 @@ impl Task {
         });
     }
 
-    /// The oldest Qdrant of the members that answer, ourselves among them.
+    /// Returns the oldest Qdrant version among the reachable members, including this task.
     fn oldest_qdrant(&self, seen: &Observation, decision: &Decision) -> Observed<String> {
         let members = node_reports(seen, &self.settings.service).filter(|report| {
             report.state == NodeState::Member && report.generation == decision.generation
@@ -214,24 +215,24 @@ impl Task {
     }
 }
 
-/// What our Qdrant says of consensus; `before`: what it said last.
+/// Summarizes the local Qdrant's Raft status. `before` is the previous summary.
 fn raft(info: &ClusterInfo, before: Option<Raft>) -> Raft {
-    let still = before.filter(|before| before.commit == info.raft.commit);
-    // Failures to send to a node that was removed are never cleared.
+    let unchanged = before.filter(|before| before.commit == info.raft.commit);
+    // Qdrant never clears the send failures of a removed peer.
     let listed = |uri: &String| info.peers.values().any(|peer| peer.is(uri));
     let failures = info.message_send_failures.iter();
     let failing = failures.filter(|(uri, failures)| failures.count > 0 && listed(uri));
     Raft {
         term: info.raft.term,
         commit: info.raft.commit,
-        committed: still.map_or_else(Instant::now, |before| before.committed),
+        committed: unchanged.map_or_else(Instant::now, |before| before.committed),
         pending: info.raft.pending_operations,
         leader: info.raft.leader.map(PeerId),
         failing: failing.count(),
     }
 }
 
-/// What the others are told of this task for the page: its room, and the names of its alarms.
+/// Returns the disk and memory usage and the alarm names that the node report carries for the status page.
 fn resources(status: &Status) -> NodeResources {
     let vitals = &status.vitals;
     let disk = vitals.disks.get(&Place::Storage);

@@ -1,4 +1,4 @@
-//! Puts a task together, and starts what works beside its rounds.
+//! Builds a [`Task`] and starts its background jobs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,10 +37,10 @@ macro_rules! cloning {
     }};
 }
 
-/// The pause between two samples of memory, disks and the like.
+/// The interval between samples of memory, disk and other resource usage.
 const VITALS_PAUSE: Duration = Duration::from_secs(10);
 
-/// Runs beside the reconcile loop, so that a file system that hangs holds nothing up.
+/// Runs separately from the reconcile loop, so that a hung file system cannot block the loop.
 async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<Board>) {
     loop {
         crate::platform::heap::give_back();
@@ -61,7 +61,7 @@ async fn sample_vitals(mut sampler: Sampler, board: watch::Sender<Board>) {
 }
 
 impl Task {
-    /// A task that has not looked at anything yet, and the board that it writes.
+    /// Starts the background jobs. Returns the task, a receiver for its status, and the canary runner.
     pub(crate) fn new(parts: TaskParts) -> (Self, watch::Receiver<Board>, Canary) {
         let TaskParts {
             config,
@@ -104,12 +104,12 @@ impl Task {
             status,
             turned: Instant::now(),
         });
-        let healing = controller_settings(&config);
-        let (posts, leadership) = watch::channel(None);
+        let repair_settings = controller_settings(&config);
+        let (leadership_sender, leadership) = watch::channel(None);
         let (client, mode) = (qdrant.client(), config.heal);
         let controller = leader::spawn(
             &leadership,
-            cloning!(client, healing, board, leadership => Controller::new(client, healing, mode, board, leadership)),
+            cloning!(client, repair_settings, board, leadership => Controller::new(client, repair_settings, mode, board, leadership)),
         );
         let (records, prober, loss_timeout) =
             (ledger.beside(), observer.prober(), config.loss_timeout);
@@ -136,7 +136,7 @@ impl Task {
         ));
         let content = leader::spawn(&leadership, move || content.job());
         let (calls, called) = CurrentWork::new();
-        // Also where no backups are made: there may be some of before.
+        // Runs even if backups are disabled, because the store may hold earlier ones.
         let (port, key) = (config.control_port, &config.qdrant.api_key);
         let restorer = leader::spawn(
             &leadership,
@@ -204,11 +204,11 @@ let scheduler = cloning!(scheduled, client, backup_store, board, leadership => B
             probe_commit: false,
             last_round: None,
             wakefulness,
-            stirred: Instant::now(),
+            last_activity: Instant::now(),
             stop_budget,
             journal: decision_log::Journal::default(),
-            watch: PeerWatch::new(healing),
-            posts,
+            watch: PeerWatch::new(repair_settings),
+            posts: leadership_sender,
             protection,
             wanted,
             waiting_tasks,

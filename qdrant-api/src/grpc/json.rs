@@ -1,6 +1,6 @@
 //! Converts points between gRPC messages and the shapes of the REST API.
 //!
-//! A kind of id, vector or value that is unknown here yields `None`: left out, it would make different points equal.
+//! An unknown kind of id, vector or value yields `None`, because skipping it could make different points look equal.
 
 use std::collections::BTreeMap;
 

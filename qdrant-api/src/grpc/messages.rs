@@ -1,6 +1,6 @@
-//! The fields that we use of Qdrant's gRPC messages, under their names in lib/api/src/grpc/proto.
+//! The fields of Qdrant's gRPC messages that this crate uses, named as in lib/api/src/grpc/proto.
 //!
-//! A nested message that is declared as bytes is passed on undecoded, with the fields that we do not know.
+//! A nested message that is declared as bytes is passed on undecoded, which preserves unknown fields.
 
 use std::collections::BTreeMap;
 
@@ -120,7 +120,7 @@ pub(crate) struct GetResponse {
     pub result: Vec<UndecodedPoint>,
 }
 
-/// A `RetrievedPoint`.
+/// A `RetrievedPoint` whose payload and vectors stay encoded.
 #[derive(Message)]
 pub(crate) struct UndecodedPoint {
     #[prost(message, optional, tag = "1")]

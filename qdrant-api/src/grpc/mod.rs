@@ -10,7 +10,7 @@ use crate::request::Request;
 use crate::{Client, Error, ErrorKind};
 
 impl Client {
-    /// Calls `[service, method]`. `read` returns `None` for a response that lacks what the caller needs.
+    /// Calls `[service, method]`. `read` returns `None` if the response is missing a required field.
     pub(crate) async fn call<R: Message + Default, T>(
         &self,
         method: [&str; 2],
@@ -24,9 +24,9 @@ impl Client {
     }
 }
 
-/// The message in the body of a response.
+/// Decodes the length-prefixed message in a response body.
 pub(crate) fn decode<R: Message + Default>(body: &[u8]) -> Option<R> {
-    // We ask for no compression, so the first byte is zero; the length follows.
+    // Compression is never requested, so the flag byte is zero. The message length follows it.
     let (head, message) = body.split_at_checked(5)?;
     let length = u32::from_be_bytes(head.strip_prefix(&[0])?.try_into().ok()?);
     R::decode(message.get(..usize::try_from(length).ok()?)?).ok()

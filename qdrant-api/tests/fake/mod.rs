@@ -1,4 +1,4 @@
-//! A small server on loopback that gives one answer to everything and remembers what it was asked.
+//! A mock server on loopback that returns a fixed response and records the last request.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -13,9 +13,9 @@ use qdrant_api::{ApiKey, Client};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the server was asked last.
+/// The last request that the server received.
 #[derive(Debug, Clone, Default)]
 pub struct Seen {
     pub call: String,
@@ -48,7 +48,7 @@ async fn answer(State(fake): State<Fake>, request: Request) -> Response {
     response
 }
 
-/// Starts a server that gives one answer to everything.
+/// Starts a server that returns the same response to every request.
 pub async fn fake(code: u16, answer_with: impl Into<Bytes>) -> (Client, Arc<Mutex<Seen>>) {
     fake_with_headers(code, answer_with, HeaderMap::new()).await
 }
@@ -69,10 +69,10 @@ pub async fn fake_with_headers(
     let address = listener.local_addr().unwrap();
     let server = Router::new().fallback(answer).with_state(state);
     tokio::spawn(async move { axum::serve(listener, server).await });
-    (client(address, PATIENCE), seen)
+    (client(address, TIMEOUT), seen)
 }
 
-/// A fake whose answer is `result` in Qdrant's envelope.
+/// Starts a server that returns `result` in Qdrant's envelope.
 pub async fn fake_result(result: Value) -> (Client, Arc<Mutex<Seen>>) {
     fake(
         200,

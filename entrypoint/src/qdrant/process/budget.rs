@@ -1,20 +1,20 @@
-//! How the time between ECS's SIGTERM and its SIGKILL is spent. Arithmetic only, no clock.
+//! Divides the time between ECS's SIGTERM and SIGKILL among the shutdown steps. It does not read a clock.
 
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use thiserror::Error;
 
-/// What Qdrant needs to end after SIGTERM while clients keep their connections busy: its HTTP
-/// server serves them for up to 30 s more, then its shards are closed (measured: 30.4 s).
+/// How long Qdrant needs to exit after SIGTERM while clients keep their connections busy: its HTTP server serves them
+/// for up to 30 s, and then it closes its shards (30.4 s measured).
 pub(crate) const DRAIN: Duration = Duration::from_secs(32);
 
-/// What Qdrant gets at least to close its shards after SIGINT (0.3 s measured, on small ones).
+/// The time reserved for Qdrant to close its shards after SIGINT (0.3 s measured with small shards).
 pub(crate) const END: Duration = Duration::from_secs(10);
 
-/// The time from SIGTERM to the orchestrator's SIGKILL, divided into three: first we keep serving
-/// (*linger*, so that clients which still hold our address are answered), then Qdrant has its grace,
-/// and the *margin* at the end is ours to kill what is left and to exit with its code.
+/// The time from SIGTERM to the orchestrator's SIGKILL, in three parts: *linger*, in which Qdrant keeps serving clients
+/// that still have its address; Qdrant's grace period; and a final *margin*, in which the entrypoint kills Qdrant if
+/// necessary and exits with its code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StopBudget {
     timeout: Duration,
@@ -22,24 +22,24 @@ pub struct StopBudget {
     linger: Duration,
 }
 
-/// Why three durations make no stop budget.
+/// The linger time and the margin use up the whole stop timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "stop time-out {timeout:?} leaves Qdrant no time: margin {margin:?} and linger {linger:?} take all \
+    "stop timeout {timeout:?} leaves Qdrant no time to exit: margin {margin:?} and linger {linger:?} use all \
      of it; raise ENTRYPOINT_STOP_TIMEOUT (and the task's stopTimeout) or lower \
      ENTRYPOINT_STOP_MARGIN or ENTRYPOINT_STOP_LINGER"
 )]
 pub struct BadStopBudget {
     /// Time between SIGTERM and the orchestrator's SIGKILL.
     pub timeout: Duration,
-    /// What we keep for ourselves at its end.
+    /// The time at the end that is reserved for the entrypoint's own exit.
     pub margin: Duration,
-    /// How long we keep serving at its beginning.
+    /// How long Qdrant keeps serving after SIGTERM.
     pub linger: Duration,
 }
 
 impl StopBudget {
-    /// Checks that something is left for Qdrant between `linger` and `margin`.
+    /// Checks that `linger` and `margin` leave Qdrant some time to exit.
     ///
     /// # Errors
     /// [`BadStopBudget`] when `margin + linger >= timeout`.
@@ -62,22 +62,22 @@ impl StopBudget {
         })
     }
 
-    /// When Qdrant is killed, counted from our SIGTERM: `timeout - margin`.
+    /// The time after SIGTERM at which Qdrant is killed: `timeout - margin`.
     #[must_use]
     pub fn kill_after(&self) -> Duration {
         self.timeout.saturating_sub(self.margin)
     }
 
-    /// How much longer to keep serving, `elapsed` after our SIGTERM.
+    /// How much longer to keep serving, `elapsed` after SIGTERM.
     #[must_use]
     pub fn linger_left(&self, elapsed: Duration) -> Duration {
         self.linger.saturating_sub(elapsed)
     }
 
-    /// How to ask Qdrant to end, `elapsed` after our SIGTERM: TERM when it has the time to serve its
-    /// clients out, else INT, after which it drops their connections, closes its shards in order and
-    /// ends within a second. What it acknowledged is on disk either way (conformance
-    /// `sigint_under_load_loses_nothing`), and INT ends what KILL would cut off.
+    /// Chooses the signal for Qdrant, `elapsed` after SIGTERM. SIGTERM drains client connections, and is used if there
+    /// is time for that. After SIGINT, Qdrant drops them, closes its shards cleanly and exits within a second, which is
+    /// better than being killed. Acknowledged writes are on disk either way (conformance test
+    /// `sigint_under_load_loses_nothing`).
     #[must_use]
     pub fn signal(&self, elapsed: Duration) -> Signal {
         if self.grace(elapsed) >= DRAIN {
@@ -87,8 +87,8 @@ impl StopBudget {
         }
     }
 
-    /// How much longer the others may take to take over, `elapsed` after our SIGTERM, so that Qdrant
-    /// still has its time to end: a third of all, at most [`END`].
+    /// The time left for the handover, `elapsed` after SIGTERM. A third of the budget, at most [`END`], is reserved for
+    /// Qdrant's exit.
     #[must_use]
     pub fn hand_over_left(&self, elapsed: Duration) -> Duration {
         let kill = self.kill_after();
@@ -96,16 +96,16 @@ impl StopBudget {
             .saturating_sub(elapsed)
     }
 
-    /// How much longer our peer stays in Raft, `elapsed` after our SIGTERM: a Qdrant that has left answers its
-    /// clients with errors. Half of the time to hand over is kept for leaving, or our silence would be waited for.
+    /// How much longer this peer stays in Raft, `elapsed` after SIGTERM; once it has left, its clients get errors. Half
+    /// of the handover time is reserved for leaving, so that the cluster need not wait for the dead timeout.
     #[must_use]
     pub fn in_raft_left(&self, elapsed: Duration) -> Duration {
         let most = self.hand_over_left(Duration::ZERO) / 2;
         self.linger.min(most).saturating_sub(elapsed)
     }
 
-    /// How long Qdrant may take to end by itself when it is asked `elapsed` after our SIGTERM: the
-    /// argument for [`Child::stop`](super::Child::stop). Zero when the time is over.
+    /// The grace period for [`Child::stop`](super::Child::stop), `elapsed` after SIGTERM. Zero once the deadline has
+    /// passed.
     #[must_use]
     pub fn grace(&self, elapsed: Duration) -> Duration {
         self.kill_after().saturating_sub(elapsed)
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_others_get_what_qdrant_does_not_need() {
+    fn the_handover_gets_the_time_that_qdrant_does_not_need() {
         let default = StopBudget::new(s(30), s(3), s(5)).unwrap();
         assert_eq!(default.hand_over_left(s(0)), s(18));
         assert_eq!(default.hand_over_left(s(20)), s(0));
@@ -144,13 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_served_out_only_when_there_is_time_for_it() {
+    fn connections_are_drained_only_if_there_is_enough_time() {
         let short = StopBudget::new(s(30), s(3), s(5)).unwrap();
         assert_eq!(short.signal(s(5)), Signal::SIGINT);
         let long = StopBudget::new(s(60), s(3), s(5)).unwrap();
         assert_eq!(long.signal(s(5)), Signal::SIGTERM);
         assert_eq!(long.signal(s(25)), Signal::SIGTERM);
-        assert_eq!(long.signal(s(26)), Signal::SIGINT, "late, it has to hurry");
+        assert_eq!(long.signal(s(26)), Signal::SIGINT, "too late to drain");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! One running child and the thread that is its parent. Owns the order *fork, wait, kill the rest of
-//! its group, reap, tell*, and the rule that a signal is only sent to a child that is not yet reaped.
+//! A child process and the thread that is its parent. The thread forks, waits, kills the rest of the process group,
+//! reaps and then publishes the exit, in that order. Signals are only sent to a child that is not reaped yet.
 
 use super::{
     error::SpawnError,
@@ -24,7 +24,7 @@ use std::{
 };
 use tokio::sync::{oneshot, watch};
 
-/// A child. Clones speak of the same one. Dropping them neither stops it nor waits for it.
+/// A handle to a child process. Clones refer to the same process; dropping them neither stops it nor waits for it.
 #[derive(Debug, Clone)]
 pub struct Child {
     shared: Arc<Shared>,
@@ -50,11 +50,11 @@ impl Shared {
     }
 }
 
-/// Starts a child on a thread of its own and waits until it runs (its exec succeeded). Should the
-/// caller go away meanwhile, the child is killed.
+/// Starts a child from a dedicated thread, and returns once its exec has succeeded. If the returned future is dropped
+/// before that, the child is killed.
 ///
 /// # Errors
-/// [`SpawnError`], one line with what to do.
+/// [`SpawnError`], whose message says how to fix the problem.
 pub async fn spawn(spec: Spec) -> Result<Child, SpawnError> {
     let (tx, rx) = oneshot::channel();
     let program = spec.program.clone();
@@ -74,7 +74,7 @@ pub async fn spawn(spec: Spec) -> Result<Child, SpawnError> {
         .ok_or_else(|| thread(io::Error::other("the child was claimed twice")))
 }
 
-/// A child that nobody has yet: killed when it is dropped.
+/// A child that the caller has not received yet; it is killed on drop.
 struct Unclaimed(Option<Child>);
 
 impl Drop for Unclaimed {
@@ -86,41 +86,41 @@ impl Drop for Unclaimed {
 }
 
 impl Child {
-    /// Its process id; also that of its process group.
+    /// The process id, which is also the id of its process group.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.shared.pid.as_raw().unsigned_abs()
     }
 
-    /// How long ago it was started.
+    /// The time since the child was started.
     #[must_use]
     pub fn uptime(&self) -> Duration {
         self.shared.started.elapsed()
     }
 
-    /// How it ended, if it has.
+    /// The child's exit, if it has exited.
     #[must_use]
     pub fn exited(&self) -> Option<Exit> {
         self.exit.borrow().clone()
     }
 
-    /// Waits for its end. Then nothing of its process group is left. May be called any number of
-    /// times, and dropped.
+    /// Waits until the child has exited and its process group has been killed. Cancel-safe, and may be called
+    /// repeatedly.
     pub async fn wait(&self) -> Exit {
         let mut exit = self.exit.clone();
-        // An error would mean that the thread died without a word; it does not, but if so:
-        let told = exit
+        // This fails only if the parent thread died without reporting; the exit status is then unknown.
+        let finished = exit
             .wait_for(Option::is_some)
             .await
             .ok()
             .and_then(|e| e.clone());
-        told.unwrap_or_else(|| Exit::of(None, false, (None, None), self.uptime()))
+        finished.unwrap_or_else(|| Exit::of(None, false, (None, None), self.uptime()))
     }
 
-    /// Sends it a signal, not its group. False when it had ended.
+    /// Sends a signal to the child only, not to its group. Returns false if it has already exited.
     ///
     /// # Errors
-    /// What the kernel said; for a child of ours only EPERM, when it changed its user.
+    /// The error from `kill(2)`, in practice only EPERM if the child has changed its user.
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
         match *self.shared.liveness() {
             Life::Reaped => Ok(false),
@@ -128,24 +128,23 @@ impl Child {
         }
     }
 
-    /// Sends SIGKILL to it and to all of its process group. False when it had ended.
+    /// Sends SIGKILL to the child and its process group. Returns false if it has already exited.
     pub fn kill(&self) -> bool {
         let mut liveness = self.shared.liveness();
         if *liveness == Life::Reaped {
             return false;
         }
         *liveness = Life::Running { killed_by_us: true };
-        // Its own pid too, in case it moved to another group. Neither can fail in a way to act on.
+        // Also signal the pid, in case the child changed its group. Nothing can be done about an error here.
         let _ = killpg(self.shared.pid, Signal::SIGKILL);
         let _ = kill(self.shared.pid, Signal::SIGKILL);
         true
     }
 
-    /// Sends it `signal` and waits for its end; after `grace` sends SIGKILL to its whole group and
-    /// waits again, which only a process stuck in the kernel can make long. May be called again, and
-    /// by several at once: the shortest grace holds.
+    /// Sends `signal` and waits for the exit. After `grace`, kills the process group and waits again, which takes long
+    /// only if the process is stuck in the kernel. With concurrent calls, the shortest grace period applies.
     pub async fn stop(&self, signal: Signal, grace: Duration) -> Stopped {
-        // An error leaves the SIGKILL at the end of the grace.
+        // If this fails, SIGKILL still follows after the grace period.
         let _ = self.signal(signal);
         if let Ok(exit) = tokio::time::timeout(grace, self.wait()).await {
             return Stopped {
@@ -161,23 +160,23 @@ impl Child {
     }
 }
 
-/// The whole life of the thread: exactly the child's.
+/// The body of the parent thread, which lives exactly as long as the child.
 fn parent(mut spec: Spec, tx: oneshot::Sender<Result<Unclaimed, SpawnError>>) {
     let oom_kills_before = spec.cgroup.oom_kills();
     let (mut process, shared) = match start(&mut spec) {
         Ok(started) => started,
-        // Nobody to tell is nobody to care.
+        // A failed send means that the caller is gone and does not need the error.
         Err(e) => return drop(tx.send(Err(e))),
     };
-    let told = watch::Sender::new(None);
+    let exit_tx = watch::Sender::new(None);
     let child = Child {
         shared: Arc::clone(&shared),
-        exit: told.subscribe(),
+        exit: exit_tx.subscribe(),
     };
-    // Dropped by us or in the channel, when the caller goes away before it looks.
+    // If the caller is gone, `Unclaimed` is dropped here or in the channel, which kills the child.
     drop(tx.send(Ok(Unclaimed(Some(child)))));
 
-    // Wait without reaping: until it is reaped, its pid and its group's id belong to nobody else.
+    // Wait without reaping, so that the pid and the group id cannot be reused before the group is killed.
     let mut waited = Err(Errno::EINTR);
     while waited == Err(Errno::EINTR) {
         waited = waitid(
@@ -189,7 +188,7 @@ fn parent(mut spec: Spec, tx: oneshot::Sender<Result<Unclaimed, SpawnError>>) {
     let uptime = shared.started.elapsed();
     let (status, killed_by_us) = {
         let mut liveness = shared.liveness();
-        // EINVAL: it ended by a signal without a name (real-time).
+        // EINVAL means that the child was terminated by a real-time signal, which nix cannot represent.
         if matches!(waited, Ok(()) | Err(Errno::EINVAL)) {
             let _ = killpg(shared.pid, Signal::SIGKILL);
         }
@@ -200,7 +199,7 @@ fn parent(mut spec: Spec, tx: oneshot::Sender<Result<Unclaimed, SpawnError>>) {
     };
     orphans::forget(shared.pid);
     let oom_kills = (oom_kills_before, spec.cgroup.oom_kills());
-    told.send_replace(Some(Exit::of(status.ok(), killed_by_us, oom_kills, uptime)));
+    exit_tx.send_replace(Some(Exit::of(status.ok(), killed_by_us, oom_kills, uptime)));
 }
 
 fn start(spec: &mut Spec) -> Result<(StdChild, Arc<Shared>), SpawnError> {

@@ -8,78 +8,79 @@ use std::{
 };
 use thiserror::Error;
 
-/// Starting a program failed. Each is one line: what, where, what to do.
+/// Why a program could not be started. Each message is one line, with a remedy where there is one.
 #[derive(Debug, Error)]
 pub enum SpawnError {
-    /// The program is not there.
-    #[error("start {}: no such file; set ENTRYPOINT_QDRANT_BIN to the path of the Qdrant binary", program.display())]
+    /// The program does not exist.
+    #[error("cannot start {}: no such file; set ENTRYPOINT_QDRANT_BIN to the path of the Qdrant binary", program.display())]
     Missing {
-        /// What was to be started.
+        /// The program's path.
         program: PathBuf,
     },
-    /// The program is there, what it needs to be loaded is not.
-    #[error("start {}: its loader or interpreter is missing; the binary was built for another base image (libc), use one built for this one", program.display())]
+    /// The program exists, but its dynamic loader or interpreter does not.
+    #[error("cannot start {}: its loader or interpreter is missing; the binary was built for another base image (libc), use one built for this one", program.display())]
     NoLoader {
-        /// What was to be started.
+        /// The program's path.
         program: PathBuf,
     },
-    /// We may not execute it.
-    #[error("start {}: permission denied; it must be an executable file (chmod 755) on a file system mounted without noexec, reachable by uid {uid}", program.display())]
+    /// The current user may not execute the program.
+    #[error("cannot start {}: permission denied; it must be an executable file (chmod 755) on a file system mounted without noexec, reachable by uid {uid}", program.display())]
     NotExecutable {
-        /// What was to be started.
+        /// The program's path.
         program: PathBuf,
-        /// As whom we tried.
+        /// The entrypoint's effective user id.
         uid: u32,
     },
-    /// It is no program, or one for another machine.
-    #[error("start {}: not a program for this machine ({}); use the binary for this CPU architecture", program.display(), std::env::consts::ARCH)]
+    /// The file is not an executable, or was built for another architecture.
+    #[error("cannot start {}: not a program for this machine ({}); use the binary for this CPU architecture", program.display(), std::env::consts::ARCH)]
     WrongFormat {
-        /// What was to be started.
+        /// The program's path.
         program: PathBuf,
     },
-    /// Its working directory cannot be entered.
-    #[error("start {}: working directory {} is missing or cannot be entered", program.display(), cwd.display())]
+    /// The working directory is missing or inaccessible.
+    #[error("cannot start {}: working directory {} is missing or cannot be entered", program.display(), cwd.display())]
     WorkingDirectory {
-        /// What was to be started.
+        /// The program's path.
         program: PathBuf,
-        /// Where.
+        /// The requested working directory.
         cwd: PathBuf,
     },
-    /// The system refused for another reason (memory, process limit, a NUL byte in an argument, …).
-    #[error("start {}", program.display())]
+    /// Any other failure, such as a memory or process limit, or a NUL byte in an argument.
+    #[error("cannot start {}", program.display())]
     System {
-        /// What was to be started.
+        /// The program's path.
         program: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// The thread that was to be its parent could not be started, or died before the child began.
-    #[error("start {}: no thread to be its parent", program.display())]
+    /// The parent thread could not be created, or died before the child started.
+    #[error("cannot start {}: its supervisor thread failed", program.display())]
     Thread {
-        /// What was to be started.
+        /// The program's path.
         program: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Class, byte order and machine are found in the first bytes of an ELF file (elf(5)).
+/// The number of leading bytes of an ELF file that hold its class, byte order and machine type (elf(5)).
 const ELF_HEADER: usize = 20;
 
 impl SpawnError {
-    /// Refuses what the kernel would not run. Without this, `execvp` hands such a file to /bin/sh, and
-    /// a Qdrant for another CPU ends as a shell's syntax error.
+    /// Rejects files that the kernel cannot execute. Otherwise `execvp` passes them to /bin/sh, and a binary for
+    /// another CPU fails with a confusing shell syntax error.
     pub(super) fn precheck(program: &Path, cwd: Option<&Path>) -> Result<(), Self> {
-        let there = cwd.unwrap_or(Path::new("")).join(program);
-        // What cannot be read may still be executed; exec will tell.
-        let (Some(it), Some(us)) = (head(&there), head(Path::new("/proc/self/exe"))) else {
+        let path = cwd.unwrap_or(Path::new("")).join(program);
+        // An unreadable file may still be executable, so leave the decision to exec.
+        let (Some(theirs), Some(ours)) = (head(&path), head(Path::new("/proc/self/exe"))) else {
             return Ok(());
         };
         let same = |part: std::ops::Range<usize>| {
-            it.get(part.clone())
-                .is_some_and(|bytes| Some(bytes) == us.get(part))
+            theirs
+                .get(part.clone())
+                .is_some_and(|bytes| Some(bytes) == ours.get(part))
         };
         if it.starts_with(b"#!") || (same(0..6) && same(18..ELF_HEADER)) {
             return Ok(());
@@ -89,8 +90,7 @@ impl SpawnError {
         })
     }
 
-    /// Tells the cause of a failed fork/exec, looking at the file system where the error number
-    /// alone leaves it open.
+    /// Classifies a failed fork or exec, checking the file system where the error number is ambiguous.
     pub(super) fn of(program: &Path, cwd: Option<&Path>, source: io::Error) -> Self {
         let program = program.to_path_buf();
         let errno = source.raw_os_error().map(Errno::from_raw);

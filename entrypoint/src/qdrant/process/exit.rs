@@ -1,4 +1,4 @@
-//! How a child ended, as it is told to the rest of the program.
+//! Describes how a child process exited.
 
 use crate::platform::oom::Oom;
 use nix::sys::signal::Signal;
@@ -9,26 +9,26 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// The end of a child.
+/// How and when a child process exited.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exit {
-    /// Its exit code, when it exited by itself.
+    /// The exit code, if the process exited normally.
     pub code: Option<i32>,
-    /// The signal that ended it, when one did. Neither this nor `code`: its status was lost.
+    /// The terminating signal, if any. If both this and `code` are `None`, the exit status was lost.
     pub signal: Option<i32>,
-    /// Whether the kernel's out-of-memory killer did it.
+    /// Whether the kernel's OOM killer terminated the process.
     pub oom: Oom,
-    /// We sent it SIGKILL ourselves (a stop that ran out of time).
+    /// The entrypoint sent SIGKILL, for example because the grace period expired.
     pub killed_by_us: bool,
-    /// How long it ran, on the monotonic clock.
+    /// How long the process ran, on the monotonic clock.
     pub uptime: Duration,
-    /// When it ended, on the wall clock: for people, not for arithmetic.
+    /// The wall-clock time of the exit, for display only.
     pub at: SystemTime,
 }
 
-/// Qdrant's exit when it was killed: 128 + SIGKILL, also what a shell between us reports.
+/// The exit code for SIGKILL (128 + 9), which an intermediate shell also reports.
 const KILLED: i32 = 128 + Signal::SIGKILL as i32;
-/// Reported when the status was lost; no code of Qdrant's own (0, 1, 2, 101).
+/// The exit code for a lost status. It differs from all of Qdrant's own codes (0, 1, 2, 101).
 const LOST: i32 = 255;
 
 impl Exit {
@@ -54,19 +54,19 @@ impl Exit {
         exit
     }
 
-    /// The code to exit with in its place: its own, or 128 + n for signal n, 255 when it was lost.
+    /// The exit code to pass on: the child's own, 128 + n for signal n, or 255 if the status was lost.
     #[must_use]
     pub fn exit_code(&self) -> i32 {
         self.code.or(self.signal.map(|n| 128 + n)).unwrap_or(LOST)
     }
 
-    /// Ended by SIGKILL, seen directly or as a wrapper's code 137.
+    /// Whether the process was terminated by SIGKILL, or a wrapper script exited with code 137.
     #[must_use]
     pub fn was_killed(&self) -> bool {
         self.exit_code() == KILLED
     }
 
-    /// Exited by itself with code 0.
+    /// Whether the process exited normally with code 0.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.code == Some(0)
@@ -78,30 +78,30 @@ impl fmt::Display for Exit {
         match (self.code, self.signal) {
             (Some(code), _) => write!(f, "exited with code {code}")?,
             (None, Some(n)) => match Signal::try_from(n) {
-                Ok(name) => write!(f, "ended by {name}")?,
-                Err(_) => write!(f, "ended by signal {n}")?,
+                Ok(name) => write!(f, "terminated by {name}")?,
+                Err(_) => write!(f, "terminated by signal {n}")?,
             },
-            (None, None) => f.write_str("ended, its exit status was lost")?,
+            (None, None) => f.write_str("exited with an unknown status")?,
         }
         write!(f, " after {:?}", self.uptime)?;
         if self.was_killed() {
             f.write_str(match (self.killed_by_us, self.oom) {
-                (true, _) => ", killed by us",
+                (true, _) => ", killed by the entrypoint",
                 (_, Oom::Yes) => ", out of memory",
-                (_, Oom::No) => ", not for lack of memory",
-                (_, Oom::Unknown) => ", whether for lack of memory is unknown",
+                (_, Oom::No) => ", not an OOM kill",
+                (_, Oom::Unknown) => ", possibly an OOM kill",
             })?;
         }
         Ok(())
     }
 }
 
-/// The end of a child that was asked to stop.
+/// The result of [`Child::stop`](super::Child::stop).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stopped {
-    /// How it ended.
+    /// How the child exited.
     pub exit: Exit,
-    /// It did not end within its grace; its whole process group was sent SIGKILL.
+    /// The child did not exit within the grace period, so its process group was killed.
     pub forced: bool,
 }
 
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_blamed_only_for_a_kill_that_was_not_ours() {
+    fn a_kill_by_the_entrypoint_is_never_an_oom_kill() {
         assert_eq!(exit(9, false, (Some(1), Some(2))).oom, Oom::Yes);
         assert_eq!(exit(137 << 8, false, (Some(1), Some(2))).oom, Oom::Yes);
         assert_eq!(exit(9, false, (Some(1), Some(1))).oom, Oom::No);
@@ -146,23 +146,23 @@ mod tests {
     }
 
     #[test]
-    fn the_sentence_names_the_cause() {
-        let said = |e: Exit| e.to_string();
+    fn the_message_names_the_cause() {
+        let text = |e: Exit| e.to_string();
         assert_eq!(
-            said(exit(0, false, (None, None))),
+            text(exit(0, false, (None, None))),
             "exited with code 0 after 1.5s"
         );
         assert_eq!(
-            said(exit(9, false, (Some(0), Some(1)))),
-            "ended by SIGKILL after 1.5s, out of memory"
+            text(exit(9, false, (Some(0), Some(1)))),
+            "terminated by SIGKILL after 1.5s, out of memory"
         );
         assert_eq!(
-            said(exit(9, true, (None, None))),
-            "ended by SIGKILL after 1.5s, killed by us"
+            text(exit(9, true, (None, None))),
+            "terminated by SIGKILL after 1.5s, killed by the entrypoint"
         );
         assert_eq!(
-            said(exit(9, false, (None, None))),
-            "ended by SIGKILL after 1.5s, whether for lack of memory is unknown"
+            text(exit(9, false, (None, None))),
+            "terminated by SIGKILL after 1.5s, possibly an OOM kill"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What runs between fork and exec. Owns the `unsafe` of that, nothing else belongs here.
+//! The code that runs between fork and exec, kept in its own module because it needs `unsafe`.
 
 use nix::{
     errno::Errno,
@@ -12,12 +12,12 @@ use std::{io, os::unix::process::CommandExt, process::Command};
 
 use crate::platform::priority;
 
-/// Makes the child lead its own process group, die with its parent, and start with no signal blocked
-/// or ignored, however we were started ourselves (a `nohup` above us, for instance).
+/// Makes the child lead its own process group, die with its parent, and start with no signal blocked or ignored, even
+/// if the entrypoint was started under `nohup`.
 ///
-/// The parent is the calling *thread*: when it ends, the child is killed, even if the process lives
-/// on. Spawn `command` from a thread that outlives the child. (The kernel drops the promise on exec of
-/// a set-uid file or one with file capabilities; Qdrant's is neither.)
+/// The parent is the calling *thread*: the child is killed when that thread ends, even if the process continues. Spawn
+/// `command` from a thread that outlives the child. The kernel clears this setting on exec of a set-uid file or one
+/// with file capabilities; the Qdrant binary is neither.
 pub(super) fn prepare(command: &mut Command, yields: bool) {
     command.process_group(0);
     let parent = Pid::this();
@@ -27,10 +27,9 @@ pub(super) fn prepare(command: &mut Command, yields: bool) {
         }
         between_fork_and_exec(parent)
     };
-    // SAFETY: in the forked copy of a process with several threads only async-signal-safe calls are
-    // sound, no allocation and no lock. The closure owns two plain values; it makes plain system calls
-    // (prctl, getppid, setpriority, sigaction, rt_sigprocmask) and turns error numbers into `io::Error`s, which does not
-    // allocate.
+    // SAFETY: after a multi-threaded process forks, only async-signal-safe calls are sound, so the closure must not
+    // allocate or lock. It owns two plain values, makes only system calls (prctl, getppid, setpriority, sigaction,
+    // rt_sigprocmask), and converts error numbers to `io::Error`, which does not allocate.
     #[allow(
         unsafe_code,
         reason = "pre_exec is unsafe; the closure is async-signal-safe, see above"
@@ -42,7 +41,7 @@ pub(super) fn prepare(command: &mut Command, yields: bool) {
 
 fn between_fork_and_exec(parent: Pid) -> io::Result<()> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
-    // The parent may have died before the line above took effect; then nobody would tell us.
+    // If the parent died before the call above, the death signal will never arrive.
     if getppid() != parent {
         return Err(Errno::ESRCH.into());
     }
@@ -50,7 +49,7 @@ fn between_fork_and_exec(parent: Pid) -> io::Result<()> {
         if matches!(s, Signal::SIGKILL | Signal::SIGSTOP) {
             continue;
         }
-        // SAFETY: installs the default action, no handler of ours.
+        // SAFETY: this installs the default action, not a handler.
         #[allow(
             unsafe_code,
             reason = "nix marks it unsafe because of handlers; none is installed"

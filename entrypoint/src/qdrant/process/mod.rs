@@ -1,15 +1,12 @@
-//! The Qdrant process under PID 1: starting it, hearing of its end, stopping it.
+//! Starts, supervises and stops the Qdrant process under PID 1.
 //!
-//! Owns process control and nothing else: no decision to restart is made here (that is
-//! `planner::restart`), nothing is known of clusters, and no file is changed.
+//! This module only controls processes. It knows nothing about clusters, changes no files, and leaves restart decisions
+//! to `planner::restart`.
 //!
-//! How it fits together:
-//! - [`spawn`] gives every child a thread of its own that forks it, waits for it and ends after it.
-//!   `PR_SET_PDEATHSIG` follows the parent *thread*, so the kernel's promise "the child dies with its
-//!   parent" holds for exactly as long as the child lives, whatever the async runtime does.
-//! - That thread is the only one that reaps the child, so [`Reaper`] (orphans, when we are PID 1)
-//!   leaves its status alone.
-//! - Signals are sent under a lock which the reaping also takes: none can hit a recycled pid.
+//! * [`spawn`] gives each child a dedicated thread that forks it and waits for it. `PR_SET_PDEATHSIG` is tied to the
+//!   parent *thread*, so the child dies with the entrypoint regardless of how the async runtime manages its threads.
+//! * Only that thread reaps the child. [`Reaper`], which reaps orphans when running as PID 1, skips it.
+//! * Signalling and reaping take the same lock, so a signal can never hit a reused pid.
 
 mod budget;
 mod child;

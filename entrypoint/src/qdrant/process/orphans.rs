@@ -1,5 +1,5 @@
-//! Reaping of processes that were handed to us because their parent died. Owns the list of our own
-//! children, whose status it must not take.
+//! Reaps orphaned processes that were reparented to the entrypoint. Tracks the entrypoint's own children, so that it
+//! never consumes their exit status.
 
 use nix::{
     errno::Errno,
@@ -20,12 +20,12 @@ use tokio::{
     sync::{Notify, watch},
 };
 
-/// Pids of the children that we started and have not reaped. A static, as pids are the process's.
+/// The pids of the entrypoint's own unreaped children. It is static because child pids are process-wide.
 static OURS: Mutex<BTreeSet<Pid>> = Mutex::new(BTreeSet::new());
-/// `OURS` was released by its owner: what could not be seen to before may be possible now.
+/// Wakes the reaper when `OURS` is unlocked or changed, so that it retries a sweep that it had to skip.
 static CHANGED: Notify = Notify::const_new();
 
-/// Holds the list while a child is forked, so that no child is dead before it is known as ours.
+/// Locks the list during a fork, so that a child that exits at once is not mistaken for an orphan.
 pub(super) struct Registering(Option<MutexGuard<'static, BTreeSet<Pid>>>);
 
 impl Registering {
@@ -42,13 +42,13 @@ impl Registering {
 
 impl Drop for Registering {
     fn drop(&mut self) {
-        // Released first: a reaper woken before that would find it taken and go back to sleep.
+        // Unlock before notifying, or the reaper would find the list locked and go back to sleep.
         self.0 = None;
         CHANGED.notify_one();
     }
 }
 
-/// To be called after the child was reaped.
+/// Removes a child from the list. Call it after the child has been reaped.
 pub(super) fn forget(pid: Pid) {
     OURS.lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -56,8 +56,8 @@ pub(super) fn forget(pid: Pid) {
     CHANGED.notify_one();
 }
 
-/// Reaps orphans, without ever taking the status of a child started by [`super::spawn`]. No other
-/// code of the process may start children while it runs.
+/// Reaps orphans without consuming the exit status of children started by [`super::spawn`]. While it runs, the process
+/// must not start children in any other way.
 #[derive(Debug)]
 pub struct Reaper {
     sigchld: Signal,
@@ -65,8 +65,8 @@ pub struct Reaper {
 }
 
 impl Reaper {
-    /// A reaper if this process is PID 1. Otherwise `None`: orphans go to the PID 1 above us (ECS's
-    /// `initProcessEnabled`, or the host's), which reaps them.
+    /// Returns a reaper if this process is PID 1. Otherwise returns `None`, because the real PID 1 (from ECS's
+    /// `initProcessEnabled`, or the host's) reaps orphans.
     ///
     /// # Errors
     /// The handler for SIGCHLD could not be installed. Needs a tokio runtime with signals.
@@ -78,10 +78,10 @@ impl Reaper {
         }
     }
 
-    /// Makes orphans below this process come to us instead of PID 1, and reaps them.
+    /// Makes this process a subreaper, so that it adopts and reaps its orphaned descendants.
     ///
     /// # Errors
-    /// As [`Reaper::if_pid_one`], or the kernel refused.
+    /// As for [`Reaper::if_pid_one`], or `prctl` failed.
     pub fn as_subreaper() -> io::Result<Self> {
         prctl::set_child_subreaper(true)?;
         Self::install()
@@ -94,13 +94,13 @@ impl Reaper {
         })
     }
 
-    /// How many orphans were reaped so far.
+    /// The number of orphans reaped so far.
     #[must_use]
     pub fn reaped(&self) -> watch::Receiver<u64> {
         self.reaped.subscribe()
     }
 
-    /// Reaps until dropped.
+    /// Reaps orphans until the future is dropped.
     pub async fn run(mut self) -> Infallible {
         loop {
             let n = reap_orphans();
@@ -109,7 +109,7 @@ impl Reaper {
                 tracing::debug!(event = "orphans.reaped", count = n);
             }
             tokio::select! {
-                // One SIGCHLD may stand for many deaths; the sweep above looks for all of them.
+                // One SIGCHLD can stand for several exits; each sweep reaps all of them.
                 more = self.sigchld.recv() => if more.is_none() { CHANGED.notified().await },
                 () = CHANGED.notified() => {}
             }
@@ -117,30 +117,30 @@ impl Reaper {
     }
 }
 
-/// One sweep. Ends early when a child of ours is in front of the queue: its own thread is about to
-/// reap it and calls us again.
+/// Reaps all exited orphans. Stops early if one of the entrypoint's own children is next in the queue; that child's
+/// thread reaps it and then wakes the reaper.
 fn reap_orphans() -> u64 {
     let ours = match OURS.try_lock() {
         Ok(ours) => ours,
         Err(TryLockError::Poisoned(e)) => e.into_inner(),
-        // A child is being started; we are called again when that is done.
+        // A child is being started; the reaper is woken afterwards.
         Err(TryLockError::WouldBlock) => return 0,
     };
     let mut reaped = 0;
     loop {
-        let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        let pid = match waitid(Id::All, look) {
+        let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        let pid = match waitid(Id::All, peek) {
             Ok(WaitStatus::Exited(pid, _) | WaitStatus::Signaled(pid, ..)) => pid,
             Err(Errno::EINTR) => continue,
-            // Somebody ended by a signal for which nix has no name (real-time): his pid is not told.
-            // With no child of our own there is nobody whose status could be taken.
+            // A process was terminated by a real-time signal, for which nix returns no pid. Waiting for any pid is safe
+            // while the entrypoint has no children of its own.
             Err(Errno::EINVAL) if ours.is_empty() => Pid::from_raw(-1),
             Ok(_) | Err(_) => return reaped,
         };
         if ours.contains(&pid) {
             return reaped;
         }
-        // EINVAL again means the nameless signal; he is reaped all the same.
+        // EINVAL again means a real-time signal; the process has still been reaped.
         match waitpid(pid, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Exited(..) | WaitStatus::Signaled(..)) | Err(Errno::EINVAL) => {
                 reaped += 1;

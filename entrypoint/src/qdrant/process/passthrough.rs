@@ -1,8 +1,9 @@
-//! Started with Qdrant's own flags we are a supervisor and nothing else: no cluster is ordered, no
-//! control port opened, nothing restarted. So the image can stand in for the official one.
+//! Pass-through mode, which makes the image a drop-in replacement for the official one. When started with Qdrant's own
+//! flags, the entrypoint only supervises Qdrant: it manages no cluster, opens no control port and does not restart
+//! Qdrant after a crash.
 //!
-//! What is kept from the official script: arguments, environment and standard streams reach Qdrant
-//! untouched, its exit code is ours, recovery mode. What is better: we end only after Qdrant has.
+//! As with the official script, the arguments, environment and standard streams reach Qdrant unchanged, its exit code
+//! is passed on, and recovery mode is supported. Unlike the script, the entrypoint exits only after Qdrant has.
 
 use super::{
     Child, Environment, Exit, Output, Reaper, SpawnError, Spec, Stdin,
@@ -24,28 +25,28 @@ use tokio::{
 
 /// Qdrant's flags that are also environment variables (main.rs:77-89 of v1.19.0).
 const VARIABLES: [&str; 2] = ["QDRANT_URI", "QDRANT_BOOTSTRAP"];
-/// Names by which a command line written for the official image calls Qdrant.
+/// The program names that a command line for the official image uses to start Qdrant.
 const PROGRAMS: [&str; 2] = ["qdrant", "entrypoint.sh"];
-/// Flags of ours that Qdrant has as well.
+/// Flags that the entrypoint handles itself instead of passing them through.
 const OURS: [&str; 3] = ["-h", "--help", "--json"];
 
-/// We were started in Qdrant's place.
+/// An invocation that was meant for Qdrant rather than for the entrypoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Passthrough {
     /// Qdrant's arguments, byte for byte.
     pub args: Vec<OsString>,
-    /// How we know.
+    /// What triggered pass-through mode.
     pub why: Why,
 }
 
-/// What made us pass everything through.
+/// The trigger for pass-through mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Why {
-    /// The first argument is a flag that is not ours.
+    /// The first argument is a flag that the entrypoint does not handle.
     Flag(OsString),
     /// The first argument names Qdrant or the official script, as `command` in a compose file does.
     Program(OsString),
-    /// This variable is set, with no argument.
+    /// There are no arguments, and this variable is set.
     Variable(&'static str),
 }
 
@@ -59,8 +60,8 @@ impl fmt::Display for Why {
     }
 }
 
-/// Decides whether to pass everything through. `args` are ours without the program's name. A word that
-/// is no flag is a sub-command of ours (or a mistake, for the command line parser to name).
+/// Decides whether to run in pass-through mode. `args` excludes the program name. Any other first argument is treated
+/// as an entrypoint subcommand, and the command line parser reports it if it is unknown.
 #[must_use]
 pub fn detect(
     args: &[OsString],
@@ -90,8 +91,8 @@ pub fn detect(
         })
 }
 
-/// Whether the entrypoint that runs as PID 1, whose command line this file holds, passes everything
-/// through. False when it cannot be read, or PID 1 is somebody else.
+/// Whether PID 1 is an entrypoint in pass-through mode, given the path of its `cmdline` file. Returns false if the file
+/// is unreadable or PID 1 is another program.
 pub fn is_what_pid_one_does(
     command_line: &Path,
     env_get: impl Fn(&str) -> Option<OsString>,
@@ -104,13 +105,13 @@ pub fn is_what_pid_one_does(
         .map(|word| OsStr::from_bytes(word).to_owned());
     let program = words.next().unwrap_or_default();
     let mut args: Vec<OsString> = words.collect();
-    // The last word ends with a zero as well.
+    // The last argument is NUL-terminated too, which yields an empty trailing element.
     args.pop();
     Path::new(&program).file_name() == Some(OsStr::new("entrypoint"))
         && detect(&args, env_get).is_some()
 }
 
-/// The variable of Qdrant's own command line that is set, when one is.
+/// Returns the first of `QDRANT_URI` and `QDRANT_BOOTSTRAP` that is set.
 pub fn variable_set(env_get: impl Fn(&str) -> Option<OsString>) -> Option<&'static str> {
     VARIABLES.into_iter().find(|name| env_get(name).is_some())
 }
@@ -118,25 +119,24 @@ pub fn variable_set(env_get: impl Fn(&str) -> Option<OsString>) -> Option<&'stat
 /// Supervises `program` (the path of Qdrant) and returns the code to exit with: Qdrant's own, 128 + n
 /// for signal n, 126 or 127 when it cannot be started. Needs a tokio runtime with signals and time.
 ///
-/// TERM, INT, HUP, QUIT, USR1 and USR2 go to Qdrant; when to kill is left to who sends them.
-/// What there is to say goes to `tracing`.
+/// SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are forwarded to Qdrant; escalating to SIGKILL is left to the
+/// sender. Diagnostics go to `tracing`.
 pub async fn run(
     passthrough: Passthrough,
     program: PathBuf,
     env_get: impl Fn(&str) -> Option<OsString>,
 ) -> i32 {
-    // The official image begins a cluster whenever no other peer is named, and whoever chose its command line
-    // counts on that.
-    let founder = match env_get(FOUNDER) {
+    // The official image bootstraps a cluster whenever no other peer is given, and its users rely on that.
+    let bootstrap_env = match env_get(FOUNDER) {
         Some(_) => Vec::new(),
         None => vec![(FOUNDER.into(), "true".into())],
     };
     let recovery = Recovery::from_env(env_get);
-    // Before the first child, so that no signal is lost on one that is just starting.
+    // Install the handlers before starting the child, so that no signal is lost during its startup.
     let (mut signals, reaper) = match listen() {
         Ok(listening) => listening,
         Err(e) => {
-            tracing::error!(event = "passthrough.failed", error = %e, "cannot listen for signals");
+            tracing::error!(event = "passthrough.failed", error = %e, "Cannot install signal handlers");
             return 71;
         }
     };
@@ -147,7 +147,7 @@ pub async fn run(
         }
     };
     tokio::select! {
-        code = supervise(passthrough.args, program, founder, &recovery, &mut signals) => code,
+        code = supervise(passthrough.args, program, bootstrap_env, &recovery, &mut signals) => code,
         () = reap => 71,
     }
 }
@@ -206,7 +206,7 @@ fn not_started(e: &SpawnError) -> i32 {
     e.exit_code()
 }
 
-/// Hands signals on until the child has ended.
+/// Forwards signals until the child exits.
 async fn forward(
     child: &Child,
     signals: &mut mpsc::UnboundedReceiver<Signal>,
@@ -227,8 +227,8 @@ async fn forward(
 
 type Listening = (mpsc::UnboundedReceiver<Signal>, Option<Reaper>);
 
-/// Takes over the signals that are Qdrant's, and SIGCHLD when we are PID 1. Unbounded, as tokio merges
-/// a burst of one signal into one.
+/// Installs handlers for the forwarded signals, and for SIGCHLD when running as PID 1. The channel can be unbounded
+/// because tokio coalesces bursts of a signal.
 fn listen() -> io::Result<Listening> {
     let (tx, rx) = mpsc::unbounded_channel();
     for s in [
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_ours_stays_ours() {
+    fn entrypoint_commands_are_not_passed_through() {
         for args in [
             &[][..],
             &["health"],

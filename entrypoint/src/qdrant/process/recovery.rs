@@ -1,9 +1,9 @@
-//! Parity with the official script's `QDRANT_ALLOW_RECOVERY_MODE`: a Qdrant that was killed before it
-//! had initialised is started once more in recovery mode, where collections are not loaded and can
-//! be deleted. Decides only; starts nothing.
+//! Implements the official script's `QDRANT_ALLOW_RECOVERY_MODE`. A Qdrant that was killed during initialization is
+//! restarted once in recovery mode, in which collections are not loaded and can be deleted. This module only makes the
+//! decision.
 //!
-//! Qdrant removes its init file when it starts and writes it anew when its servers run
-//! (startup.rs:11-61 of v1.19.0), so a missing file means *killed while loading*.
+//! Qdrant deletes its init file at startup and recreates it once its servers are running (startup.rs:11-61 of v1.19.0),
+//! so a missing file means that it was killed while loading.
 
 use super::exit::Exit;
 use crate::platform::oom::Oom;
@@ -13,36 +13,36 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The variable that puts Qdrant into recovery mode; its value is what it answers to requests.
+/// The variable that enables Qdrant's recovery mode. Its value is the error message that Qdrant returns to requests.
 pub const RECOVERY_MODE: &str = "QDRANT__STORAGE__RECOVERY_MODE";
 const ALLOW: &str = "QDRANT_ALLOW_RECOVERY_MODE";
 const INIT_FILE: &str = "QDRANT_INIT_FILE_PATH";
 const DEFAULT_INIT_FILE: &str = ".qdrant-initialized";
 
-/// What the user allowed.
+/// The user's recovery mode settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
-    /// `QDRANT_ALLOW_RECOVERY_MODE` is exactly `true`, as the script has it.
+    /// Whether `QDRANT_ALLOW_RECOVERY_MODE` is exactly `true`, as the official script requires.
     pub allowed: bool,
     /// `QDRANT_INIT_FILE_PATH`, default `.qdrant-initialized`; relative to Qdrant's working directory.
     pub init_file: PathBuf,
 }
 
-/// Whether Qdrant's init file is there.
+/// The state of Qdrant's init file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InitFile {
-    /// It is: Qdrant had initialised.
+    /// The file exists, so Qdrant had finished initializing.
     Present,
-    /// It is not, or is no regular file.
+    /// The file does not exist, or is not a regular file.
     Missing,
-    /// It could not be looked at.
+    /// The file's metadata could not be read.
     Unknown,
 }
 
-/// What to do after an exit.
+/// Whether to start recovery mode after an exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Leave it at that, for this reason.
+    /// Do not start recovery mode, for the given reason.
     Leave(&'static str),
     /// Start Qdrant once more, with [`RECOVERY_MODE`] set to this message.
     Rerun(String),
@@ -54,14 +54,14 @@ impl Recovery {
     pub fn from_env(env_get: impl Fn(&str) -> Option<OsString>) -> Self {
         Self {
             allowed: env_get(ALLOW).is_some_and(|v| v == OsStr::new("true")),
-            // The script's `:-` takes the default for an empty value, too.
+            // The script's `:-` expansion also uses the default for an empty value.
             init_file: env_get(INIT_FILE)
                 .filter(|v| !v.is_empty())
                 .map_or_else(|| DEFAULT_INIT_FILE.into(), PathBuf::from),
         }
     }
 
-    /// Looks for the init file; `cwd` is Qdrant's working directory.
+    /// Checks for the init file. `cwd` is Qdrant's working directory.
     #[must_use]
     pub fn look(&self, cwd: &Path) -> InitFile {
         match std::fs::metadata(cwd.join(&self.init_file)) {
@@ -79,8 +79,8 @@ impl Recovery {
         }
     }
 
-    /// Decides. `stopping`: somebody asked for the end (the script would start it again even then).
-    /// `rerun`: this exit is already that of the second run.
+    /// Decides whether to restart in recovery mode. `stopping` means that a shutdown was requested (the official script
+    /// restarts even then), and `rerun` that Qdrant was already in recovery mode.
     #[must_use]
     pub fn decide(
         &self,
@@ -96,20 +96,20 @@ impl Recovery {
             return Decision::Leave("Qdrant was not killed");
         }
         if stopping || exit.killed_by_us {
-            return Decision::Leave("we are stopping");
+            return Decision::Leave("the entrypoint is stopping Qdrant");
         }
         if rerun {
-            return Decision::Leave("it was already the run in recovery mode");
+            return Decision::Leave("Qdrant was already in recovery mode");
         }
         match init_file {
             InitFile::Present => Decision::Leave("Qdrant had initialised"),
-            InitFile::Unknown => Decision::Leave("its init file could not be looked at"),
+            InitFile::Unknown => Decision::Leave("Qdrant's init file could not be checked"),
             InitFile::Missing => Decision::Rerun(message(exit.oom)),
         }
     }
 }
 
-/// What Qdrant answers in recovery mode.
+/// The error message that Qdrant returns in recovery mode.
 fn message(oom: Oom) -> String {
     let cause = match oom {
         Oom::Yes => "The kernel killed Qdrant while it was loading: out of memory.",
@@ -178,12 +178,12 @@ mod tests {
         ours.killed_by_us = true;
         assert!(matches!(
             r.decide(&ours, InitFile::Missing, false, false),
-            Decision::Leave("we are stopping")
+            Decision::Leave("the entrypoint is stopping Qdrant")
         ));
     }
 
     #[test]
-    fn the_variables_read_as_the_script_reads_them() {
+    fn the_variables_are_parsed_like_the_official_script_does() {
         assert_eq!(allowed().init_file, PathBuf::from(".qdrant-initialized"));
         assert!(!Recovery::from_env(|k| (k == ALLOW).then(|| "1".into())).allowed);
         assert!(!Recovery::from_env(|_| None).allowed);

@@ -1,32 +1,31 @@
-//! What to start.
+//! The specification of a child process.
 
 use crate::platform::oom::CgroupPaths;
 use std::{ffi::OsString, os::fd::OwnedFd, path::PathBuf};
 
-/// A program to start and how.
+/// A program to start, with its arguments, environment and standard streams.
 #[derive(Debug)]
 pub struct Spec {
-    /// Its path. Without a slash it is looked up in `PATH`.
+    /// The program's path. A name without a slash is looked up in `PATH`.
     pub program: PathBuf,
-    /// Its arguments, byte for byte, without the program's name.
+    /// The arguments, without the program name.
     pub args: Vec<OsString>,
-    /// Its environment.
+    /// The child's environment variables.
     pub env: Environment,
-    /// Its working directory; `None`: ours.
+    /// The working directory; `None` inherits the parent's.
     pub cwd: Option<PathBuf>,
-    /// Its standard input.
+    /// The source of standard input.
     pub stdin: Stdin,
-    /// Its standard output and error.
+    /// The destination of standard output and standard error.
     pub output: Output,
-    /// It yields to everything else: it runs when nobody wants the processor.
+    /// Run at the lowest CPU priority.
     pub yields: bool,
-    /// Where the out-of-memory counter is read.
+    /// The cgroup files from which the OOM kill counter is read.
     pub cgroup: CgroupPaths,
 }
 
 impl Spec {
-    /// A program with these arguments and this environment, no input, our own output, our own
-    /// working directory.
+    /// Creates a spec with empty standard input, and the parent's output streams and working directory.
     #[must_use]
     pub fn new(program: PathBuf, args: Vec<OsString>, env: Environment) -> Self {
         Self {
@@ -47,24 +46,24 @@ impl Spec {
 pub enum Environment {
     /// These variables and no others.
     Exactly(Vec<(OsString, OsString)>),
-    /// Ours untouched, and these (which win).
+    /// The parent's environment, plus these variables, which take precedence.
     InheritedPlus(Vec<(OsString, OsString)>),
 }
 
 /// The standard input of a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stdin {
-    /// Empty.
+    /// Reads from `/dev/null`.
     Null,
-    /// Ours.
+    /// Shares the parent's standard input.
     Inherited,
 }
 
 /// Where the standard output and error of a child go.
 #[derive(Debug)]
 pub enum Output {
-    /// Straight to ours: no line passes through this process, which never waits for a reader.
+    /// The child writes directly to the parent's streams, so a slow reader cannot block the parent.
     Inherited,
-    /// Both into this file or pipe.
+    /// Both streams go to this file or pipe.
     To(OwnedFd),
 }

@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 pub(crate) const ROUTE: &str = "/v1/digests";
 /// The timeout for one page.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The most points in one page.
+/// The maximum number of points in a page.
 const MAX_POINTS: u32 = 512;
 
 /// For each vector name whose values Qdrant may re-encode: the resulting error, relative to the vector's length.
@@ -38,7 +38,7 @@ pub(crate) struct PageRequest {
     pub(super) detailed: bool,
 }
 
-/// The response.
+/// The response from [`ROUTE`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PageDigest {
     /// A hash of all digests of the page.
@@ -50,10 +50,10 @@ pub(crate) struct PageDigest {
     pub(super) points: Vec<(PointId, PointDigest)>,
 }
 
-/// Reads and hashes one page. `client` is for the internal port of our own Qdrant.
+/// Reads and hashes one page. `client` is for the internal port of the local Qdrant.
 ///
 /// # Errors
-/// Qdrant refused or failed.
+/// The request to Qdrant failed.
 pub(crate) async fn page(client: &Client, request: &PageRequest) -> Result<PageDigest, Error> {
     let client = client.with_timeout(TIMEOUT);
     let (collection, shard) = (&request.shard.collection.0, request.shard.shard.0);
@@ -100,7 +100,7 @@ fn hash(bytes: &[u8]) -> u64 {
         .fold(0, |hash, byte| (hash << 8) | u64::from(*byte))
 }
 
-/// What to do with the numbers in a JSON value.
+/// How the numbers in a JSON value are hashed.
 #[derive(Clone, Copy)]
 enum Numbers {
     Payload,
@@ -174,10 +174,10 @@ impl Canonical {
                 let float = number.as_f64().unwrap_or_default();
                 match (numbers, number.as_i64()) {
                     (Numbers::Payload, Some(integer)) => self.word(b'i', integer.cast_unsigned()),
-                    // Also an integer above `i64::MAX`: it reaches other nodes as a float.
+                    // This includes integers above `i64::MAX`, which reach other nodes as floats.
                     (Numbers::Payload, None) => {
                         self.exact.push(b'f');
-                        // Adding zero turns -0.0 into 0.0, which Qdrant takes for the same value.
+                        // Adding zero turns -0.0 into 0.0, which Qdrant treats as the same value.
                         self.floats.push((float + 0.0).to_bits());
                     }
                     (Numbers::ExactVector, _) => {
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_qdrant_changes_by_itself_is_no_difference() {
+    fn re_encoding_by_qdrant_does_not_count_as_a_difference() {
         let parsed = |text| serde_json::from_str::<Value>(text).unwrap();
         for (one, other) in [
             (Value::Null, json!({})),
@@ -306,7 +306,7 @@ mod tests {
                 "{one}"
             );
         }
-        // As if rounded to float16 once more.
+        // Simulates another rounding to float16.
         let rounded = wave(0.0)
             .into_iter()
             .map(|x| f32::from_bits(x.to_bits() & !0x1fff));
@@ -325,7 +325,7 @@ mod tests {
         }
     }
 
-    /// Tasks of other versions compute the same.
+    /// Tasks of different versions must compute the same digest.
     #[test]
     fn the_digest_is_stable() {
         let digest = of(

@@ -1,4 +1,4 @@
-//! Which replicas of a shard are marked as lacking writes.
+//! Looks up which replicas of a shard are marked as missing writes.
 
 use planner::names::ShardRef;
 use planner::repair::cluster_view::ClusterView;

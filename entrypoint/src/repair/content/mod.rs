@@ -40,9 +40,9 @@ const RETRY: Duration = Duration::from_secs(5);
 /// The URI of the internal port of each replica's peer.
 type Replicas = BTreeMap<PeerId, String>;
 
-/// What the loops of all shards share.
+/// The state that the comparison loops of all shards share.
 pub(crate) struct ContentVerifier {
-    /// Asks our own Qdrant.
+    /// The client for the local Qdrant.
     client: Client,
     prober: Prober,
     interval: Duration,
@@ -54,7 +54,7 @@ pub(crate) struct ContentVerifier {
 }
 
 impl ContentVerifier {
-    /// `interval` is the pause between two full comparisons of a shard.
+    /// `interval` is the delay between two full comparisons of a shard.
     pub(crate) fn new(
         client: Client,
         prober: Prober,
@@ -75,7 +75,7 @@ impl ContentVerifier {
         }
     }
 
-    /// The job of one term.
+    /// Creates the leader job for one term.
     pub(crate) fn job(self: &Arc<Self>) -> impl LeaderJob + use<> {
         ShardLoops {
             verifier: Arc::clone(self),
@@ -135,8 +135,8 @@ impl ContentVerifier {
         Some(shards.collect())
     }
 
-    /// The pause between two full comparisons of a shard. It grows with the number of collections, so that an
-    /// idle cluster stays idle.
+    /// The delay between two full comparisons of a shard. It grows with the number of collections, to keep the load on
+    /// an idle cluster low.
     fn rest(&self) -> Duration {
         let board = self.findings.board.borrow();
         let collections = board
@@ -149,7 +149,7 @@ impl ContentVerifier {
         self.interval.max(UNHURRIED.saturating_mul(beyond))
     }
 
-    /// The pause before a known difference is checked again.
+    /// The delay before a known difference is checked again.
     fn soon(&self) -> Duration {
         self.interval.min(SOON)
     }
@@ -196,7 +196,7 @@ impl ContentVerifier {
         Ok(view)
     }
 
-    /// The rules of a collection, read at most `max_age` ago.
+    /// Returns a collection's comparison rules, from the cache if they are at most `max_age` old.
     async fn rules(&self, collection: &CollectionName, max_age: Duration) -> anyhow::Result<Rules> {
         let cached = || {
             let cached = self.cached_rules().get(collection).cloned();
@@ -224,7 +224,7 @@ impl ContentVerifier {
         self.rules.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes metrics without waking the board's subscribers.
+    /// Updates metrics in the status without notifying its watchers.
     fn update_status(&self, change: impl FnOnce(&mut Status)) {
         self.findings.board.send_if_modified(|board| {
             change(&mut board.status);
@@ -240,7 +240,7 @@ struct ShardLoops {
 }
 
 impl LeaderJob for ShardLoops {
-    /// Comparisons keep their position if this task leads again within this time.
+    /// Comparisons keep their position if this task regains the leadership within this time.
     const GRACE: Duration = Duration::from_secs(30);
 
     fn begin(&mut self) -> Next {

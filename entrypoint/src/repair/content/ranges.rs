@@ -1,8 +1,8 @@
-//! Remembers in bounded memory where in a shard the replicas may differ.
+//! Tracks, in bounded memory, the id ranges of a shard in which the replicas may differ.
 
 use qdrant_api::PointId;
 
-/// Beyond this the last range grows, and covers equal pages too.
+/// At this limit the last range is extended instead, so it also covers identical pages.
 const MAX_RANGES: usize = 4096;
 
 /// The ids from `from` up to, but not including, `until`. `None` is the start or the end of the shard.
@@ -32,7 +32,7 @@ impl IdRange {
     }
 }
 
-/// Appends a range that lies after all others.
+/// Appends a range that follows all others, merging it with the last one where possible.
 pub(super) fn push(ranges: &mut Vec<IdRange>, range: IdRange) {
     let full = ranges.len() >= MAX_RANGES;
     match ranges.last_mut() {

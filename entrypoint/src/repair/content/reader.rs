@@ -20,12 +20,12 @@ use super::{ContentVerifier, Replicas, throttle};
 use crate::platform::discovery::host_of;
 use crate::repair::compare_copies::ticks_of;
 
-/// The size of a page that the reader aims at: a search that meets one waits about a millisecond.
+/// The target page size. A search that runs into a read of this size waits about a millisecond.
 const PAGE_BYTES: usize = 64 << 10;
-/// The points in the first page, while their size is unknown.
+/// The number of points in the first page, when their size is still unknown.
 const FIRST_LIMIT: usize = 16;
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// The pause before a point is read again.
+/// The delay before a differing point is read again.
 const REREAD_PAUSE: Duration = Duration::from_millis(400);
 /// How often, and at which interval, a replica is polled until it has applied its pending writes.
 const POLLS: u32 = 10;
@@ -34,9 +34,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Reader {
     pub verifier: Arc<ContentVerifier>,
     pub shard: ShardRef,
-    /// The throttle's period for pages.
+    /// The throttle's ratio of total time to reading time.
     pub period: u32,
-    /// The points in the next page.
+    /// The number of points to request in the next page.
     limit: usize,
     last_read: Option<Instant>,
 }
@@ -229,15 +229,15 @@ impl Reader {
     }
 }
 
-/// A shard's loop ends by being cancelled, and its alarm ends with it.
+/// A shard's loop only ends by cancellation, so its alarm is cleared on drop.
 impl Drop for Reader {
     fn drop(&mut self) {
         self.verifier.findings.forget_content(&self.shard);
     }
 }
 
-/// Replicas that hold different ids end their pages at different places. Only the ids before the first of them
-/// were read from all.
+/// Replicas with different ids end their pages at different offsets. Only the ids below the lowest offset were read
+/// from all of them.
 fn next_offset(pages: &[PageDigest]) -> Option<PointId> {
     pages.iter().filter_map(|page| page.next.clone()).min()
 }
@@ -260,11 +260,11 @@ async fn request_page(
     let body = body.with_context(|| format!("the digests of peer {peer} are too large"))?;
     ensure!(
         code != 404,
-        "peer {peer} runs an older version that computes no digests"
+        "peer {peer} runs an older version that does not support digests"
     );
     ensure!(
         code == 200,
-        "peer {peer} returns HTTP {code}: {}",
+        "peer {peer} returned HTTP {code}: {}",
         String::from_utf8_lossy(&body).trim()
     );
     Ok(serde_json::from_slice(&body)?)

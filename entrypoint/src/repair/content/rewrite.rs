@@ -1,9 +1,9 @@
 //! Overwrites the outvoted points of one replica with the majority's values.
 //!
-//! Qdrant has no compare-and-swap, so an overwrite can undo a client's concurrent write on this replica. The
-//! majority is never written and keeps that write. Each page is therefore read again, and overwritten again,
-//! until the replica is no longer outvoted. Until then its mark in the cluster metadata keeps it from being a
-//! source, also if this task dies.
+//! Qdrant has no compare-and-swap, so an overwrite can undo a client's concurrent write on this replica. The majority
+//! is never written to, so it keeps that write. Each page is therefore read and overwritten repeatedly until the
+//! replica is no longer outvoted. Until then, its mark in the cluster metadata prevents its use as a source, even if
+//! this task dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -22,14 +22,14 @@ use crate::events;
 use crate::qdrant::probe_commit;
 use crate::runtime::status::Board;
 
-/// How often one page is read before the attempt is cancelled.
+/// How many times one page is overwritten before the rewrite fails.
 const ATTEMPTS: u32 = 5;
-/// Values that were read longer ago are not written.
+/// Values older than this are considered stale and are not written.
 const MAX_AGE: Duration = Duration::from_secs(2);
 /// How long the controller may take to record a change of marks.
 const MARK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Rewrites `target`, whose mark was handed to the controller, and then clears the mark.
+/// Waits until the controller has marked `target` as incomplete, rewrites its outvoted points, and clears the mark.
 pub(super) async fn replica(
     reader: &mut Reader,
     replicas: &Replicas,

@@ -1,4 +1,4 @@
-//! What a collection's configuration means for reading and comparing its points.
+//! Derives the tolerances and the rate limit for comparing points from a collection's configuration.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const RATE_SHARE: f64 = 0.05;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Rules {
     pub tolerances: Tolerances,
-    /// The least time between two pages of one shard.
+    /// The minimum time between two page reads of one shard.
     pub gap: Duration,
 }
 

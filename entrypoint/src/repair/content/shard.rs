@@ -1,7 +1,7 @@
 //! The comparison of one shard: a scan of all pages, then a vote on the pages that were not identical.
 //!
-//! Pages that were identical stay so through any transfer, so the scan continues after an interruption. The
-//! vote authorises repairs, so it starts again whenever the replicas change.
+//! Identical pages stay identical through any transfer, so the scan resumes after an interruption. The vote authorises
+//! repairs, so it restarts whenever the replicas change.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,7 +26,7 @@ pub(super) async fn verify(verifier: Arc<ContentVerifier>, shard: ShardRef) {
     loop {
         let start = Instant::now();
         let mut scan = scan(&mut reader).await;
-        // Known differences are checked again without a new scan, but not for ever: others may have appeared.
+        // Known differences are rechecked without a new scan, but only for a limited time: new ones may appear.
         let next_scan = Instant::now() + start.elapsed().max(verifier.rest());
         let mut verdict = resolve(&mut reader, &mut scan, &mut replaced).await;
         verifier.update_status(|status| {
@@ -97,7 +97,7 @@ async fn vote_and_act(
 ) -> Result<Verdict> {
     let (verifier, shard) = (Arc::clone(&reader.verifier), reader.shard.clone());
     let marks = shown_marks(&verifier.findings.board.borrow(), &shard);
-    let marks = marks.context("this task no longer leads")?;
+    let marks = marks.context("this task is no longer the leader")?;
     let mut tally = Tally::new(
         replicas.keys().copied().collect(),
         marks.clone(),
@@ -172,7 +172,7 @@ async fn confirm(
     }
 }
 
-/// Failures are normal during a rolling update or under load. If they last, the shard's age metric grows.
+/// Failures are normal during a rolling update or under load. If they persist, the shard's comparison age metric grows.
 async fn postpone(reader: &Reader, error: &anyhow::Error) {
     tracing::debug!("Comparison of shard {} postponed: {error:#}", reader.shard);
     reader.verifier.retry_pause().await;

@@ -1,21 +1,21 @@
-//! Limits the share of time in which the comparison reads, over all shards together.
+//! Limits the share of time that the content comparison spends reading, across all shards.
 
 use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// Reads take one part in this many of the time. A busy Qdrant answers more slowly and is so read less often.
-/// Any larger share shows in the p99 of searches.
+/// The ratio of total time to reading time, so reads take 1 %. A busy Qdrant responds more slowly and is therefore read
+/// less often. A larger share raises the p99 latency of searches.
 pub(super) const COMPARING: u32 = 100;
-/// The same once points are known to differ: clients read wrong values until that ends.
+/// The ratio once points are known to differ. It is lower because clients read wrong values until the repair ends.
 pub(super) const REPAIRING: u32 = 5;
-/// Unused time is saved up to this, so that a small shard is compared without pauses.
+/// Unused time accumulates up to this limit, so that a small shard is compared without delays.
 const CREDIT: Duration = Duration::from_secs(30);
-/// The longest pause that one read causes, even if it timed out.
+/// The maximum delay that one read causes, even if it timed out.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
-/// Runs reads one at a time, in the order of their arrival: a large shard does not hold up the others.
+/// Runs reads one at a time in arrival order, so that a large shard does not block the others.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     next: Mutex<Option<Instant>>,

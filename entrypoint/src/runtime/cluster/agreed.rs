@@ -7,22 +7,19 @@ use planner::observed::Observed;
 use planner::records::{ClusterIdentity, ControllerOrders};
 use planner::repair::cluster_view::{Collection, Pause};
 
-/// Collections by their names.
 pub(crate) type Collections = BTreeMap<CollectionName, Observed<Collection>>;
 
-/// What Qdrant's consensus has agreed upon, as our own node has applied it.
+/// The state that Raft has committed, as applied on the local node.
 #[derive(Clone, Debug)]
 pub(crate) struct Agreed {
-    /// Every collection.
     pub collections: Observed<Collections>,
-    /// What is on record as lost.
+    /// The shards that are recorded as lost.
     pub losses: BTreeSet<ShardRef>,
-    /// Somebody has asked for no changes.
+    /// The operator's pause, if one is in effect.
     pub paused: Option<Pause>,
-    /// The orders in force.
+    /// The controller's current permissions.
     pub orders: Observed<ControllerOrders>,
-    /// The cluster identity of our generation.
     pub cluster_identity: Option<ClusterIdentity>,
-    /// The collections whose parameters Qdrant did not tell this time.
+    /// The collections whose parameters are cached from an earlier read, because Qdrant did not return them.
     pub remembered: BTreeSet<CollectionName>,
 }

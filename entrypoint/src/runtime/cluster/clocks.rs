@@ -1,5 +1,5 @@
-//! Measures how long copies have not been Active, transfers have not moved, and copies have been on
-//! unlisted peers.
+//! Tracks how long replicas have been inactive, transfers have been stalled, and replicas have been on peers that Raft
+//! no longer lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,30 +13,30 @@ use super::unchanged_cluster::UnchangedCluster;
 type CopyKey = (CollectionName, ShardId, PeerId);
 type TransferKey = (CollectionName, ShardId, PeerId, PeerId);
 
-/// The clocks as they stood after one survey; at first all at zero.
+/// The timers after one survey, that is, one read of the cluster's state. All start at zero.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Clocks {
     unwell: BTreeMap<CopyKey, Duration>,
     stalled: BTreeMap<TransferKey, (String, Duration)>,
     unlisted: BTreeMap<PeerId, Duration>,
     params: BTreeMap<CollectionName, CollectionParams>,
-    /// What that survey found, when it holds on.
+    /// The cached result of that survey.
     pub still: UnchangedCluster,
 }
 
-/// The clocks while a survey goes on, `step` after the one before. What it does not name is
-/// forgotten; a survey that fails leaves the old ones as they were.
+/// The timers during a survey that runs `step` after the previous one. Entries that the survey does not touch are
+/// dropped. A failed survey leaves the previous timers unchanged.
 #[derive(Debug)]
 pub(crate) struct Running<'a> {
     before: &'a Clocks,
     step: Duration,
     now: Clocks,
-    /// The collections whose parameters are those of an earlier survey.
+    /// The collections whose parameters are cached from an earlier survey.
     pub remembered: BTreeSet<CollectionName>,
 }
 
 impl Clocks {
-    /// Lets them run for one survey.
+    /// Starts a survey, `step` after the previous one.
     pub(crate) fn run(&self, step: Duration) -> Running<'_> {
         Running {
             before: self,
@@ -48,7 +48,7 @@ impl Clocks {
 }
 
 impl Running<'_> {
-    /// For how long this copy has not been Active.
+    /// Returns how long this replica has been in a state other than Active.
     pub(crate) fn unwell(&mut self, key: CopyKey, active: bool) -> Duration {
         if active {
             return Duration::ZERO;
@@ -59,8 +59,8 @@ impl Running<'_> {
         lasted
     }
 
-    /// For how long this transfer has made no progress. Qdrant tells it to source and target only;
-    /// where it says nothing, nothing is known, and nothing counts as stalled.
+    /// Returns how long this transfer has made no progress. Qdrant reports progress only on the source and the target;
+    /// a transfer with unknown progress never counts as stalled.
     pub(crate) fn stalled(&mut self, key: TransferKey, comment: Option<&str>) -> Duration {
         let Some(done) = comment.and_then(progress) else {
             return Duration::ZERO;
@@ -73,7 +73,7 @@ impl Running<'_> {
         lasted
     }
 
-    /// For how long this peer has been named without being in the address book.
+    /// Returns how long replicas or transfers have referred to this peer while Raft does not list it.
     pub(crate) fn unlisted(&mut self, peer: PeerId) -> Duration {
         let before = self.before.unlisted.get(&peer);
         let lasted = before.map_or(Duration::ZERO, |before| before.saturating_add(self.step));
@@ -81,9 +81,8 @@ impl Running<'_> {
         lasted
     }
 
-    /// The parameters of a collection, as they are now or, where Qdrant does not say, as they were
-    /// when it last did. It answers one question of this kind at a time, and one for metrics can take
-    /// long while segments are being optimized.
+    /// Returns a collection's current parameters, or the cached ones if the request failed. Qdrant serves one such
+    /// request at a time, and a metrics request can block it for a long time while segments are optimized.
     pub(crate) fn params<E>(
         &mut self,
         name: &CollectionName,
@@ -102,7 +101,7 @@ impl Running<'_> {
         self.before.params.contains_key(name)
     }
 
-    /// Goes on with the parameters that a collection had, and notes that they are not fresh.
+    /// Carries over a collection's cached parameters and marks them as not fresh.
     pub(crate) fn remember(&mut self, name: &CollectionName) -> Option<CollectionParams> {
         let before = *self.before.params.get(name)?;
         self.remembered.insert(name.clone());
@@ -110,7 +109,7 @@ impl Running<'_> {
         Some(before)
     }
 
-    /// Nothing was asked, since nothing has changed: what lasted goes on.
+    /// Advances the timers for a survey that was skipped because nothing has changed.
     pub(crate) fn go_on(&mut self) {
         self.now.clone_from(self.before);
         let unwell = self.now.unwell.values_mut();
@@ -121,14 +120,13 @@ impl Running<'_> {
         self.now.unlisted.clear();
     }
 
-    /// The clocks after this survey.
     pub(crate) fn end(self) -> Clocks {
         self.now
     }
 }
 
-/// The part of a comment that moves with the data: `Transferring records (120/5000), started 3s ago`
-/// says `120/5000`. The times beside it always move.
+/// Extracts the progress from a transfer's comment: `120/5000` from `Transferring records (120/5000), started 3s ago`.
+/// The rest of the comment changes even when the transfer is stalled.
 fn progress(comment: &str) -> Option<&str> {
     let inside = comment.split_once('(')?.1.split_once(')')?.0;
     inside.contains('/').then_some(inside)
@@ -150,13 +148,16 @@ mod tests {
     }
 
     #[test]
-    fn what_lasts_is_counted_and_what_changes_starts_over() {
+    fn timers_advance_and_reset_on_change() {
         let mut clocks = Clocks::default();
         for expected in 0..3 {
             let mut running = clocks.run(SECOND);
             assert_eq!(running.unwell(copy(), false), SECOND * expected);
-            let says = format!("Transferring (5/9), started {expected}s ago");
-            assert_eq!(running.stalled(transfer(), Some(&says)), SECOND * expected);
+            let comment = format!("Transferring (5/9), started {expected}s ago");
+            assert_eq!(
+                running.stalled(transfer(), Some(&comment)),
+                SECOND * expected
+            );
             clocks = running.end();
         }
         let mut running = clocks.run(SECOND);
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_kept_while_their_collection_is_asked_for() {
+    fn parameters_stay_cached_while_the_collection_exists() {
         let name = CollectionName::from("c");
         let three = CollectionParams {
             shard_number: 2,
@@ -179,19 +180,19 @@ mod tests {
         };
         let mut clocks = Clocks::default();
         assert_eq!(clocks.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
-        for said in [Ok(three), Err("hangs"), Err("hangs")] {
+        for response in [Ok(three), Err("hangs"), Err("hangs")] {
             let mut running = clocks.run(SECOND);
-            assert_eq!(running.params(&name, said), Ok(three));
-            assert_eq!(running.remembered.contains(&name), said.is_err());
+            assert_eq!(running.params(&name, response), Ok(three));
+            assert_eq!(running.remembered.contains(&name), response.is_err());
             clocks = running.end();
         }
-        // A survey in which it did not exist.
+        // A survey in which the collection does not exist.
         clocks = clocks.run(SECOND).end();
         assert_eq!(clocks.run(SECOND).params(&name, Err("hangs")), Err("hangs"));
     }
 
     #[test]
-    fn a_transfer_that_says_nothing_is_never_stalled() {
+    fn a_transfer_without_reported_progress_is_never_stalled() {
         let mut clocks = Clocks::default();
         for comment in [None, Some("Recovering"), Some("in (some) words")] {
             for _ in 0..3 {
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_survey_that_fails_loses_no_time() {
+    fn a_failed_survey_keeps_the_timers() {
         let clocks = Clocks::default();
         let mut running = clocks.run(SECOND);
         running.unwell(copy(), false);

@@ -1,21 +1,21 @@
-//! Counts copies and missing copies for metrics and people. Unlike the repair plan it also counts
-//! copies for nodes that are missing.
+//! Counts active and missing replicas for metrics and status output. Unlike the repair plan, it also counts the
+//! replicas that belong on missing nodes.
 
 use planner::ids::PeerId;
 use planner::repair::cluster_view::{ClusterView, Copy, Shard};
 
-/// All shards that could be read.
+/// Replica totals over all shards that could be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Copies {
-    /// Copies that there should be.
+    /// The desired number of replicas.
     pub wanted: usize,
-    /// Copies that are Active on nodes that answer.
+    /// Active replicas on reachable nodes.
     pub active: usize,
-    /// Shards that have fewer than they should.
+    /// The number of under-replicated shards.
     pub short: usize,
 }
 
-/// Counts them. A service that is meant to have two tasks has no shard with three copies.
+/// The desired number of replicas for a shard is capped at the service's desired task count.
 pub(crate) fn count(view: &ClusterView) -> Copies {
     let tasks = view.wanted_tasks.unwrap_or(view.peers.len()).max(1);
     let mut all = Copies::default();
@@ -33,6 +33,6 @@ pub(crate) fn count(view: &ClusterView) -> Copies {
 }
 
 fn active(view: &ClusterView, shard: &Shard) -> usize {
-    let serves = |(peer, copy): &(&PeerId, &Copy)| copy.is_active() && view.alive(**peer);
+    let serves = |(peer, replica): &(&PeerId, &Copy)| replica.is_active() && view.alive(**peer);
     shard.copies.iter().filter(serves).count()
 }

@@ -1,5 +1,5 @@
-//! Remembers copies that lack something until they are made anew, also in Qdrant's key map for the
-//! next controller.
+//! Tracks replicas that are missing data until they are replaced. The list is kept in the cluster metadata, so that it
+//! survives a change of leader.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +14,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::qdrant::metadata::{MetadataError, MetadataKey};
 
-/// Where they are on record, in Qdrant's key map.
 const KEY: MetadataKey<Vec<Entry>> = MetadataKey::plain("entrypoint.incomplete");
 
-/// What is known of them.
+/// The replicas that are known to be missing data.
 #[derive(Debug, Default)]
 pub(crate) struct Incomplete {
     copies: BTreeMap<ShardRef, missing_writes::IncompleteCopies>,
     recorded: Vec<Entry>,
-    /// The copies that we are having made.
-    making: Vec<Making>,
+    /// The transfers that this controller has started.
+    pending: Vec<PendingReplica>,
 }
 
-/// A copy that is being made.
+/// The target of a transfer in progress.
 #[derive(Debug)]
-struct Making {
+struct PendingReplica {
     shard: ShardRef,
     to: PeerId,
-    /// What its source lacks, and it will.
+    /// The data that the source is missing, and that the target will therefore miss too.
     lacks: Option<MissingData>,
 }
 
-/// One copy, as it is on record.
+/// The stored form of one incomplete replica.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
     #[serde(flatten)]
@@ -45,10 +44,10 @@ struct Entry {
 }
 
 impl Incomplete {
-    /// What those who led before us have left.
+    /// Loads the list that previous leaders have stored.
     ///
     /// # Errors
-    /// Our Qdrant does not answer, or the record is not ours to read.
+    /// The local Qdrant does not respond, or the stored value is invalid.
     pub(crate) async fn read(client: &Client) -> Result<Self, MetadataError> {
         let recorded: Vec<Entry> = KEY.read_or_default(client).await?;
         let mut copies: BTreeMap<_, missing_writes::IncompleteCopies> = BTreeMap::new();
@@ -59,16 +58,15 @@ impl Incomplete {
         Ok(Self {
             copies,
             recorded,
-            making: Vec::new(),
+            pending: Vec::new(),
         })
     }
 
-    /// No copy is known to lack anything.
     pub(crate) fn is_empty(&self) -> bool {
         self.copies.is_empty()
     }
 
-    /// Takes in what the comparison found, and what has become of the copies.
+    /// Adds the findings of the replica comparison, and updates the list for transfers and removed replicas.
     pub(crate) fn observe(
         &mut self,
         found: &BTreeMap<ShardRef, ComparedCopies>,
@@ -78,15 +76,15 @@ impl Incomplete {
             let known = self.copies.entry(shard.clone()).or_default();
             *known = missing_writes::remember(known, found);
         }
-        // Qdrant brings a Dead copy back from any Active one, without asking us.
+        // Qdrant recovers a Dead replica from any Active one on its own, even from an incomplete one.
         for (shard, copies) in &mut self.copies {
-            let there = view.collection(&shard.collection);
-            let transfers = there.into_iter().flat_map(|there| &there.transfers);
+            let current = view.collection(&shard.collection);
+            let transfers = current.into_iter().flat_map(|current| &current.transfers);
             for transfer in transfers.filter(|transfer| transfer.shard == shard.shard) {
                 inherit(copies, transfer.from, transfer.to);
             }
-            // That transfer can pass unseen. Revived from a replica that was being rewritten, it would outvote
-            // the one replica that still has a client's write.
+            // Such a transfer can finish between two observations. A replica recovered from one that was being
+            // rewritten would help outvote the only replica that still has a client's write.
             if copies.values().any(|lack| *lack == MissingData::Unclear) {
                 let replicas = view.shard(shard).into_iter().flat_map(|it| &it.copies);
                 let dead = CopyState::parse("Dead");
@@ -95,19 +93,19 @@ impl Incomplete {
                 }
             }
         }
-        for made in self.made(view) {
-            let copies = self.copies.entry(made.shard).or_default();
-            match made.lacks {
-                Some(lack) => copies.insert(made.to, lack),
-                None => copies.remove(&made.to),
+        for completed in self.take_completed(view) {
+            let copies = self.copies.entry(completed.shard).or_default();
+            match completed.lacks {
+                Some(lack) => copies.insert(completed.to, lack),
+                None => copies.remove(&completed.to),
             };
         }
         self.copies.retain(|shard, copies| {
-            let there = match &view.collections {
+            let current = match &view.collections {
                 Observed::Unknown(_) => return true,
                 Observed::Known(all) => all.get(&shard.collection),
             };
-            copies.retain(|peer, _| match there {
+            copies.retain(|peer, _| match current {
                 None => false,
                 Some(Observed::Unknown(_)) => true,
                 Some(Observed::Known(_)) => copy(view, shard, *peer).is_some(),
@@ -116,21 +114,23 @@ impl Incomplete {
         });
     }
 
-    /// The copies that we had made, once, when they have arrived.
-    fn made(&mut self, view: &ClusterView) -> Vec<Making> {
-        let under_way = |Making { shard, to, .. }: &mut Making| {
-            view.collection(&shard.collection).is_none_or(|there| {
-                let mut transfers = there.transfers.iter();
+    /// Removes the finished transfers from the pending list, and returns those whose target is Active.
+    fn take_completed(&mut self, view: &ClusterView) -> Vec<PendingReplica> {
+        let in_progress = |PendingReplica { shard, to, .. }: &mut PendingReplica| {
+            view.collection(&shard.collection).is_none_or(|current| {
+                let mut transfers = current.transfers.iter();
                 transfers.any(|transfer| transfer.shard == shard.shard && transfer.to == *to)
             })
         };
-        let over = self.making.extract_if(.., |making| !under_way(making));
-        let arrived = |made: &Making| copy(view, &made.shard, made.to).is_some_and(Copy::is_active);
+        let over = self.pending.extract_if(.., |pending| !in_progress(pending));
+        let arrived = |replica: &PendingReplica| {
+            copy(view, &replica.shard, replica.to).is_some_and(Copy::is_active)
+        };
         over.filter(arrived).collect()
     }
 
-    /// Qdrant was asked for this, whatever it answered. A copy lacks what its source lacks from now on, and not
-    /// only when it has arrived: another controller may lead by then.
+    /// Call for every request sent to Qdrant, whatever the response. The target inherits the source's mark immediately,
+    /// because another controller may be the leader by the time the transfer finishes.
     pub(crate) fn asked(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer()
             && let Some(copies) = self.copies.get_mut(shard)
@@ -139,11 +139,11 @@ impl Incomplete {
         }
     }
 
-    /// Qdrant has agreed to this.
+    /// Call once Qdrant has accepted the action.
     pub(crate) fn begun(&mut self, action: &RepairAction) {
         if let Some((shard, from, to)) = action.transfer() {
             let copies = self.copies.get(shard);
-            self.making.push(Making {
+            self.pending.push(PendingReplica {
                 shard: shard.clone(),
                 to,
                 lacks: copies.and_then(|copies| copies.get(&from)).copied(),
@@ -151,27 +151,27 @@ impl Incomplete {
         }
     }
 
-    /// Shows them to whoever plans.
+    /// Marks the incomplete replicas in `view` for the planner.
     pub(crate) fn mark(&self, view: &mut ClusterView) {
         let Observed::Known(all) = &mut view.collections else {
             return;
         };
         for (shard, copies) in &self.copies {
-            let Some(Observed::Known(there)) = all.get_mut(&shard.collection) else {
+            let Some(Observed::Known(current)) = all.get_mut(&shard.collection) else {
                 continue;
             };
-            if let Some(there) = there.shards.get_mut(&shard.shard) {
-                for (peer, copy) in &mut there.copies {
+            if let Some(current) = current.shards.get_mut(&shard.shard) {
+                for (peer, copy) in &mut current.copies {
                     copy.lacks = copies.get(peer).copied();
                 }
             }
         }
     }
 
-    /// Leaves them to whoever leads next, when something has changed.
+    /// Stores the list in the cluster metadata if it has changed.
     ///
     /// # Errors
-    /// Our Qdrant did not write it, or not in time.
+    /// The write to the local Qdrant failed or timed out.
     pub(crate) async fn write(&mut self, client: &Client) -> Result<(), MetadataError> {
         let all = self.copies.iter().flat_map(|(shard, copies)| {
             copies.iter().map(move |(peer, lacks)| Entry {
@@ -211,15 +211,15 @@ mod tests {
         }
     }
 
-    /// `c/0` has copies on the peers 1 and 2, the second in this state.
+    /// A view in which shard `c/0` has replicas on peers 1 and 2; `second` is the state on peer 2.
     fn seen(second: &str, transfers: &str) -> ClusterView {
-        let there = surveyed(&format!(
+        let collection = surveyed(&format!(
             r#"{{"peer_id":1,"shard_count":1,"shard_transfers":[{transfers}],
             "local_shards":[{{"shard_id":0,"points_count":1,"state":"Active"}}],
             "remote_shards":[{{"shard_id":0,"peer_id":2,"state":"{second}"}}]}}"#
         ));
-        let there = (CollectionName::from("c"), Observed::Known(there));
-        view(Observed::Known([there].into()))
+        let collection = (CollectionName::from("c"), Observed::Known(collection));
+        view(Observed::Known([collection].into()))
     }
 
     fn lacks(known: &Incomplete) -> Option<MissingData> {
@@ -232,23 +232,23 @@ mod tests {
         [(shard(), [(PeerId(2), Some(MissingData::Writes))].into())].into()
     }
 
-    fn made() -> RepairAction {
+    fn replicate() -> RepairAction {
         let (shard, from, to) = (shard(), PeerId(1), PeerId(2));
         RepairAction::Replicate { shard, from, to }
     }
 
     #[test]
-    fn a_copy_of_an_incomplete_one_is_marked_before_it_arrives() {
+    fn a_transfer_from_an_incomplete_replica_marks_the_target_immediately() {
         let mut known = Incomplete::default();
         let source = [(shard(), [(PeerId(1), Some(MissingData::Writes))].into())];
         known.observe(&source.into(), &seen("Dead", ""));
-        known.asked(&made());
+        known.asked(&replicate());
         known.observe(&Found::new(), &seen("Partial", ""));
         assert_eq!(lacks(&known), Some(MissingData::Writes));
     }
 
     #[test]
-    fn so_is_one_that_qdrant_makes_by_itself() {
+    fn a_transfer_that_qdrant_starts_also_marks_the_target() {
         let mut known = Incomplete::default();
         let source = [(shard(), [(PeerId(1), Some(MissingData::Writes))].into())];
         known.observe(&source.into(), &seen("Dead", ""));
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_revived_unseen_beside_a_rewrite_does_not_vote() {
+    fn a_replica_recovered_unobserved_during_a_rewrite_does_not_vote() {
         let mut known = Incomplete::default();
         let rewritten = [(shard(), [(PeerId(1), Some(MissingData::Unclear))].into())];
         known.observe(&rewritten.into(), &seen("Dead", ""));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_incomplete_until_it_was_made_anew() {
+    fn a_replica_is_incomplete_until_it_is_replaced() {
         let mut known = Incomplete::default();
         known.observe(&found(), &seen("Active", ""));
         assert_eq!(lacks(&known), Some(MissingData::Writes));
@@ -278,7 +278,7 @@ mod tests {
             &seen("Active", ""),
         );
         assert_eq!(lacks(&known), Some(MissingData::Writes));
-        known.begun(&made());
+        known.begun(&replicate());
         let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
         known.observe(&Found::new(), &seen("Recovery", transfer));
         assert_eq!(lacks(&known), Some(MissingData::Writes));
@@ -287,28 +287,28 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_lacks_what_its_source_lacks() {
+    fn a_replica_inherits_the_missing_data_of_its_source() {
         let mut known = Incomplete::default();
         let first = [(shard(), [(PeerId(1), Some(MissingData::Points))].into())].into();
         known.observe(&first, &seen("Active", ""));
-        known.begun(&made());
+        known.begun(&replicate());
         known.observe(&Found::new(), &seen("Active", ""));
         assert_eq!(lacks(&known), Some(MissingData::Points));
     }
 
     #[test]
-    fn a_transfer_that_failed_has_mended_nothing() {
+    fn a_failed_transfer_keeps_the_mark() {
         let mut known = Incomplete::default();
         known.observe(&found(), &seen("Active", ""));
-        known.begun(&made());
+        known.begun(&replicate());
         known.observe(&Found::new(), &seen("Dead", ""));
-        // Qdrant brings it back by itself, with what it can see to be missing.
+        // Qdrant recovers the replica on its own, but transfers only the writes that it knows are missing.
         known.observe(&Found::new(), &seen("Active", ""));
         assert_eq!(lacks(&known), Some(MissingData::Writes));
     }
 
     #[test]
-    fn a_copy_that_is_no_more_is_forgotten_and_one_that_was_not_read_is_not() {
+    fn a_removed_replica_is_forgotten_and_an_unreadable_one_is_not() {
         let mut known = Incomplete::default();
         known.observe(&found(), &seen("Active", ""));
         known.observe(
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_leader_knows_it_too() {
+    async fn the_next_leader_reads_the_marks() {
         let (client, keys) = qdrant().await;
         let mut known = Incomplete::read(&client).await.unwrap();
         known.write(&client).await.unwrap();

@@ -1,4 +1,4 @@
-//! The leader's view of the cluster, which the controller, backups and restores all plan upon.
+//! The leader's view of the cluster, from which the controller, backups and restores all plan.
 
 pub(crate) mod agreed;
 pub(crate) mod clocks;
@@ -15,7 +15,7 @@ use planner::records::NodeDetails;
 use planner::repair::cluster_view::Peer;
 use planner::repair::liveness::Liveness;
 
-/// Ourselves, in the same form.
+/// Describes the local node as a [`Peer`].
 pub(crate) fn ourselves(
     task: &TaskId,
     zone: Option<&str>,

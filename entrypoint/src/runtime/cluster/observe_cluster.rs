@@ -1,5 +1,5 @@
-//! Asks our own Qdrant for peers, collections, copies and transfers. The number of questions does
-//! not grow with the number of nodes, and none waits for a dead one.
+//! Reads peers, collections, replicas and transfers from the local Qdrant. The number of requests does not grow with
+//! the number of nodes, and no request waits for a dead node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,47 +27,45 @@ use crate::qdrant::metadata::{self, MetadataError};
 use crate::runtime::leader::LeaderContext;
 use crate::runtime::pause;
 
-/// So many collections are asked for at a time.
+/// The number of collections that are read concurrently.
 const AT_ONCE: usize = 8;
 
-/// Why there is nothing to plan upon.
+/// Why the cluster's state could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SurveyError {
-    /// Our Qdrant did not answer.
-    #[error("our Qdrant does not say what it sees")]
+    #[error("cannot read the cluster state from the local Qdrant")]
     Qdrant(#[from] Box<qdrant_api::Error>),
-    /// Nothing is planned without the controller's records.
+    /// Planning requires the controller's records in the cluster metadata.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// The rounds have handed over nothing for too long.
-    #[error("what is known of the peers is {0:?} old")]
+    /// The reconcile loop has not updated the leader context recently.
+    #[error("peer information is stale ({0:?} old)")]
     Stale(Duration),
-    /// Somebody else leads, or nobody.
-    #[error("our Qdrant does not lead")]
+    #[error("the local Qdrant is not the Raft leader")]
     NotLeader,
 }
 
-/// Looks at everything once, `step` after the survey that left `clocks`; gives the view and the
-/// clocks after it. Whether consensus commits is left open.
+/// Reads the cluster's state, `step` after the survey that produced `clocks`. Returns the view and the updated timers.
+/// Does not check whether Raft can commit.
 pub(crate) async fn survey(
     client: &Client,
-    post: &LeaderContext,
+    context: &LeaderContext,
     clocks: &Clocks,
     step: Duration,
 ) -> Result<(ClusterView, Clocks), SurveyError> {
-    survey_of(client, post, clocks, step, None).await
+    survey_of(client, context, clocks, step, None).await
 }
 
-/// The same; with a `focus`, other collections that were quiet at the last look are taken to be as they were.
+/// Like [`survey`]. With a `focus`, other collections that were idle in the last survey are not read again.
 pub(crate) async fn survey_of(
     client: &Client,
-    post: &LeaderContext,
+    context: &LeaderContext,
     clocks: &Clocks,
     step: Duration,
     focus: Option<&BTreeSet<CollectionName>>,
 ) -> Result<(ClusterView, Clocks), SurveyError> {
-    let age = post.at.elapsed();
-    if age > post.fresh_for {
+    let age = context.at.elapsed();
+    if age > context.fresh_for {
         return Err(SurveyError::Stale(age));
     }
     let info = match client.cluster().await.map_err(Box::new)? {
@@ -86,7 +84,7 @@ pub(crate) async fn survey_of(
                 ask(
                     client,
                     &info,
-                    post,
+                    context,
                     &mut running,
                     unasked.unwrap_or_default(),
                 )
@@ -100,18 +98,18 @@ pub(crate) async fn survey_of(
     let cluster_identity = agreed.cluster_identity.as_ref();
     let mut view = ClusterView {
         us,
-        commits: Observed::Unknown("not asked yet".to_owned()),
+        commits: Observed::Unknown("not checked yet".to_owned()),
         paused: agreed.paused.clone(),
-        wanted_tasks: Some(post.wanted_tasks),
+        wanted_tasks: Some(context.wanted_tasks),
         peers,
         age,
         collections: agreed.collections.clone(),
         losses: BTreeSet::new(),
         service: ServiceView {
-            wanted_revision: post.wanted_revision.clone(),
-            deployment: post.deployment.clone(),
-            told: post.told,
-            full: post.full,
+            wanted_revision: context.wanted_revision.clone(),
+            deployment: context.deployment.clone(),
+            told: context.told,
+            full: context.full,
             complete: cluster_identity.is_some_and(|cluster_identity| cluster_identity.complete),
             survivors: cluster_identity
                 .map(|cluster_identity| cluster_identity.survivors.clone())
@@ -124,8 +122,8 @@ pub(crate) async fn survey_of(
         Observed::Known(orders) => view.service.orders.clone_from(orders),
         Observed::Unknown(why) => view.service.orders_unread = Some(why.clone()),
     }
-    people(&mut view, post);
-    for peer in strangers(&view) {
+    people(&mut view, context);
+    for peer in unlisted_peers(&view) {
         let lasted = running.unlisted(peer);
         view.service.unlisted.insert(peer, lasted);
     }
@@ -142,14 +140,14 @@ pub(crate) async fn survey_of(
 async fn ask(
     client: &Client,
     info: &ClusterInfo,
-    post: &LeaderContext,
+    context: &LeaderContext,
     clocks: &mut Running<'_>,
     unasked: Collections,
 ) -> Result<Agreed, SurveyError> {
     let losses = BTreeSet::from_iter(metadata::LOSSES.read_or_default(client).await?);
     let collections = match client.collections().await {
         Ok(names) => {
-            let sources = Some(Sources::of(client, info, post));
+            let sources = Some(Sources::of(client, info, context));
             let all = collections(client, names, unasked, sources, &losses, clocks);
             Observed::Known(all.await)
         }
@@ -165,26 +163,26 @@ async fn ask(
     })
 }
 
-/// Puts into the view what the rounds saw of the peers and of the tasks beside them. Whom they have
-/// not seen stays as it is.
-pub(crate) fn people(view: &mut ClusterView, post: &LeaderContext) {
+/// Adds what the reconcile loop observed about the peers and the waiting tasks to `view`. Peers that it has not
+/// observed are left unchanged.
+pub(crate) fn people(view: &mut ClusterView, context: &LeaderContext) {
     for (id, peer) in &mut view.peers {
-        if let Some(seen) = post.peers.get(id) {
+        if let Some(seen) = context.peers.get(id) {
             *peer = seen.clone();
         }
     }
-    view.peers.insert(view.us, post.ourselves.clone());
+    view.peers.insert(view.us, context.ourselves.clone());
     if let Some(leaving) = &view.service.orders.leaving
         && let Some(peer) = view.peers.get_mut(&leaving.peer)
     {
         peer.leaving = true;
     }
     view.mark_unloaded();
-    view.service.outside.clone_from(&post.outside);
-    view.age = post.at.elapsed();
+    view.service.outside.clone_from(&context.outside);
+    view.age = context.at.elapsed();
 }
 
-/// What our own Qdrant says of the copies of all collections, for one who only looks.
+/// Reads the replicas of all collections from the local Qdrant, without timers or caching.
 pub(crate) async fn copies(client: &Client) -> Observed<Collections> {
     let clocks = Clocks::default();
     match client.collections().await {
@@ -199,11 +197,11 @@ pub(crate) async fn copies(client: &Client) -> Observed<Collections> {
     }
 }
 
-/// The peers that copies or transfers name and the address book does not.
-fn strangers(view: &ClusterView) -> BTreeSet<PeerId> {
-    let named = view.known().flat_map(|(_, there)| {
-        let holders = there.shards.values().flat_map(|shard| shard.copies.keys());
-        let ends = there.transfers.iter().flat_map(|t| [&t.from, &t.to]);
+/// Returns the peers that replicas or transfers refer to but that Raft does not list.
+fn unlisted_peers(view: &ClusterView) -> BTreeSet<PeerId> {
+    let named = view.known().flat_map(|(_, entry)| {
+        let holders = entry.shards.values().flat_map(|shard| shard.copies.keys());
+        let ends = entry.transfers.iter().flat_map(|t| [&t.from, &t.to]);
         holders.chain(ends).copied()
     });
     named
@@ -211,8 +209,8 @@ fn strangers(view: &ClusterView) -> BTreeSet<PeerId> {
         .collect()
 }
 
-/// A loss holds until its shard lives again, or is no more: with its collection, or with its shard
-/// key. While that cannot be read, it holds.
+/// A shard stays lost until it has an Active replica again, or is deleted with its collection or shard key. It also
+/// counts as lost while its state cannot be read.
 fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
     let Observed::Known(all) = &view.collections else {
         return true;
@@ -221,22 +219,22 @@ fn still_lost(view: &ClusterView, lost: &ShardRef) -> bool {
         None => false,
         Some(Observed::Unknown(_)) => true,
         Some(Observed::Known(collection)) => {
-            collection.shards.get(&lost.shard).is_some_and(|there| {
-                // A record is left standing until the next loss, and its shard may have come back
-                // under the same number: a holder that is silent for a moment is no loss.
+            collection.shards.get(&lost.shard).is_some_and(|entry| {
+                // A loss record stays until the next loss, and the shard may have been recreated with the same id. A
+                // briefly unreachable peer must not make it count as lost again.
                 let stays = |peer| {
                     view.peers
                         .get(peer)
-                        .is_some_and(|there| !there.liveness.is_dead())
+                        .is_some_and(|entry| !entry.liveness.is_dead())
                 };
-                let mut copies = there.copies.iter();
+                let mut copies = entry.copies.iter();
                 !copies.any(|(peer, copy)| copy.is_active() && stays(peer))
             })
         }
     }
 }
 
-/// A peer that Qdrant lists since our last round.
+/// A peer that joined after the last iteration of the reconcile loop.
 fn unseen(uri: &str) -> Peer {
     Peer {
         liveness: Liveness::Unsure {
@@ -275,7 +273,7 @@ async fn collections(
     if !focused {
         all = settled_collections::take(client, &mut names, clocks).await;
     }
-    // This one question is about all collections as well.
+    // The request for parameters covers all collections, so a focused survey sends it only for a new one.
     let is_new = |name: &String| !clocks.knows(&name.as_str().into());
     let needed = names.iter().any(|name| !focused || is_new(name));
     let params = async {
@@ -298,13 +296,13 @@ async fn collections(
     let (clusters, params) = tokio::join!(clusters, params);
     for (name, cluster) in clusters {
         let name = CollectionName(name);
-        let told = match &params {
-            Ok(params) => params.get(&name.0).copied().ok_or_else(untold),
+        let fetched = match &params {
+            Ok(params) => params.get(&name.0).copied().ok_or_else(missing_params),
             Err(error) => Err(crate::log::chain(error)),
         };
-        let params = clocks.params(&name, told);
+        let params = clocks.params(&name, fetched);
         let collection = match (cluster, params) {
-            // Deleted since the list was made: it is no more.
+            // The collection was deleted after it was listed.
             (Err(error), _) if error.is_not_found() => continue,
             (Err(error), _) => Observed::Unknown(crate::log::chain(&error)),
             (_, Err(why)) => Observed::Unknown(why),
@@ -318,8 +316,8 @@ async fn collections(
     all
 }
 
-fn untold() -> String {
-    "Qdrant does not say what it was created with".to_owned()
+fn missing_params() -> String {
+    "Qdrant did not return the collection's parameters".to_owned()
 }
 
 fn collection(
@@ -344,8 +342,8 @@ fn collection(
         };
         shards.entry(shard).or_default().copies.insert(peer, copy);
     }
-    // Qdrant says how many shards have no replica at all, and not which. Those whose loss is on record
-    // are some of them, but when somebody has deleted their key; the other ids are guessed.
+    // Qdrant reports the shard count, but does not list shards without replicas. Take their ids from the recorded
+    // losses first (unless the shard key was deleted), and guess the rest.
     let recorded = recorded.iter().filter(|lost| lost.collection == *name);
     let recorded = recorded.map(|lost| lost.shard);
     let unlisted = recorded.clone().filter(|id| !shards.contains_key(id));

@@ -1,4 +1,4 @@
-//! One question instead of one for each collection, where there are many and most are at rest.
+//! Reads all idle collections in one request, for clusters with many collections.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use super::agreed::Collections;
 use super::clocks::Running;
 use crate::log::chain;
 
-/// Up to so many collections each is asked for, always.
+/// Up to this many collections are always read individually.
 pub(crate) const FEW: usize = 20;
 
-/// Reads the settled ones among these collections, and leaves the names of the others.
+/// Returns the idle collections among `names` and removes them from `names`.
 pub(crate) async fn take(
     client: &Client,
     names: &mut Vec<String>,
@@ -26,30 +26,33 @@ pub(crate) async fn take(
     }
     let settled = client.settled_collections().await;
     let mut settled = settled.unwrap_or_else(|error| {
-        tracing::debug!("each collection is asked for: {}", chain(&error));
+        tracing::debug!(
+            "Bulk read failed; reading each collection individually: {}",
+            chain(&error)
+        );
         Default::default()
     });
     let mut taken = Collections::new();
     names.retain(|name| {
-        let Some(there) = settled.remove(name) else {
+        let Some(found) = settled.remove(name) else {
             return true;
         };
         let name = CollectionName(name.clone());
-        clocks.told(&name, there.params);
-        taken.insert(name, Observed::Known(collection(there)));
+        clocks.told(&name, found.params);
+        taken.insert(name, Observed::Known(collection(found)));
         false
     });
     taken
 }
 
-fn collection(there: SettledCollection) -> Collection {
+fn collection(settled: SettledCollection) -> Collection {
     let active = Copy {
         state: CopyState::Active,
         bytes: None,
         unwell: Duration::ZERO,
         lacks: None,
     };
-    let shards = there.holders.into_iter().map(|(id, holders)| {
+    let shards = settled.holders.into_iter().map(|(id, holders)| {
         let copies = holders
             .into_iter()
             .map(|peer| (PeerId(peer), active.clone()));
@@ -57,7 +60,7 @@ fn collection(there: SettledCollection) -> Collection {
         (ShardId(id), Shard { key: None, copies })
     });
     Collection {
-        factor: there.params.replication_factor,
+        factor: settled.params.replication_factor,
         resharding: false,
         transfers: Vec::new(),
         shards: shards.collect(),
@@ -72,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_what_the_question_for_that_collection_gives() {
+    fn the_bulk_read_matches_the_individual_read() {
         let settled = SettledCollection {
             params: CollectionParams {
                 shard_number: 1,

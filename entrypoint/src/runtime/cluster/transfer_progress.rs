@@ -1,5 +1,5 @@
-//! Asks the source of a transfer how far it is. Only source and target know, so a hung transfer
-//! between two others would never be noticed.
+//! Reads a transfer's progress from its source. Only the source and the target report progress, so the leader would
+//! otherwise never notice a stalled transfer between two other peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use qdrant_api::{Client, ClusterInfo, CollectionCluster};
 use crate::qdrant::other_qdrant::qdrant_of;
 use crate::runtime::leader::LeaderContext;
 
-/// Whom to ask.
+/// The peers that can be queried for transfer progress.
 pub(crate) struct Sources<'a> {
     client: &'a Client,
     info: &'a ClusterInfo,
@@ -18,9 +18,9 @@ pub(crate) struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    /// The peers that the address book lists and the last round heard.
-    pub(crate) fn of(client: &'a Client, info: &'a ClusterInfo, post: &LeaderContext) -> Self {
-        let alive = post.peers.iter();
+    /// Selects the peers that Raft lists and that responded in the last iteration.
+    pub(crate) fn of(client: &'a Client, info: &'a ClusterInfo, context: &LeaderContext) -> Self {
+        let alive = context.peers.iter();
         let alive = alive.filter(|(_, peer)| peer.liveness == Liveness::Alive);
         Self {
             client,
@@ -29,34 +29,34 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Fills in what is known elsewhere. A source that does not say leaves it unknown.
+    /// Fills in the progress of transfers between other peers. It stays unknown if the source does not respond.
     pub(crate) async fn ask(&self, name: &str, seen: &mut CollectionCluster) {
         let us = self.info.peer_id;
-        let silent = seen.transfers.iter().filter(|transfer| {
+        let without_progress = seen.transfers.iter().filter(|transfer| {
             transfer.comment.is_none() && transfer.from != us && transfer.to != us
         });
-        let from: BTreeSet<u64> = silent.map(|transfer| transfer.from).collect();
-        let mut told = BTreeMap::new();
+        let from: BTreeSet<u64> = without_progress.map(|transfer| transfer.from).collect();
+        let mut responses = BTreeMap::new();
         for peer in from {
             if self.alive.contains(&PeerId(peer))
                 && let Ok(client) = qdrant_of(self.client, self.info, PeerId(peer))
                 && let Ok(answer) = client.collection_cluster(name).await
                 && answer.peer_id == peer
             {
-                told.insert(peer, answer);
+                responses.insert(peer, answer);
             }
         }
-        fill(seen, &told);
+        fill(seen, &responses);
     }
 }
 
-fn fill(seen: &mut CollectionCluster, told: &BTreeMap<u64, CollectionCluster>) {
+fn fill(seen: &mut CollectionCluster, responses: &BTreeMap<u64, CollectionCluster>) {
     for transfer in &mut seen.transfers {
-        let Some(source) = told.get(&transfer.from) else {
+        let Some(source) = responses.get(&transfer.from) else {
             continue;
         };
-        let same = source.transfers.iter().find(|there| {
-            (there.shard_id, there.from, there.to)
+        let same = source.transfers.iter().find(|other| {
+            (other.shard_id, other.from, other.to)
                 == (transfer.shard_id, transfer.from, transfer.to)
         });
         if let (None, Some(same)) = (&transfer.comment, same) {
@@ -77,17 +77,17 @@ mod tests {
     }
 
     #[test]
-    fn the_word_of_the_source_counts_for_its_own_transfer_alone() {
-        let silent = r#"{"shard_id":0,"from":2,"to":3,"sync":true}"#;
+    fn progress_from_a_source_applies_only_to_the_matching_transfer() {
+        let without_progress = r#"{"shard_id":0,"from":2,"to":3,"sync":true}"#;
         let another = r#"{"shard_id":1,"from":4,"to":3,"sync":true}"#;
-        let mut seen = cluster(1, &format!("{silent},{another}"));
+        let mut seen = cluster(1, &format!("{without_progress},{another}"));
         let comment = r#","comment":"Transferring records (1/2)"}"#;
-        let said = silent.replace('}', comment);
+        let with_progress = without_progress.replace('}', comment);
         let other_way = another
             .replace('}', comment)
             .replace(r#""to":3"#, r#""to":5"#);
-        let told = [(2, cluster(2, &said)), (4, cluster(4, &other_way))].into();
-        fill(&mut seen, &told);
+        let responses = [(2, cluster(2, &with_progress)), (4, cluster(4, &other_way))].into();
+        fill(&mut seen, &responses);
         let comments: Vec<_> = seen
             .transfers
             .iter()

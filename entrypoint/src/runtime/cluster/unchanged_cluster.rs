@@ -1,7 +1,7 @@
-//! Notices that nothing changed in the cluster, so that one question is enough.
+//! Caches the cluster's state, so that an unchanged cluster costs only one request.
 //!
-//! All that a survey asks for is what Qdrant's consensus has applied, but for the progress of transfers. So
-//! while the commit index stands and nothing is pending, the answers would be the same.
+//! Apart from transfer progress, a survey reads only state that Raft has applied. That state cannot change while the
+//! commit index is the same and no operation is pending.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,47 +14,47 @@ use qdrant_api::ClusterInfo;
 
 use super::agreed::{Agreed, Collections};
 
-/// At rest everything is asked again after so long, for whatever is not in consensus and was not thought of.
-const LONGEST: Duration = Duration::from_secs(600);
-/// While something is on its way, its progress is.
-const MOMENT: Duration = Duration::from_secs(2);
+/// Even an idle cluster is read in full this often, in case some state changes outside Raft.
+const IDLE_TTL: Duration = Duration::from_secs(600);
+/// The cache lifetime while something is in progress, since progress changes without a Raft entry.
+const BUSY_TTL: Duration = Duration::from_secs(2);
 
-/// The peer, the term and the commit index of an answer.
+/// The peer id, term and commit index from a `/cluster` response.
 type Index = (u64, u64, u64);
 
-/// What holds until consensus has applied something more.
+/// The cached state, valid until Raft applies another entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnchangedCluster {
     index: Option<Index>,
     agreed: Option<Arc<Agreed>>,
     age: Duration,
-    rests: bool,
+    idle: bool,
 }
 
 impl UnchangedCluster {
-    /// What was agreed upon, when that cannot have changed in the `step` since the last look. Just before a
-    /// change, when no time has passed, everything is asked again.
+    /// Returns the cached state if it cannot have changed in the `step` since the last survey. A zero `step`, which is
+    /// used just before a change, always bypasses the cache.
     pub(crate) fn holds(&self, info: &ClusterInfo, step: Duration) -> Option<Arc<Agreed>> {
-        let limit = if self.rests { LONGEST } else { MOMENT };
-        let young = !step.is_zero() && self.age.saturating_add(step) < limit;
+        let limit = if self.idle { IDLE_TTL } else { BUSY_TTL };
+        let fresh = !step.is_zero() && self.age.saturating_add(step) < limit;
         let same = self.index.is_some() && self.index == index(info);
-        self.agreed.clone().filter(|_| young && same)
+        self.agreed.clone().filter(|_| fresh && same)
     }
 
-    /// The collections in which nothing was under way at the last look, but for these.
+    /// Returns the collections that were idle in the last survey, except those in `focus`.
     pub(crate) fn quiet_beside(&self, focus: &BTreeSet<CollectionName>) -> Collections {
         let all = self
             .agreed
             .iter()
             .filter_map(|agreed| agreed.collections.known())
             .flatten();
-        all.filter(|(name, there)| is_quiet(there) && !focus.contains(*name))
-            .map(|(name, there)| (name.clone(), there.clone()))
+        all.filter(|(name, collection)| is_quiet(collection) && !focus.contains(*name))
+            .map(|(name, collection)| (name.clone(), collection.clone()))
             .collect()
     }
 
-    /// What holds after a look that found this. Qdrant tells an index for a moment before it counts the
-    /// operation as pending, so only the second look at the same one is believed for long.
+    /// Returns the cache after a survey that found `agreed`. Qdrant briefly reports a new commit index before it counts
+    /// the operation as pending, so the long lifetime applies only once the same index was seen twice.
     pub(crate) fn next(&self, info: &ClusterInfo, step: Duration, agreed: Arc<Agreed>) -> Self {
         let before = self.agreed.as_ref();
         if before.is_some_and(|before| Arc::ptr_eq(before, &agreed)) {
@@ -69,7 +69,7 @@ impl UnchangedCluster {
         Self {
             index,
             age: Duration::ZERO,
-            rests: same && !step.is_zero() && rests(&agreed),
+            idle: same && !step.is_zero() && is_idle(&agreed),
             agreed: Some(agreed),
         }
     }
@@ -80,8 +80,8 @@ fn index(info: &ClusterInfo) -> Option<Index> {
     (raft.pending_operations == 0).then_some((info.peer_id, raft.term, raft.commit))
 }
 
-/// Everything could be read, and nothing in it changes by itself.
-fn rests(agreed: &Agreed) -> bool {
+/// Whether everything was readable and nothing can change without a Raft entry.
+fn is_idle(agreed: &Agreed) -> bool {
     let all = agreed.collections.known();
     agreed.paused.is_none()
         && agreed.orders.known().is_some()
@@ -90,12 +90,12 @@ fn rests(agreed: &Agreed) -> bool {
 }
 
 fn is_quiet(collection: &Observed<Collection>) -> bool {
-    collection.known().is_some_and(|there| {
-        let mut copies = there
+    collection.known().is_some_and(|collection| {
+        let mut copies = collection
             .shards
             .values()
             .flat_map(|shard| shard.copies.values());
-        there.transfers.is_empty() && copies.all(Copy::is_active)
+        collection.transfers.is_empty() && copies.all(Copy::is_active)
     })
 }
 
@@ -121,33 +121,33 @@ mod tests {
     }
 
     fn agreed(state: &str, transfers: &str) -> Agreed {
-        let there = surveyed(&format!(
+        let collection = surveyed(&format!(
             r#"{{"peer_id":1,"shard_count":1,"shard_transfers":[{transfers}],"remote_shards":[],
             "local_shards":[{{"shard_id":0,"points_count":1,"state":"{state}"}}]}}"#
         ));
         Agreed {
-            collections: Observed::Known([("c".into(), Observed::Known(there))].into()),
+            collections: Observed::Known([("c".into(), Observed::Known(collection))].into()),
             ..Agreed::default()
         }
     }
 
-    /// For how long this holds after two looks that found it, two seconds apart; in seconds.
+    /// Returns how many seconds `agreed` stays cached after two surveys, two seconds apart, have found it.
     fn lasts(agreed: &Agreed) -> u64 {
-        let mut still = UnchangedCluster::default();
+        let mut cache = UnchangedCluster::default();
         for _ in 0..2 {
-            still = still.next(&info(7, 0), SECOND * 2, Arc::new(agreed.clone()));
-            let seconds = (1..).find(|n| still.holds(&info(7, 0), SECOND * *n).is_none());
+            cache = cache.next(&info(7, 0), SECOND * 2, Arc::new(agreed.clone()));
+            let seconds = (1..).find(|n| cache.holds(&info(7, 0), SECOND * *n).is_none());
             assert!(
-                still.rests || seconds == Some(2),
+                cache.idle || seconds == Some(2),
                 "the index may be ahead of what is applied"
             );
         }
-        let seconds = (1..).find(|n| still.holds(&info(7, 0), SECOND * *n).is_none());
+        let seconds = (1..).find(|n| cache.holds(&info(7, 0), SECOND * *n).is_none());
         u64::from(seconds.unwrap())
     }
 
     #[test]
-    fn only_a_cluster_at_rest_holds_still() {
+    fn only_an_idle_cluster_is_cached_for_long() {
         assert_eq!(lasts(&agreed("Active", "")), 600);
         assert_eq!(lasts(&agreed("Dead", "")), 2);
         let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_quiet_and_out_of_focus_goes_unasked() {
+    fn only_idle_collections_outside_the_focus_are_skipped() {
         let transfer = r#"{"shard_id":0,"from":1,"to":2,"sync":true}"#;
         for (state, transfers, focus, unasked) in [
             ("Active", "", "other", 1),
@@ -181,23 +181,23 @@ mod tests {
             ("Active", transfer, "other", 0),
         ] {
             let seen = Arc::new(agreed(state, transfers));
-            let still = UnchangedCluster::default().next(&info(7, 0), SECOND, seen);
-            assert_eq!(still.quiet_beside(&[focus.into()].into()).len(), unasked);
+            let cache = UnchangedCluster::default().next(&info(7, 0), SECOND, seen);
+            assert_eq!(cache.quiet_beside(&[focus.into()].into()).len(), unasked);
         }
     }
 
     #[test]
-    fn whatever_consensus_does_ends_it_and_so_does_a_change_of_ours() {
-        let mut still = UnchangedCluster::default();
+    fn raft_activity_and_planned_changes_invalidate_the_cache() {
+        let mut cache = UnchangedCluster::default();
         for _ in 0..2 {
-            still = still.next(&info(7, 0), SECOND, Arc::new(agreed("Active", "")));
+            cache = cache.next(&info(7, 0), SECOND, Arc::new(agreed("Active", "")));
         }
-        let held = still.holds(&info(7, 0), SECOND).unwrap();
-        assert!(still.holds(&info(8, 0), SECOND).is_none());
-        assert!(still.holds(&info(7, 1), SECOND).is_none());
-        assert!(still.holds(&info(7, 0), Duration::ZERO).is_none());
-        // What was not asked again grows old.
-        let old = still.next(&info(7, 0), LONGEST - SECOND, held);
+        let held = cache.holds(&info(7, 0), SECOND).unwrap();
+        assert!(cache.holds(&info(8, 0), SECOND).is_none());
+        assert!(cache.holds(&info(7, 1), SECOND).is_none());
+        assert!(cache.holds(&info(7, 0), Duration::ZERO).is_none());
+        // A cache hit does not reset the age.
+        let old = cache.next(&info(7, 0), IDLE_TTL - SECOND, held);
         assert!(old.holds(&info(7, 0), SECOND).is_none());
     }
 }

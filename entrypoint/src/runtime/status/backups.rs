@@ -1,11 +1,11 @@
-//! The backups in the repository, as the page's calendar needs them.
+//! Backup summaries for the calendar on the status page.
 
 use planner::backup::catalog::{BackupState, KnownBackup};
 use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupOrigin, VerificationLevel};
 use serde::{Deserialize, Serialize};
 
-/// What all shards together have cost since this process began.
+/// Byte totals over all shards that this process has backed up.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BackupBytes {
     /// Read from Qdrant.
@@ -14,37 +14,36 @@ pub struct BackupBytes {
     pub added: u64,
 }
 
-/// One backup.
+/// The summary of one backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
-    /// Its name.
     pub id: BackupId,
-    /// When it began, in seconds since 1970.
+    /// The start time as a Unix timestamp in seconds.
     pub at: u64,
-    /// Every collection is complete in it; `None` when that is not known (yet).
+    /// Whether every collection was backed up completely; `None` if that is unknown.
     pub complete: Option<bool>,
-    /// The collections that are not complete in it.
+    /// The number of incomplete collections.
     #[serde(default)]
     pub missing: Option<usize>,
-    /// The bytes of all its files.
+    /// The total size of the backup's files.
     #[serde(default)]
     pub bytes: Option<u64>,
-    /// How long it took.
+    /// How long the backup took.
     #[serde(default)]
     pub seconds: Option<u64>,
-    /// Why it was made.
+    /// What triggered the backup.
     pub origin: Option<BackupOrigin>,
-    /// The level at which every file of it was found good.
+    /// The verification level that all of the backup's files have passed.
     pub verified: Option<VerificationLevel>,
-    /// A file of it was found bad.
+    /// At least one file failed verification.
     pub bad: bool,
-    /// Somebody pinned it.
+    /// The backup is pinned, which exempts it from retention.
     pub pinned: bool,
-    /// It is being deleted.
+    /// The backup is being deleted.
     pub going: bool,
 }
 
-/// All of them, in order.
+/// Summarizes `backups`, keeping their order.
 pub(crate) fn summary(backups: &[KnownBackup]) -> Vec<Backup> {
     let backup = |backup: &KnownBackup| {
         let contents = match &backup.state {

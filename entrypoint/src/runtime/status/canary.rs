@@ -1,52 +1,52 @@
-//! How a canary went: its steps, how long each took, and what was wrong on which node.
+//! The result of a canary run: its steps, their durations, and the failures on each node.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// One canary.
+/// The result of one canary run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// When it began.
+    /// When the run started.
     pub at: Timestamp,
-    /// How long it took.
+    /// How long the run took.
     pub seconds: f64,
-    /// The nodes that were asked.
+    /// The number of nodes that were checked.
     pub nodes: usize,
-    /// Its steps, in order. What was not reached is not here.
+    /// The steps in order, without those that the run did not reach.
     pub steps: Vec<Step>,
-    /// So many have failed in a row, this one included.
+    /// The number of consecutive failed runs, including this one.
     pub failed_in_a_row: u32,
 }
 
-/// One step.
+/// The result of one step of a canary run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    /// Which.
+    /// The operation that the step performed.
     pub name: StepName,
-    /// How long it took, the slowest node counting.
+    /// The duration on the slowest node.
     pub seconds: f64,
-    /// What was wrong, and where; empty when nothing.
+    /// The failures, each naming its node; empty if the step succeeded.
     pub problems: Vec<String>,
 }
 
-/// What a canary does.
+/// The operations of a canary run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepName {
-    /// Creates a collection with a copy on every node.
+    /// Creates a collection with a replica on every node.
     Create,
     /// Writes points through one node.
     Write,
-    /// Reads them through each.
+    /// Reads the points through each node.
     Read,
-    /// Searches them through each.
+    /// Searches for the points through each node.
     Search,
     /// Deletes the collection.
     Delete,
 }
 
 impl StepName {
-    /// In labels and tables.
+    /// The name that metric labels and tables use.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Create => "create",
@@ -59,7 +59,7 @@ impl StepName {
 }
 
 impl Outcome {
-    /// None has run, because what an earlier one left cannot be deleted.
+    /// The result when the canary cannot run, because an earlier run's collection cannot be deleted.
     pub fn leftover(why: String, before: Option<&Self>) -> Self {
         let step = Step {
             name: StepName::Delete,
@@ -75,19 +75,19 @@ impl Outcome {
         }
     }
 
-    /// Whether it is such a one: every other begins by creating.
+    /// Whether this result came from [`Self::leftover`]. Every real run starts with the create step.
     pub fn is_leftover(&self) -> bool {
         self.steps
             .first()
             .is_some_and(|step| step.name == StepName::Delete)
     }
 
-    /// Every step went well on every node.
+    /// Whether every step succeeded on every node.
     pub fn is_well(&self) -> bool {
         self.problems().next().is_none()
     }
 
-    /// All that was wrong.
+    /// Returns all failures, each prefixed with the name of its step.
     pub fn problems(&self) -> impl Iterator<Item = String> {
         self.steps.iter().flat_map(|step| {
             let name = step.name.as_str();
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leftover_that_stays_counts_as_one_failure_after_the_other() {
+    fn an_undeletable_leftover_counts_as_consecutive_failures() {
         let first = Outcome::leftover("it is not deleted".to_owned(), None);
         let second = Outcome::leftover("it is not deleted".to_owned(), Some(&first));
         assert!(second.is_leftover() && !second.is_well());

@@ -27,36 +27,35 @@ pub struct ControllerStatus {
     /// When the plan was made.
     #[serde(skip)]
     pub planned: Option<Instant>,
-    /// There is a plan, and it has no action.
+    /// A plan exists and contains no actions.
     #[serde(skip)]
     pub idle: bool,
     /// Every shard has all its replicas.
     #[serde(rename = "whole", default)]
     pub complete: bool,
-    /// What the controller cannot repair by itself.
+    /// Alarms for problems that the controller cannot repair.
     #[serde(skip)]
     pub concerns: Vec<Raised>,
-    /// `None` while this task does not lead, or cannot observe the cluster.
+    /// `None` while this task is not the leader, or cannot observe the cluster.
     #[serde(skip)]
     pub cluster: Option<Arc<Cluster>>,
-    /// How long replicas have been missing, and were the last time.
     #[serde(skip)]
     pub repair: Repair,
-    /// Since when there has been something to back up, as far as this task knows.
+    /// When this task first saw that the cluster has shards to back up.
     #[serde(skip)]
     pub filled: Option<Instant>,
 }
 
 impl ControllerStatus {
-    /// Takes in what the controller saw; `None` when it could not look.
+    /// Records the controller's latest view; `None` if it could not observe the cluster.
     pub fn look(&mut self, cluster: Option<Arc<Cluster>>) {
-        // What could not be read is neither missing nor back.
-        if let Some(there) = cluster.as_deref()
-            && there.report.collections_read
-            && there.report.unread.is_empty()
+        // An incomplete view neither starts nor stops the timers.
+        if let Some(observed) = cluster.as_deref()
+            && observed.report.collections_read
+            && observed.report.unread.is_empty()
         {
-            self.repair.observe(there.copies.short == 0);
-            self.filled = match there.report.shards {
+            self.repair.observe(observed.copies.short == 0);
+            self.filled = match observed.report.shards {
                 0 => None,
                 _ => self.filled.or_else(|| Some(Instant::now())),
             };
@@ -65,22 +64,22 @@ impl ControllerStatus {
     }
 }
 
-/// Written by the comparisons of clocks and of content.
+/// Written by the jobs that compare replicas by clocks and by content.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ComparisonStatus {
     /// The shards whose replicas differ.
     #[serde(default)]
     pub divergence: Value,
-    /// Those that differ repeatedly, for the alarms.
+    /// The shards that differed in repeated comparisons, which raises an alarm.
     #[serde(skip)]
     pub diverged: Vec<String>,
-    /// Findings that the controller has not taken yet.
+    /// Findings that the controller has not consumed yet.
     #[serde(skip)]
     pub lacks: BTreeMap<ShardRef, ComparedCopies>,
     /// When each replicated shard's last full comparison ended; until then, when this leader first saw it.
     #[serde(skip)]
     pub compared: BTreeMap<ShardRef, Instant>,
-    /// The points that this task's comparisons have read.
+    /// The number of points that this task's comparisons have read.
     #[serde(skip)]
     pub compared_points: u64,
 }
@@ -88,19 +87,19 @@ pub struct ComparisonStatus {
 /// Written by the backup scheduler, and by a final backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct BackupStatus {
-    /// The node report tells the other tasks to take part in it.
+    /// The backup in progress. The node report announces it, so that the other tasks take part.
     #[serde(rename = "set", default)]
     pub running: Option<BackupId>,
-    /// What the running backup waits for, or why there is none.
+    /// What the running backup is waiting for, or why no backup is running.
     #[serde(rename = "sets", default)]
     pub waits: String,
     /// The backups in the store.
     #[serde(default)]
     pub kept: Option<BackupSummary>,
-    /// The text of `backups_need_attention`.
+    /// The text of the `backups_need_attention` alarm.
     #[serde(skip)]
     pub alarm: Option<String>,
-    /// The scheduled times that passed without a backup, over all terms of this task.
+    /// The number of scheduled backups that were missed, over all of this task's terms as leader.
     #[serde(skip)]
     pub missed: u64,
 }
@@ -108,16 +107,16 @@ pub struct BackupStatus {
 /// Written by the restore job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RestoreStatus {
-    /// What the restore does or waits for; empty without one.
+    /// What the restore is doing or waiting for; empty if no restore is running.
     #[serde(rename = "restore", default)]
     pub activity: String,
-    /// The text of `restore_fails`.
+    /// The text of the `restore_fails` alarm.
     #[serde(skip)]
     pub alarm: Option<String>,
-    /// The controller leaves this collection alone while its replicas are filled.
+    /// The controller does not modify this collection while its replicas are being restored.
     #[serde(skip)]
     pub filling: Option<CollectionName>,
-    /// Restored and all collections of the last restore.
+    /// The numbers of restored and total collections in the last restore.
     #[serde(skip)]
     pub progress: Option<(usize, usize)>,
 }
@@ -125,19 +124,20 @@ pub struct RestoreStatus {
 /// Written by the scheduler of backup verifications.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct VerificationStatus {
-    /// How old the verifications are.
+    /// The time since the last verifications.
     #[serde(rename = "proofs", default)]
     pub ages: Option<VerificationAges>,
     /// What the next verification waits for, or why the last one had no result.
     #[serde(rename = "proof", default)]
     pub waits: String,
-    /// The text of `verification_fails`.
+    /// The text of the `verification_fails` alarm.
     #[serde(skip)]
     pub alarm: Option<String>,
-    /// Its texts of `backups_need_attention`.
+    /// The verifier's texts for the `backups_need_attention` alarm.
     #[serde(skip)]
     pub attention: Vec<String>,
-    /// The doubted packs for which every backup has been read again. Retention waits for any other.
+    /// The suspect restic packs for which every backup has been verified again. Retention waits for any other suspect
+    /// pack.
     #[serde(skip)]
     pub checked_packs: std::collections::BTreeSet<String>,
 }
@@ -145,38 +145,38 @@ pub struct VerificationStatus {
 /// Written by the canary.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CanaryStatus {
-    /// The last canary that this task ran.
+    /// The result of this task's last canary run.
     #[serde(rename = "canary", default)]
     pub last: Option<Outcome>,
-    /// Why no canary has run since.
+    /// Why the canary has not run since then.
     #[serde(skip)]
     pub rests: Option<String>,
 }
 
-/// The cluster as the controller saw it last.
+/// The controller's latest view of the cluster.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// All collections, shards and copies.
+    /// All collections, shards and replicas.
     pub view: ClusterView,
-    /// The same in figures.
+    /// Summary counts derived from `view`.
     pub report: ClusterReport,
-    /// How many copies there are, of how many.
+    /// The numbers of active and desired replicas.
     pub copies: Copies,
-    /// When.
+    /// When the view was read.
     pub at: Timestamp,
 }
 
-/// Since when copies are missing.
+/// Tracks how long the cluster is under-replicated.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Repair {
-    /// Since when, while some are.
+    /// When the current period of under-replication began, if there is one.
     pub since: Option<Instant>,
-    /// For how long they were, the last time.
+    /// The duration of the previous period.
     pub last: Option<Duration>,
 }
 
 impl Repair {
-    /// Takes in whether every shard has all its copies now.
+    /// Records whether every shard currently has all its replicas.
     pub fn observe(&mut self, complete: bool) {
         match (complete, self.since) {
             (false, None) => self.since = Some(Instant::now()),
@@ -189,14 +189,14 @@ impl Repair {
     }
 }
 
-/// How the backups in the store stand, as the controller that makes them saw them last.
+/// The backups in the store, as the backup scheduler last saw them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSummary {
-    /// The newest in which every collection is complete.
+    /// The newest backup in which every collection is complete.
     pub newest: Option<BackupId>,
-    /// The scheduled times that passed without a backup since this task started.
+    /// The number of scheduled backups that were missed since this task started.
     pub missed: u64,
-    /// All that there are.
+    /// Every backup in the store.
     #[serde(default)]
     pub all: Vec<Backup>,
 }

@@ -30,76 +30,75 @@ use crate::platform::vitals::Vitals;
 /// The body of `/v1/status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Status {
-    /// Version of this body.
+    /// The format version of this body.
     pub format: u32,
     /// Version of the entrypoint.
     pub version: String,
-    /// Our service.
+    /// The name of the ECS service.
     pub service: String,
     /// The cluster's id, once known.
     pub store_id: Option<StoreId>,
-    /// This task.
     pub task: TaskId,
-    /// Its address.
+    /// The task's IP address.
     pub address: IpAddr,
-    /// Its Qdrant's URI for peers.
+    /// The URI at which peers reach the local Qdrant.
     pub uri: String,
-    /// Its Availability Zone.
+    /// The task's Availability Zone.
     pub zone: Option<String>,
-    /// What it says of its place in the service: revision, protection, readiness.
+    /// Details for the node report, such as revision, task protection and readiness.
     #[serde(rename = "said", default)]
     pub details: NodeDetails,
-    /// Where it stands.
+    /// The lifecycle phase, such as `joining` or `stopping`.
     pub phase: String,
-    /// Why.
+    /// Why the task is in this phase.
     pub reason: String,
-    /// Since when it stands there.
+    /// When the task entered this phase.
     pub since: Timestamp,
-    /// Its generation.
+    /// The cluster generation that the task belongs to.
     pub generation: Option<GenerationId>,
-    /// What it says of itself to others.
+    /// The state that the task reports to other tasks.
     pub state: NodeState,
     /// Data of an earlier generation was quarantined on this disk.
     #[serde(rename = "aside")]
     pub quarantined: bool,
-    /// Its peer id.
+    /// The local Qdrant's Raft peer id.
     pub peer_id: Option<PeerId>,
-    /// Its role in Raft, as it believes (which proves nothing).
+    /// The Raft role that the local Qdrant reports. It can be outdated, for example during a partition.
     pub role: Option<String>,
-    /// Whether it votes.
+    /// Whether the local Qdrant is a Raft voter; `None` while it does not respond.
     pub is_voter: Option<bool>,
-    /// Its data was found to be the cluster's.
+    /// The local data is verified to belong to the current cluster.
     #[serde(default)]
     pub verified: bool,
-    /// The peers that its Qdrant lists.
+    /// The peers that the local Qdrant lists.
     pub peers: Vec<Peer>,
-    /// `/readyz` answers 200.
+    /// Whether `/readyz` returns 200.
     pub ready: bool,
-    /// Why not, or since it is.
+    /// Why the task is not ready, or `ready`.
     pub ready_reason: String,
-    /// What a person must look at.
+    /// The texts of the active alarms.
     pub alarms: Vec<String>,
-    /// The same with their names in the list of alarms.
+    /// The active alarms with their names.
     #[serde(default)]
     pub raised: Vec<Raised>,
-    /// Memory, disks and the like of this task.
+    /// The task's memory, disk and other resource usage.
     #[serde(default)]
     pub vitals: Vitals,
-    /// What metrics and the page tell beside that.
+    /// Further observations for the metrics and the status page.
     #[serde(skip)]
     pub seen: Seen,
-    /// Log lines lost because standard output did not take them.
+    /// The number of log lines that were dropped because standard output was blocked.
     #[serde(default)]
     pub lost_log_lines: usize,
-    /// Our Qdrant process.
+    /// The state of the Qdrant process.
     pub child: serde_json::Value,
-    /// The oldest Qdrant among the members, which files of a backup have to suit.
+    /// The oldest Qdrant version among the members. Backup files must be compatible with it.
     #[serde(skip, default = "unseen")]
     pub oldest_qdrant: Observed<String>,
-    /// The peers that answered this task in its last look.
+    /// The peers that responded to this task's last probe.
     #[serde(default)]
     pub hears: BTreeSet<PeerId>,
-    /// Since when no client reaches our Qdrant any more, when everything ends.
+    /// When Qdrant was closed to clients for the final backup.
     #[serde(skip)]
     pub shut: Option<Instant>,
     /// The last decision record.
@@ -119,11 +118,11 @@ pub struct Status {
 }
 
 fn unseen() -> Observed<String> {
-    Observed::Unknown("only its own task knows it".to_owned())
+    Observed::Unknown("not included in a remote task's status".to_owned())
 }
 
 impl Status {
-    /// Of a task that has not looked at anything yet.
+    /// The status before the first iteration of the reconcile loop.
     pub fn starting(service: &str, task: &TaskId, address: IpAddr, uri: &str) -> Self {
         Self {
             format: FORMAT,
@@ -136,10 +135,10 @@ impl Status {
             zone: None,
             details: NodeDetails::default(),
             phase: "starting".to_owned(),
-            reason: "the first round has not ended".to_owned(),
+            reason: "the task is still starting".to_owned(),
             since: Timestamp::now(),
             generation: None,
-            // Until the disk was looked at it may hold anything.
+            // Assume that the disk holds data until it has been inspected.
             state: NodeState::HoldsData,
             quarantined: false,
             peer_id: None,
@@ -147,7 +146,7 @@ impl Status {
             is_voter: None,
             peers: Vec::new(),
             ready: false,
-            ready_reason: "the first round has not ended".to_owned(),
+            ready_reason: "the task is still starting".to_owned(),
             verified: false,
             alarms: Vec::new(),
             raised: Vec::new(),
@@ -155,7 +154,7 @@ impl Status {
             seen: Default::default(),
             lost_log_lines: 0,
             hears: Default::default(),
-            oldest_qdrant: Observed::Unknown("the first round has not ended".to_owned()),
+            oldest_qdrant: Observed::Unknown("the task is still starting".to_owned()),
             shut: None,
             child: serde_json::Value::Null,
             decision: serde_json::Value::Null,
@@ -168,7 +167,7 @@ impl Status {
         }
     }
 
-    /// How the last canary went, while this task is the one that runs them.
+    /// The result of the last canary run, if this task is currently the controller.
     pub fn latest_canary(&self) -> Option<&Outcome> {
         self.canary
             .last
@@ -177,63 +176,59 @@ impl Status {
     }
 }
 
-/// What was seen last, for metrics and the page. Nothing is decided by it.
+/// The latest observations for the metrics and the status page. No decision depends on them.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// What strains this task: its disk, its memory.
+    /// Alarms about this task's resources, such as disk and memory.
     pub strained: Vec<Raised>,
-    /// What our Qdrant says of consensus; `None` while it does not answer.
+    /// The local Qdrant's Raft status; `None` while it does not respond.
     pub raft: Option<Raft>,
-    /// The other nodes that it lists, and whether they live; `None` while nobody looks.
+    /// The other peers and their liveness; `None` while the local Qdrant cannot list them.
     pub peers: Option<Arc<BTreeMap<PeerId, PeerSeen>>>,
-    /// How long the last heartbeat took to be written into the store.
+    /// The latency of the last heartbeat write to the store.
     pub store_write: Option<Duration>,
-    /// How many addresses DNS has given; `None` where it is not asked.
+    /// The number of addresses in the last DNS answer; `None` if DNS discovery is not configured.
     pub dns: Option<Observed<usize>>,
-    /// What backups have cost on this task.
+    /// The bytes that this task has read and stored for backups.
     pub backup_bytes: Option<BackupBytes>,
 }
 
-/// What a Qdrant says of consensus.
+/// The Raft status that a Qdrant node reports.
 #[derive(Clone, Debug)]
 pub struct Raft {
-    /// The term.
     pub term: u64,
-    /// The last entry known to be committed.
+    /// The commit index.
     pub commit: u64,
-    /// When that last moved.
+    /// When the commit index last changed.
     pub committed: Instant,
-    /// Committed entries that are not applied yet.
+    /// The number of committed entries that are not applied yet.
     pub pending: u64,
-    /// Who leads, as it believes.
+    /// The leader according to this node.
     pub leader: Option<PeerId>,
-    /// Listed nodes to which it could not send its last message.
+    /// The number of current peers to which the last Raft message could not be sent.
     pub failing: usize,
 }
 
 /// A peer as Qdrant lists it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Peer {
-    /// Its id.
     pub id: PeerId,
-    /// Its URI.
     pub uri: String,
 }
 
-/// The status, and when the loop of PID 1 last turned.
+/// The shared status, and the time of the reconcile loop's last progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Board {
-    /// What is said.
     pub status: Status,
-    /// When a round last began or ended its look.
+    /// When an iteration last started or finished observing.
     pub turned: Instant,
 }
 
 impl Board {
-    /// PID 1's loop is alive. A round waits for DNS, store and peers, each with its deadline, and
-    /// says so at its beginning and after its look: only a loop that hangs for good is red.
-    pub(crate) fn is_alive(&self, patience: Duration) -> bool {
-        self.turned.elapsed() < patience
+    /// Whether the reconcile loop has made progress within `limit`. Its calls to DNS, the store and peers all have
+    /// deadlines, so this is false only if the loop itself is stuck.
+    pub(crate) fn is_alive(&self, limit: Duration) -> bool {
+        self.turned.elapsed() < limit
     }
 
     /// The body of `/v1/hello`.

@@ -1,10 +1,9 @@
-//! Makes the final backup when everything ends with this task, and writes the clean-shutdown record.
+//! Makes the final backup when the last task stops, and writes the clean-shutdown record.
 //!
-//! Qdrant 1.19 has no lock against writes, and a failed readiness check stops only polite clients.
-//! So Qdrant is started again where no client reaches it: a write is in the backup, or was never
-//! acknowledged.
+//! Qdrant 1.19 cannot lock out writes, and a failed readiness check only stops clients that respect it. Qdrant is
+//! therefore restarted where no client can reach it, so that every acknowledged write is in the backup.
 //!
-//! Nothing of this takes the time that Qdrant needs to end: what does not fit is left.
+//! The backup never uses the time reserved for stopping Qdrant; it is cancelled if it does not finish before then.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,55 +31,51 @@ use crate::qdrant::{Qdrant, probe_commit};
 use crate::store::records::Depth;
 use crate::task::Task;
 
-/// Between two questions to a Qdrant that starts.
-const AGAIN: Duration = Duration::from_millis(50);
+/// How often a starting Qdrant is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Qdrant does not end while a frozen peer keeps a connection open. After this long it is killed; its log has
-/// every acknowledged write.
+/// Qdrant does not exit while a frozen peer keeps a connection open, so it is killed after this time. Its WAL has every
+/// acknowledged write.
 const PEER_GRACE: Duration = Duration::from_secs(3);
 
-/// How the hand-over came to nothing.
+/// Why the replicas could not be handed over, and the state of the cluster at that time.
 pub(crate) struct FailedHandOver {
-    /// Why.
     pub(crate) futile: HandOverHopeless,
-    /// What was seen last.
     pub(crate) seen: Observation,
-    /// And of the collections.
     pub(crate) collections: Collections,
-    /// Nobody may change anything.
+    /// The controller is paused or in dry-run mode.
     pub(crate) held: bool,
 }
 
-/// A Qdrant that was ended for its final backup, whatever became of that.
+/// The result of stopping Qdrant for a final backup, whether or not the backup succeeded.
 pub(crate) struct FinalBackupResult {
-    /// How it ended.
     pub(crate) stopped: Stopped,
-    /// The store says that the generation has ended.
-    pub(crate) said: bool,
-    /// The others had taken over after all.
-    pub(crate) over: bool,
+    /// The clean-shutdown record was written.
+    pub(crate) recorded: bool,
+    /// The other tasks completed the handover in the meantime.
+    pub(crate) handed_over: bool,
 }
 
 impl Task {
-    /// Ends Qdrant, starts it where nobody reaches it, makes the final backup and ends it again.
-    /// `None`: no final backup is wanted, and Qdrant runs as it did.
+    /// Stops Qdrant, restarts it closed to clients, makes the final backup and stops it again. Returns `None`, leaving
+    /// Qdrant as it is, if no final backup is attempted.
     pub(crate) async fn make_final_backup(
         &mut self,
         began: Instant,
         given: FailedHandOver,
     ) -> Option<FinalBackupResult> {
         let budget = self.stop_budget;
-        let kept = retention_settings(&self.config);
+        let retention = retention_settings(&self.config);
         let wanted = final_backup::decide_final_backup(FinalBackupInput {
-            backups: kept.is_some(),
+            backups: retention.is_some(),
             held: given.held,
             futile: &given.futile,
             seen: &given.seen,
             collections: &given.collections,
             left: budget.hand_over_left(began.elapsed()),
         });
-        let (way, kept, label) = match (wanted, kept, given.seen.disk.label) {
-            (Ok(way), Some(kept), Some(label)) => (way, kept, label),
+        let (way, retention, label) = match (wanted, retention, given.seen.disk.label) {
+            (Ok(way), Some(retention), Some(label)) => (way, retention, label),
             (Err(NoFinalBackup::NotTheEnd), ..) | (Ok(_), ..) => return None,
             (Err(why), ..) if why.is_a_loss() => {
                 tracing::error!(event = events::FINAL_BACKUP_FAILED, "{why}");
@@ -91,8 +86,8 @@ impl Task {
                 return None;
             }
         };
-        let interval = kept.interval;
-        // Who makes the ordinary backups asks a Qdrant that is no more.
+        let interval = retention.interval;
+        // Stop the controller and the scheduled backups: the Qdrant process that they use is about to exit.
         self.controller.abort();
         self.backups = None;
         match way {
@@ -115,54 +110,59 @@ impl Task {
         way: FinalBackupWay,
     ) -> Option<FinalBackupResult> {
         let budget = self.stop_budget;
-        tracing::info!(event = events::FINAL_BACKUP, "writes are shut out now");
-        // It drops its clients' connections: what it acknowledged it has, and nothing else counts.
+        tracing::info!(
+            event = events::FINAL_BACKUP,
+            "Closing Qdrant to clients for the final backup"
+        );
+        // SIGINT drops the client connections. Only acknowledged writes matter, and those are on disk.
         let grace = match self.disk.look().is_ok_and(|disk| disk.voters.len() > 1) {
             true => budget.grace(began.elapsed()).min(PEER_GRACE),
             false => budget.grace(began.elapsed()),
         };
         let first = self.qdrant.stop(Signal::SIGINT, grace).await?;
         let left = budget.hand_over_left(began.elapsed());
-        let made = match timeout(left, self.apart(label, interval, way, left)).await {
+        let made = match timeout(left, self.back_up_isolated(label, interval, way, left)).await {
             Ok(made) => made,
-            Err(_) => Err(anyhow!("the time to SIGKILL leaves no more for it")),
+            Err(_) => Err(anyhow!("not enough time left before SIGKILL")),
         };
         let grace = budget.grace(began.elapsed());
         let second = self.qdrant.stop(Signal::SIGINT, grace).await;
-        let said = match made {
+        let recorded = match made {
             Ok((manifest, alone)) => {
                 let left = budget.grace(began.elapsed());
                 self.write_clean_shutdown_record(&manifest, alone, left)
                     .await
             }
             Err(why) => {
-                tracing::error!(event = events::FINAL_BACKUP_FAILED, "{why:#}");
+                tracing::error!(
+                    event = events::FINAL_BACKUP_FAILED,
+                    "Final backup failed: {why:#}"
+                );
                 false
             }
         };
         Some(FinalBackupResult {
             stopped: better(first, second),
-            said,
-            over: false,
+            recorded,
+            handed_over: false,
         })
     }
 
-    /// The final backup, of a Qdrant that nobody else reaches; and what that says of its cluster
-    /// then.
-    async fn apart(
+    /// Starts Qdrant isolated from clients and peers and backs it up. Also returns whether it is the only voter.
+    async fn back_up_isolated(
         &mut self,
         label: &DataLabel,
         interval: Interval,
         way: FinalBackupWay,
         left: Duration,
     ) -> Result<(BackupManifest, Result<SoleVoter>)> {
-        // Nobody else asks it, and every answer that is missed costs the backup.
-        let patience = self.config.probe_timeout * 10;
-        let started = self.qdrant.start_apart(patience).await;
+        // Use a long timeout: Qdrant has no other clients, and one timed-out request fails the backup.
+        let request_timeout = self.config.probe_timeout * 10;
+        let started = self.qdrant.start_apart(request_timeout).await;
         let client = started?;
         let child = self.qdrant.running();
         let work = async {
-            let info = answers(&client).await?;
+            let info = wait_for_qdrant(&client).await?;
             let peer = PeerId(info.peer_id);
             let ourselves = ClosedNode {
                 task: self.settings.task.clone(),
@@ -174,15 +174,15 @@ impl Task {
             let party = Party::from([(peer, ourselves)]);
             let last = self.final_backup(way, &client, (peer, party), label, interval, left);
             let manifest = last.make(&mut BTreeSet::new()).await?;
-            Ok((manifest, alone(&client).await))
+            Ok((manifest, confirm_sole_voter(&client).await))
         };
         tokio::select! {
             made = work => made,
-            () = Qdrant::ended(child) => Err(anyhow!("Qdrant has ended by itself")),
+            () = Qdrant::ended(child) => Err(anyhow!("Qdrant exited unexpectedly")),
         }
     }
 
-    /// The final backup that our `peer` makes of the nodes in `party`.
+    /// Prepares the final backup that the local `peer` coordinates for the nodes in `party`.
     pub(super) fn final_backup(
         &self,
         way: FinalBackupWay,
@@ -208,30 +208,36 @@ impl Task {
         }
     }
 
-    /// Puts on record that nothing is missing from the final backup; says whether it is.
+    /// Records in the store that the final backup has every acknowledged write. Returns whether that succeeded.
     async fn write_clean_shutdown_record(
         &mut self,
         manifest: &BackupManifest,
         alone: Result<SoleVoter>,
         left: Duration,
     ) -> bool {
-        let said = match alone {
+        let recorded = match alone {
             Ok(alone) => timeout(left, self.end_generation(manifest, &alone))
                 .await
-                .unwrap_or_else(|_| Err(anyhow!("the time to SIGKILL is over"))),
+                .unwrap_or_else(|_| Err(anyhow!("not enough time left before SIGKILL"))),
             Err(why) => Err(why),
         };
         let backup = manifest.backup;
-        match said {
-            Ok(()) => tracing::info!(event = events::ENDED, "its final backup is {backup}"),
+        match recorded {
+            Ok(()) => tracing::info!(
+                event = events::ENDED,
+                "Recorded a clean shutdown with final backup {backup}"
+            ),
             Err(ref why) => {
-                tracing::warn!(event = events::ENDED_UNSAID, "backup {backup}: {why:#}")
+                tracing::warn!(
+                    event = events::ENDED_UNSAID,
+                    "Final backup {backup} finished, but the clean shutdown was not recorded: {why:#}"
+                )
             }
         }
-        said.is_ok()
+        recorded.is_ok()
     }
 
-    /// The mark on our own disk first: whoever finds the record goes by it at once.
+    /// Updates the local data label before the store, because a task that finds the record restores immediately.
     async fn end_generation(&mut self, manifest: &BackupManifest, alone: &SoleVoter) -> Result<()> {
         let store = self.ledger.look(Depth::Generations).await;
         let disk = self.disk.look()?;
@@ -239,22 +245,25 @@ impl Task {
         let task = &self.settings.task;
         let end = destruction::may_end(&disk, runs, &store, alone, manifest, task)
             .map_err(|refused| anyhow!("{refused}"))?;
-        let label = disk.label.context("the data label is gone")?;
+        let label = disk.label.context("the data label is missing")?;
         let ended = DataLabel {
             ended: Some(end.backup),
             ..label
         };
         self.disk.write_label(&ended)?;
-        let there = self.ledger.end(&end).await;
-        match there? {
+        let existing = self.ledger.end(&end).await;
+        match existing? {
             None => Ok(()),
-            Some(other) => Err(anyhow!("task {} has ended it before", other.task)),
+            Some(other) => Err(anyhow!(
+                "task {} has already ended this generation",
+                other.task
+            )),
         }
     }
 }
 
-/// How Qdrant has ended that was ended twice. What is on the disk since the first end is there; that the second
-/// one was cut short, perhaps before it had begun to serve, says nothing of that.
+/// Chooses which of Qdrant's two exits to report. A clean first exit has already flushed the data, so it wins over a
+/// second exit that was forced, possibly during startup.
 pub(crate) fn better(first: Stopped, second: Option<Stopped>) -> Stopped {
     let clean = |stopped: &Stopped| !stopped.forced && stopped.exit.exit_code() == 0;
     match second {
@@ -263,30 +272,29 @@ pub(crate) fn better(first: Stopped, second: Option<Stopped>) -> Stopped {
     }
 }
 
-/// Waits until Qdrant answers.
-async fn answers(client: &Client) -> Result<ClusterInfo> {
+async fn wait_for_qdrant(client: &Client) -> Result<ClusterInfo> {
     loop {
         match client.cluster().await {
             Ok(Cluster::Enabled(info)) => return Ok(info),
-            Ok(Cluster::Disabled) => bail!("cluster mode is off"),
-            // It loads what is on its disk.
-            Err(error) => tracing::debug!("not yet: {}", chain(&error)),
+            Ok(Cluster::Disabled) => bail!("Qdrant's cluster mode is disabled"),
+            // Qdrant is still loading its data.
+            Err(error) => tracing::debug!("Waiting for Qdrant to start: {}", chain(&error)),
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What a Qdrant that nobody reaches says of its cluster, once it has elected itself.
-async fn alone(client: &Client) -> Result<SoleVoter> {
+/// Waits until the isolated Qdrant has elected itself, and checks that it is the only peer and can commit.
+async fn confirm_sole_voter(client: &Client) -> Result<SoleVoter> {
     let info = loop {
-        let info = answers(client).await?;
+        let info = wait_for_qdrant(client).await?;
         if info.peers.len() != 1 {
-            bail!("Qdrant lists {} peers", info.peers.len());
+            bail!("Qdrant lists {} peers instead of one", info.peers.len());
         }
         if info.leads_itself() && info.raft.is_voter {
             break info;
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     probe_commit(client).await?;
     let peers: BTreeSet<_> = info.peers.keys().copied().map(PeerId).collect();

@@ -1,6 +1,6 @@
-//! Makes one final backup of several tasks that end at once.
+//! Makes one shared final backup when several tasks stop at the same time.
 //!
-//! Nothing of this takes the time that Qdrant needs to end: what does not fit is left.
+//! The backup never uses the time reserved for stopping Qdrant; it is cancelled if it does not finish before then.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,35 +32,35 @@ use crate::qdrant::probe_commit;
 use crate::task::Task;
 use crate::task::shutdown::final_backup::{FinalBackupResult, better};
 
-/// What the rounds here wait for one another at least.
+/// The minimum delay between iterations while waiting for the other tasks.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How a task has ended with the others.
-enum End {
-    /// All that they held is in this backup.
+/// The result of this task's attempt at a shared final backup.
+enum Outcome {
+    /// This backup holds the data of all participants.
     Made(BackupId),
-    /// They had taken over what was here before they ended.
+    /// The other tasks took over this task's replicas, and its peer has left Raft.
     Out,
-    /// This one does not end.
+    /// This peer is not stopping, so no final backup is needed.
     GoesOn(PeerId),
-    /// The only other one is dead, and has nothing.
+    /// The only other peer is dead, and every shard has a replica on this task.
     Left,
 }
 
-/// A backup that we make with others.
-struct Work {
+/// A shared backup that this task coordinates.
+struct RunningBackup {
     peers: BTreeSet<PeerId>,
     made: AbortOnDropHandle<(Result<BackupManifest>, FailedReplicas)>,
 }
 
-impl Work {
-    fn is_of_others(&self, party: &Participants) -> bool {
+impl RunningBackup {
+    fn has_other_participants(&self, party: &Participants) -> bool {
         !party.peers.keys().eq(&self.peers)
     }
 }
 
 impl Task {
-    /// Shuts clients out, makes the final backup with the others that do, and ends Qdrant again.
+    /// Closes Qdrant to clients, makes the final backup with the other stopping tasks, and stops Qdrant again.
     pub(crate) async fn make_final_backup_together(
         &mut self,
         began: Instant,
@@ -70,38 +70,38 @@ impl Task {
         let budget = self.stop_budget;
         tracing::info!(
             event = events::FINAL_BACKUP,
-            "writes are shut out now, here and by the others that end"
+            "Closing Qdrant to clients for a final backup with the other stopping tasks"
         );
         let grace = budget.grace(began.elapsed());
-        // From this moment on it takes nothing from anybody, however long it needs to end.
+        // Qdrant accepts no writes from this moment on, however long it takes to exit.
         let at = Instant::now();
         let first = self.qdrant.stop(Signal::SIGINT, grace).await?;
         self.board.send_modify(|board| {
             let status = &mut board.status;
             status.shut = Some(at);
-            // What the ended one said of itself.
+            // These describe the process that has just exited.
             (status.is_voter, status.role) = (None, None);
         });
         let left = budget.hand_over_left(began.elapsed());
-        let made = match timeout(left, self.shut(began, label, interval)).await {
+        let made = match timeout(left, self.back_up_with_peers(began, label, interval)).await {
             Ok(made) => made,
-            Err(_) => Err(anyhow!("the time to SIGKILL leaves no more for it")),
+            Err(_) => Err(anyhow!("not enough time left before SIGKILL")),
         };
-        // Who made it may have ended before everybody had heard of it.
+        // The coordinating task may have finished the backup and exited before this task learned of it.
         let made = match made {
             Err(why) => {
-                let patience = self.config.probe_timeout;
-                let there = timeout(patience, self.newest_final(label)).await;
-                there.ok().flatten().map(End::Made).ok_or(why)
+                let request_timeout = self.config.probe_timeout;
+                let newest = timeout(request_timeout, self.newest_final(label)).await;
+                newest.ok().flatten().map(Outcome::Made).ok_or(why)
             }
             made => made,
         };
-        let mut over = false;
+        let mut handed_over = false;
         match made {
-            Ok(End::Left) => {
+            Ok(Outcome::Left) => {
                 tracing::info!(
                     event = events::FINAL_BACKUP_WAITS,
-                    "the only other one is dead, and all copies are here: the final backup is made alone"
+                    "The only other peer is dead and every shard has a local replica; making the final backup alone"
                 );
                 let alone = self
                     .make_final_backup_alone(began, label, interval, FinalBackupWay::Alone)
@@ -111,41 +111,52 @@ impl Task {
                     ..alone
                 });
             }
-            Ok(End::Made(backup)) => {
+            Ok(Outcome::Made(backup)) => {
                 tracing::info!(
                     event = events::FINAL_BACKUP_MADE,
-                    "the final backup is {backup}"
+                    "Final backup {backup} finished"
                 );
             }
-            Ok(End::Out) => {
-                over = true;
-                tracing::info!(event = events::HANDED_OVER, "out of Raft");
+            Ok(Outcome::Out) => {
+                handed_over = true;
+                tracing::info!(
+                    event = events::HANDED_OVER,
+                    "Handover complete; this peer has left Raft"
+                );
             }
-            Ok(End::GoesOn(peer)) => tracing::info!(
+            Ok(Outcome::GoesOn(peer)) => tracing::info!(
                 event = events::FINAL_BACKUP_SKIPPED,
-                "peer {peer} goes on and serves clients"
+                "Skipping the final backup: peer {peer} is still serving clients"
             ),
-            Err(why) => tracing::error!(event = events::FINAL_BACKUP_FAILED, "{why:#}"),
+            Err(why) => tracing::error!(
+                event = events::FINAL_BACKUP_FAILED,
+                "Final backup failed: {why:#}"
+            ),
         }
         let grace = budget.grace(began.elapsed());
         let second = self.qdrant.stop(Signal::SIGINT, grace).await;
         Some(FinalBackupResult {
             stopped: better(first, second),
-            // Whether all the others have ended is not known here: silence tells.
-            said: false,
-            over,
+            // This task cannot know whether all others have stopped, so the next task must wait for the loss timeout.
+            recorded: false,
+            handed_over,
         })
     }
 
-    /// From a Qdrant that was ended to a final backup, whoever makes it.
-    async fn shut(&mut self, began: Instant, label: &DataLabel, interval: Interval) -> Result<End> {
-        let patience = self.config.probe_timeout * 3;
-        self.qdrant.start_shut(patience).await?;
-        // A backup of before is nobody's any more.
+    /// Restarts Qdrant closed to clients, and coordinates or takes part in the final backup until it is finished.
+    async fn back_up_with_peers(
+        &mut self,
+        began: Instant,
+        label: &DataLabel,
+        interval: Interval,
+    ) -> Result<Outcome> {
+        let request_timeout = self.config.probe_timeout * 3;
+        self.qdrant.start_shut(request_timeout).await?;
+        // Stop announcing a scheduled backup that was interrupted.
         self.board
             .send_modify(|board| board.status.backups.running = None);
-        // Every answer that is missed costs the backup.
-        let client = self.qdrant.client().with_timeout(patience * 3);
+        // Use a long timeout, because one timed-out request fails the backup.
+        let client = self.qdrant.client().with_timeout(request_timeout * 3);
         let (calls, called) = CurrentWork::new();
         self.calls = calls;
         let task = self.settings.task.clone();
@@ -157,34 +168,36 @@ impl Task {
         );
         let _worker = AbortOnDropHandle::new(tokio::spawn(worker.run(called.clone())));
         let mut together = SharedShutdown::default();
-        let mut work: Option<Work> = None;
+        let mut running: Option<RunningBackup> = None;
         let mut waits = LastLogged::default();
         let mut failed = FailedReplicas::new();
         loop {
             let child = self.qdrant.running();
             if child.is_none() {
-                bail!("Qdrant has ended by itself");
+                bail!("Qdrant exited unexpectedly");
             }
-            let looked = self.observe_while_stopping().await;
+            let observed = self.observe_while_stopping().await;
             let own = self.ourselves();
-            let (looked, collections) = looked.context("our own disk cannot be read")?;
-            let verdict = together.verdict(&self.settings, &looked.seen, own, looked.passed);
-            if verdict != SharedBackupDecision::Out && looked.decision.action == Action::Kill {
-                bail!("{}", looked.decision.reason);
+            let (observed, collections) = observed.context("cannot read this task's disk")?;
+            let verdict = together.verdict(&self.settings, &observed.seen, own, observed.passed);
+            if verdict != SharedBackupDecision::Out && observed.decision.action == Action::Kill {
+                bail!("{}", observed.decision.reason);
             }
-            // What is acknowledged from now on would be missing.
+            // Cancel the backup while a peer still accepts writes: it would miss them.
             let open = matches!(
                 verdict,
                 SharedBackupDecision::Wait(SharedBackupWaits::Open(_))
             );
             if open {
-                work = None;
+                running = None;
             }
             match verdict {
                 SharedBackupDecision::Make(party)
-                    if work.as_ref().is_none_or(|work| work.is_of_others(&party)) =>
+                    if running
+                        .as_ref()
+                        .is_none_or(|running| running.has_other_participants(&party)) =>
                 {
-                    tell_absent(&party);
+                    log_absent(&party);
                     let peers = party.peers.keys().copied().collect();
                     let ours = party
                         .peers
@@ -203,36 +216,36 @@ impl Task {
                     });
                     let made = make(last, failed.clone());
                     let made = AbortOnDropHandle::new(tokio::spawn(made));
-                    work = Some(Work { peers, made });
+                    running = Some(RunningBackup { peers, made });
                 }
                 SharedBackupDecision::Make(_) => {}
-                SharedBackupDecision::Out => return Ok(End::Out),
-                SharedBackupDecision::GoesOn(peer) => return Ok(End::GoesOn(peer)),
+                SharedBackupDecision::Out => return Ok(Outcome::Out),
+                SharedBackupDecision::GoesOn(peer) => return Ok(Outcome::GoesOn(peer)),
                 SharedBackupDecision::Left(us) => match final_backup::all_here(&collections, us) {
-                    Ok(()) => return Ok(End::Left),
-                    Err(NoFinalBackup::Unread(why)) => waits.say(why),
-                    Err(why) => bail!("nobody leads any more, and {why:#}"),
+                    Ok(()) => return Ok(Outcome::Left),
+                    Err(NoFinalBackup::Unread(why)) => waits.log(why),
+                    Err(why) => bail!("the cluster has no leader, and {why:#}"),
                 },
-                SharedBackupDecision::Wait(why) => waits.say(why.to_string()),
+                SharedBackupDecision::Wait(why) => waits.log(why.to_string()),
             }
             tokio::time::sleep(PAUSE).await;
-            if let Some(done) = work.take_if(|work| work.made.is_finished()) {
+            if let Some(done) = running.take_if(|running| running.made.is_finished()) {
                 let (made, lost) = done.made.await.map_err(|error| anyhow!("{error:#}"))?;
                 match made {
                     Ok(manifest) => {
-                        self.until_heard().await;
-                        return Ok(End::Made(manifest.backup));
+                        self.wait_for_participants().await;
+                        return Ok(Outcome::Made(manifest.backup));
                     }
-                    Err(why) => waits.say(format!("{why:#}")),
+                    Err(why) => waits.log(format!("{why:#}")),
                 }
                 failed.extend(lost);
             }
-            let heard = called.borrow().as_ref().map(|call| call.backup);
-            if let Some(backup) = heard
+            let announced = called.borrow().as_ref().map(|call| call.backup);
+            if let Some(backup) = announced
                 && !open
                 && self.is_final(backup, label).await
             {
-                return Ok(End::Made(backup));
+                return Ok(Outcome::Made(backup));
             }
         }
     }
@@ -242,7 +255,7 @@ impl Task {
         ClosedNode {
             task: self.settings.task.clone(),
             uri: self.qdrant.uri().to_owned(),
-            // As of the moment at which the others were asked for theirs.
+            // Measured at the time of the last probe, so that it is comparable with the other tasks' values.
             since: shut.map_or(Duration::ZERO, |at| {
                 self.observer.asked().saturating_duration_since(at)
             }),
@@ -251,32 +264,32 @@ impl Task {
         }
     }
 
-    /// The others end when they have heard of the backup, and whoever has not would make another:
-    /// so they are answered until they are gone, or for a while.
-    async fn until_heard(&mut self) {
+    /// Keeps responding to probes until the other participants have exited, or for two probe timeouts. A participant
+    /// that has not learned of the finished backup would start another one.
+    async fn wait_for_participants(&mut self) {
         let until = Instant::now() + self.config.probe_timeout * 2;
         while Instant::now() < until {
-            let Some((looked, _)) = self.observe_while_stopping().await else {
+            let Some((observed, _)) = self.observe_while_stopping().await else {
                 return;
             };
-            let is_there = |probe: &Probe| match probe {
+            let takes_part = |probe: &Probe| match probe {
                 Probe::Task { report, .. } => report.details.shut.is_some(),
                 _ => false,
             };
-            if !looked.seen.peers.values().any(is_there) {
+            if !observed.seen.peers.values().any(takes_part) {
                 return;
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// The final backup of this generation, when it is the newest of all.
+    /// Returns the newest backup if it is the final backup of this generation.
     async fn newest_final(&self, label: &DataLabel) -> Option<BackupId> {
         let newest = self.backup_store.backups().await.ok()?.last().copied()?;
         self.is_final(newest, label).await.then_some(newest)
     }
 
-    /// Whether this backup is finished, and the final one of this generation.
+    /// Whether `backup` has finished and is a final backup of this generation.
     async fn is_final(&self, backup: BackupId, label: &DataLabel) -> bool {
         match self.backup_store.manifest(backup).await {
             RecordRead::Good(manifest) => {
@@ -288,26 +301,29 @@ impl Task {
     }
 }
 
-/// What is in the way, said when it is new.
+/// The last logged reason for waiting, so that each reason is logged once.
 #[derive(Default)]
 struct LastLogged(String);
 
 impl LastLogged {
-    fn say(&mut self, why: String) {
+    fn log(&mut self, why: String) {
         if self.0 != why {
-            tracing::info!(event = events::FINAL_BACKUP_WAITS, "{why}");
+            tracing::info!(
+                event = events::FINAL_BACKUP_WAITS,
+                "Final backup is waiting: {why}"
+            );
             self.0 = why;
         }
     }
 }
 
-fn tell_absent(party: &Participants) {
+fn log_absent(party: &Participants) {
     let absent: Vec<_> = party.absent.iter().map(ToString::to_string).collect();
     if !absent.is_empty() {
         tracing::warn!(
             event = events::FINAL_BACKUP_ABSENT,
             peers = absent.join(", "),
-            "the final backup is made without them: what they acknowledge now, or acknowledged alone, is missing"
+            "Making the final backup without these peers; it will miss writes that only they acknowledged, or that they acknowledge from now on"
         );
     }
 }
@@ -317,11 +333,11 @@ async fn make(
     mut failed: FailedReplicas,
 ) -> (Result<BackupManifest>, FailedReplicas) {
     let made = async {
-        let last = last.context("our own peer is not known")?;
-        // What our Qdrant says of the copies is as new as that only once it has committed something.
+        let last = last.context("the local peer id is unknown")?;
+        // A committed test write guarantees that the local Qdrant's replica states are up to date.
         probe_commit(&last.client)
             .await
-            .context("nothing commits")?;
+            .context("Raft cannot commit a test write")?;
         last.make(&mut failed).await
     };
     (made.await, failed)

@@ -1,4 +1,4 @@
-//! What happens on SIGTERM: serve for a moment, hand over, make the final backup, stop Qdrant.
+//! Graceful shutdown on SIGTERM: keep serving briefly, hand over replicas, make the final backup, stop Qdrant.
 
 pub(crate) mod final_backup;
 pub(crate) mod final_backup_of_several;

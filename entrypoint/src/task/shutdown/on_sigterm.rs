@@ -1,8 +1,7 @@
-//! What happens on SIGTERM, in order: serve for a while, hand the copies over, leave Raft, stop
-//! Qdrant.
+//! Handles SIGTERM: keep serving briefly, hand over the replicas, leave Raft, stop Qdrant.
 //!
-//! While the others take over, the rounds go on without doing anything: the node report tells that
-//! we are ending, and where our Qdrant leads, the controller beside it goes on as well.
+//! During the handover the reconcile loop observes and reports but runs no actions. The node report announces that this
+//! task is stopping. If the local Qdrant is the leader, the controller keeps running.
 
 use std::time::{Duration, Instant};
 
@@ -25,25 +24,25 @@ use crate::task::decision_log;
 use crate::task::shutdown::final_backup::FailedHandOver;
 use crate::task::{ObservedRound, Task};
 
-/// How the hand-over ended.
-struct Ended {
-    /// Our Qdrant may campaign against the others: it must not go on.
-    loud: bool,
-    /// The others have yet to find out that our peer is no more.
+struct HandOverResult {
+    /// Qdrant must stop without lingering, for example because it could disrupt the cluster with elections.
+    stop_now: bool,
+    /// The other tasks have yet to detect that this peer is gone, so its member record must stay.
     missed: bool,
-    /// The others have taken over: nothing here is needed any more.
-    over: bool,
-    /// Why nothing came of it, when that is what ended it.
-    given_up: Option<FailedHandOver>,
+    /// The other tasks have taken over, so the local data is no longer needed.
+    handed_over: bool,
+    /// Set if the handover was abandoned because it cannot succeed.
+    failed: Option<FailedHandOver>,
 }
 
 impl Task {
-    /// Ends in order: keep serving for `linger` while the copies are handed over, leave Raft, then ask Qdrant, then
-    /// SIGKILL at the margin. Returns the exit code of the task: that of Qdrant; 0 when it was not running, or was
-    /// killed where it stood still because the others list it no more, as it should be.
+    /// Shuts down gracefully: keeps serving for `linger` during the handover, leaves Raft, signals Qdrant, and kills it
+    /// at the stop margin.
+    ///
+    /// Returns Qdrant's exit code, or 0 if Qdrant was not running or had to be killed after a successful handover.
     pub(crate) async fn stop(&mut self, began: Instant, why: &str) -> i32 {
         self.ending = true;
-        // A stream that is open would hold up the end of Qdrant.
+        // An open snapshot stream would delay Qdrant's exit.
         self.calls.end();
         self.orders.end();
         self.board.send_modify(|board| {
@@ -57,25 +56,30 @@ impl Task {
         let budget = self.stop_budget;
         self.linger(began);
         let ended = self.hand_over(began).await;
-        let Ended { loud, over, .. } = ended;
-        // Whatever comes now, nobody need wait for our clients.
+        let HandOverResult {
+            stop_now,
+            handed_over,
+            ..
+        } = ended;
+        // The controller no longer has to keep this peer in Raft for its clients.
         self.board
             .send_modify(|board| board.status.details.lingers = Some(false));
         self.posts.send_replace(None);
-        // What it changes now would be in the final backup.
+        // Stop a running restore, or its partial changes would end up in the final backup.
         self.restorer.abort();
-        let last = match ended.given_up {
+        let last = match ended.failed {
             Some(given) => self.make_final_backup(began, given).await,
             None => None,
         };
-        let over = over || last.as_ref().is_some_and(|last| last.over);
-        let missed = ended.missed && !over && !last.as_ref().is_some_and(|last| last.said);
+        let handed_over = handed_over || last.as_ref().is_some_and(|last| last.handed_over);
+        let missed =
+            ended.missed && !handed_over && !last.as_ref().is_some_and(|last| last.recorded);
         let child = self.qdrant.running();
-        if child.is_some() && !loud {
+        if child.is_some() && !stop_now {
             let linger = budget.linger_left(began.elapsed());
             let _ = timeout(linger, Qdrant::ended(child)).await;
         }
-        // A question of the controller's that is under way ends with Qdrant; that is no failure.
+        // Abort the controller first, so that a request cut off by Qdrant's exit is not logged as a failure.
         self.controller.abort();
         let elapsed = began.elapsed();
         let stopped = self
@@ -84,16 +88,19 @@ impl Task {
             .await
             .or(last.map(|last| last.stopped));
         if !missed {
-            // Nobody need wait for our silence; when the store hangs, they will.
+            // Removing the member record spares the other tasks a timeout. If the store hangs, they wait it out.
             let left = budget.grace(began.elapsed()).min(self.config.probe_timeout);
             if let Ok(Err(error)) = timeout(left, self.ledger.remove_own_record()).await {
-                tracing::debug!("our member record stays: {}", crate::log::chain(&error));
+                tracing::debug!(
+                    "Failed to remove this task's member record: {}",
+                    crate::log::chain(&error)
+                );
             }
         }
         match stopped {
             None => 0,
             Some(stopped) => {
-                let code = match over && stopped.forced {
+                let code = match handed_over && stopped.forced {
                     true => 0,
                     false => stopped.exit.exit_code(),
                 };
@@ -108,18 +115,17 @@ impl Task {
         }
     }
 
-    /// Says whether our peer is to stay in Raft, for clients that still have our address.
+    /// Reports whether this peer should stay in Raft for clients that still have its address.
     fn linger(&self, began: Instant) {
         let lingers = !self.stop_budget.in_raft_left(began.elapsed()).is_zero();
         self.board.send_if_modified(|board| {
-            let said = &mut board.status.details.lingers;
-            said.replace(lingers) != Some(lingers)
+            let recorded = &mut board.status.details.lingers;
+            recorded.replace(lingers) != Some(lingers)
         });
     }
 
-    /// Waits until our peer is out of the cluster, nothing can come of waiting, or the time for it is
-    /// over; says which.
-    async fn hand_over(&mut self, began: Instant) -> Ended {
+    /// Waits until this peer has left the cluster, the handover cannot succeed, or its deadline passes.
+    async fn hand_over(&mut self, began: Instant) -> HandOverResult {
         let left = |began: Instant, task: &Self| task.stop_budget.hand_over_left(began.elapsed());
         let held = self.config.heal == RepairMode::DryRun || self.paused().await;
         let backups = retention_settings(&self.config).is_some();
@@ -128,61 +134,69 @@ impl Task {
         let mut last = None;
         while !left(began, self).is_zero() {
             self.linger(began);
-            let looked = timeout(left(began, self), self.observe_while_stopping()).await;
-            let Ok(Some((looked, collections))) = looked else {
+            let observed = timeout(left(began, self), self.observe_while_stopping()).await;
+            let Ok(Some((observed, collections))) = observed else {
                 break;
             };
             let look = HandOverInput {
-                seen: &looked.seen,
+                seen: &observed.seen,
                 collections: &collections,
                 held,
                 lingers: !self.stop_budget.in_raft_left(began.elapsed()).is_zero(),
                 backup_is_due: backups && left(began, self) <= half,
-                passed: looked.passed,
+                passed: observed.passed,
             };
             let verdict = handover.verdict(&self.settings, look);
-            let missed = hand_over::is_missed(Some(&verdict), &looked.seen);
+            let missed = hand_over::is_missed(Some(&verdict), &observed.seen);
             match verdict {
                 HandOverDecision::Done { quiet } => {
                     let took = began.elapsed().as_millis();
-                    tracing::info!(event = events::HANDED_OVER, took_ms = took, "out of Raft");
-                    return Ended {
-                        // One that is suspended answers nobody, so there is nothing to linger for.
-                        loud: !quiet || self.qdrant.suspension().is_still(),
+                    tracing::info!(
+                        event = events::HANDED_OVER,
+                        took_ms = took,
+                        "Handover complete; this peer has left Raft"
+                    );
+                    return HandOverResult {
+                        // A suspended Qdrant serves no clients, so there is no reason to linger.
+                        stop_now: !quiet || self.qdrant.suspension().is_still(),
                         missed,
-                        over: true,
-                        given_up: None,
+                        handed_over: true,
+                        failed: None,
                     };
                 }
                 HandOverDecision::GiveUp(why) => {
-                    self.tell_short(Some(&why), &looked.seen, &collections);
-                    return Ended {
-                        loud: false,
+                    self.log_under_replicated(Some(&why), &observed.seen, &collections);
+                    return HandOverResult {
+                        stop_now: false,
                         missed,
-                        over: false,
-                        given_up: Some(FailedHandOver {
+                        handed_over: false,
+                        failed: Some(FailedHandOver {
                             futile: why,
-                            seen: looked.seen,
+                            seen: observed.seen,
                             collections,
                             held,
                         }),
                     };
                 }
-                // It must not serve a moment longer, for whatever reason.
-                HandOverDecision::Wait if looked.decision.action == Action::Kill => {
-                    tracing::warn!(event = events::HANDOVER_SHORT, "{}", looked.decision.reason);
-                    return Ended {
-                        loud: true,
+                // Fencing takes priority over the handover: Qdrant must stop serving immediately.
+                HandOverDecision::Wait if observed.decision.action == Action::Kill => {
+                    tracing::warn!(
+                        event = events::HANDOVER_SHORT,
+                        "Handover aborted: {}",
+                        observed.decision.reason
+                    );
+                    return HandOverResult {
+                        stop_now: true,
                         missed,
-                        over: false,
-                        given_up: None,
+                        handed_over: false,
+                        failed: None,
                     };
                 }
-                HandOverDecision::Wait => last = Some((looked.seen, collections)),
+                HandOverDecision::Wait => last = Some((observed.seen, collections)),
             }
             let pause = self.config.round.max(self.config.heartbeat / 4);
             let pause = pause.min(left(began, self));
-            // That clients are gone is said at once.
+            // Wake up when the linger period ends, to report that without delay.
             let lingers = self.stop_budget.in_raft_left(began.elapsed());
             let pause = match lingers.is_zero() {
                 true => pause,
@@ -191,44 +205,44 @@ impl Task {
             let _ = timeout(pause, Qdrant::ended(self.qdrant.running())).await;
         }
         match last {
-            Some((seen, collections)) => self.tell_short(None, &seen, &collections),
+            Some((seen, collections)) => self.log_under_replicated(None, &seen, &collections),
             None => tracing::warn!(
                 event = events::HANDOVER_SHORT,
-                "the time was over before anything could be looked at"
+                "Handover incomplete: could not observe the cluster before the deadline"
             ),
         }
-        Ended {
-            loud: false,
+        HandOverResult {
+            stop_now: false,
             missed: true,
-            over: false,
-            given_up: None,
+            handed_over: false,
+            failed: None,
         }
     }
 
-    /// A round in which nothing is done. `None` when our own disk cannot be read.
+    /// Runs one iteration without its action. Returns `None` if the local disk cannot be read.
     pub(crate) async fn observe_while_stopping(&mut self) -> Option<(ObservedRound, Collections)> {
         let disk = self.disk.look().ok()?;
-        let looked = self.look(disk).await;
-        let record = decision_log::decision(&looked.seen, &looked.decision);
-        let alarms = self.alarms(&looked.seen, &looked.decision);
-        self.publish(&looked.seen, &looked.decision, &record, alarms);
-        // Qdrant asks others for what it does not hold, and they may be gone already.
+        let observed = self.look(disk).await;
+        let record = decision_log::decision(&observed.seen, &observed.decision);
+        let alarms = self.alarms(&observed.seen, &observed.decision);
+        self.publish(&observed.seen, &observed.decision, &record, alarms);
+        // Qdrant queries other peers about remote shards, and they may have stopped already.
         let copies = observe_cluster::copies(self.qdrant.client());
         let collections = match timeout(self.config.probe_timeout, copies).await {
             Ok(collections) => collections,
-            Err(_) => Observed::Unknown("Qdrant did not say it in time".to_owned()),
+            Err(_) => Observed::Unknown("timed out reading the collections from Qdrant".to_owned()),
         };
-        Some((looked, collections))
+        Some((observed, collections))
     }
 
     async fn paused(&self) -> bool {
         let asked = timeout(self.config.probe_timeout, pause::read(self.qdrant.client())).await;
-        // Who cannot be asked may not be paused: waiting costs no more than time.
+        // If the pause cannot be read, assume that there is none: attempting the handover only costs time.
         matches!(asked, Ok(Ok(Some(_))))
     }
 
-    /// Says what is short of copies when this task ends now. `why` is missing when the time was over.
-    fn tell_short(
+    /// Logs the shards that become under-replicated when this task stops. `why` is `None` if the handover timed out.
+    fn log_under_replicated(
         &self,
         why: Option<&HandOverHopeless>,
         seen: &Observation,
@@ -241,7 +255,7 @@ impl Task {
             why.is_none(),
             why.is_some_and(HandOverHopeless::is_the_end_of_all),
         );
-        let why = why.map_or_else(|| "the time for it is over".to_owned(), ToString::to_string);
+        let why = why.map_or_else(|| "the deadline has passed".to_owned(), ToString::to_string);
         let unread = match collections {
             Observed::Unknown(why) => Some(why.as_str()),
             Observed::Known(_) => None,
@@ -258,8 +272,18 @@ impl Task {
             );
         }
         match expected {
-            true => tracing::info!(event = events::HANDOVER_SHORT, shards, unread, "{why}"),
-            false => tracing::warn!(event = events::HANDOVER_SHORT, shards, unread, "{why}"),
+            true => tracing::info!(
+                event = events::HANDOVER_SHORT,
+                shards,
+                unread,
+                "Stopping without a complete handover: {why}"
+            ),
+            false => tracing::warn!(
+                event = events::HANDOVER_SHORT,
+                shards,
+                unread,
+                "Stopping without a complete handover: {why}"
+            ),
         }
     }
 }

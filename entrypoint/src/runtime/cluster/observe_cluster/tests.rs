@@ -59,15 +59,15 @@ pub(crate) fn view(collections: Observed<Collections>) -> ClusterView {
 }
 
 #[test]
-fn a_state_of_a_later_version_is_not_active() {
-    let there = surveyed(
+fn an_unknown_replica_state_is_not_active() {
+    let parsed = surveyed(
         r#"{"peer_id":1,"shard_count":2,"local_shards":[
                 {"shard_id":0,"points_count":1,"state":"FutureState"},
                 {"shard_id":1,"points_count":1,"state":"Active"}],
                 "remote_shards":[],"shard_transfers":[]}"#,
     );
     let state = |shard| {
-        there.shards[&ShardId(shard)].copies[&PeerId(1)]
+        parsed.shards[&ShardId(shard)].copies[&PeerId(1)]
             .state
             .clone()
     };
@@ -77,17 +77,17 @@ fn a_state_of_a_later_version_is_not_active() {
 
 #[test]
 fn shards_of_custom_keys_are_shards_like_any_other() {
-    // After a key was deleted the ids have gaps; nothing is missing.
-    let there = surveyed(
+    // Deleting a shard key leaves gaps in the ids, which are not missing shards.
+    let parsed = surveyed(
         r#"{"peer_id":1,"shard_count":2,"local_shards":[
                 {"shard_id":3,"shard_key":"tenant","points_count":1,"state":"Active"}],
                 "remote_shards":[
                 {"shard_id":7,"shard_key":12,"peer_id":2,"state":"Active"}],
                 "shard_transfers":[]}"#,
     );
-    let ids: Vec<_> = there.shards.keys().copied().collect();
+    let ids: Vec<_> = parsed.shards.keys().copied().collect();
     assert_eq!(ids, [ShardId(3), ShardId(7)]);
-    assert!(!there.resharding);
+    assert!(!parsed.resharding);
 }
 
 #[test]
@@ -117,22 +117,25 @@ const ONE_OF_TWO: &str = r#"{"peer_id":1,"shard_count":2,
         "remote_shards":[],"shard_transfers":[]}"#;
 
 #[test]
-fn a_shard_without_any_copy_is_seen_although_qdrant_lists_nothing_for_it() {
-    let there = surveyed(ONE_OF_TWO);
-    assert_eq!(there.shards.len(), 2);
-    assert!(there.shards[&ShardId(0)].copies.is_empty());
-    assert_eq!(there.shards[&ShardId(1)].copies.len(), 1);
+fn a_shard_without_replicas_is_detected_although_qdrant_does_not_list_it() {
+    let parsed = surveyed(ONE_OF_TWO);
+    assert_eq!(parsed.shards.len(), 2);
+    assert!(parsed.shards[&ShardId(0)].copies.is_empty());
+    assert_eq!(parsed.shards[&ShardId(1)].copies.len(), 1);
 }
 
 #[test]
-fn a_loss_holds_until_the_shard_lives_or_its_collection_is_gone() {
+fn a_shard_is_lost_until_it_is_active_or_its_collection_is_deleted() {
     let name = || CollectionName::from("c");
     let unknown = || Observed::Unknown("it hangs".to_owned());
     let known = view(Observed::Known(
         [(name(), Observed::Known(surveyed(ONE_OF_TWO)))].into(),
     ));
     assert!(still_lost(&known, &lost("c", 0)));
-    assert!(!still_lost(&known, &lost("c", 1)), "it lives");
+    assert!(
+        !still_lost(&known, &lost("c", 1)),
+        "the shard has an Active replica"
+    );
     assert!(!still_lost(&known, &lost("deleted", 0)));
     let unread = view(Observed::Known([(name(), unknown())].into()));
     assert!(still_lost(&unread, &lost("c", 1)));
@@ -143,23 +146,27 @@ fn a_loss_holds_until_the_shard_lives_or_its_collection_is_gone() {
 }
 
 #[test]
-fn a_recorded_loss_is_the_shard_without_a_copy() {
+fn a_recorded_loss_identifies_the_shard_without_replicas() {
     let losses = [lost("c", 7), lost("deleted", 0)];
-    let there = surveyed_beside(ONE_OF_TWO, &losses);
-    let ids: Vec<_> = there.shards.keys().copied().collect();
-    assert_eq!(ids, [ShardId(1), ShardId(7)], "and no other is made up");
-    assert!(there.shards[&ShardId(7)].copies.is_empty());
+    let parsed = surveyed_beside(ONE_OF_TWO, &losses);
+    let ids: Vec<_> = parsed.shards.keys().copied().collect();
+    assert_eq!(
+        ids,
+        [ShardId(1), ShardId(7)],
+        "no other shard id is guessed"
+    );
+    assert!(parsed.shards[&ShardId(7)].copies.is_empty());
     let uncounted = ONE_OF_TWO.replace(r#""shard_count":2,"#, "");
-    let there = surveyed_beside(&uncounted, &losses);
-    assert_eq!(there.shards.len(), 2);
+    let parsed = surveyed_beside(&uncounted, &losses);
+    assert_eq!(parsed.shards.len(), 2);
 }
 
 #[test]
-fn a_loss_is_over_when_its_shard_key_was_deleted() {
+fn a_loss_ends_when_its_shard_key_is_deleted() {
     let deleted = ONE_OF_TWO.replace(r#""shard_count":2"#, r#""shard_count":1"#);
-    let there = surveyed_beside(&deleted, &[lost("c", 7)]);
-    assert_eq!(there.shards.len(), 1);
-    let known = [(CollectionName::from("c"), Observed::Known(there))];
+    let parsed = surveyed_beside(&deleted, &[lost("c", 7)]);
+    assert_eq!(parsed.shards.len(), 1);
+    let known = [(CollectionName::from("c"), Observed::Known(parsed))];
     let seen = view(Observed::Known(known.into()));
     assert!(!still_lost(&seen, &lost("c", 7)));
 }
