@@ -1,5 +1,5 @@
-//! The stable names of everything that is logged. `docs/events.md` explains them; a test holds the
-//! two together. A name is never reused for something else.
+//! The stable names of log events. A test generates `docs/events.md` from this list. A name is never reused for a
+//! different event.
 
 macro_rules! events {
     ($($(#[$doc:meta])* $name:ident = $text:literal : $meaning:literal;)*) => {
@@ -8,127 +8,127 @@ macro_rules! events {
             pub const $name: &str = $text;
         )*
 
-        /// Every event with its meaning, in the order of the documentation.
+        /// Every event name with its description, in documentation order.
         pub const ALL: &[(&str, &str)] = &[$(($text, $meaning)),*];
     };
 }
 
 events! {
-    STARTED = "entrypoint.started": "The entrypoint has read its configuration and knows who it is.";
-    SUMMARY = "entrypoint.summary": "What is on, what is off, and where the dashboard is.";
-    WARNING = "entrypoint.warning": "The configuration or the environment is unwise.";
-    FAILED = "entrypoint.failed": "The entrypoint cannot go on and exits.";
-    DECISION = "decision": "A round decided something new: phase, action, reason, observations.";
-    ALARM = "alarm": "A person must look: what is wrong, and what to do.";
-    ALARM_WARNING = "alarm.warning": "Something mends itself, or leaves a person time.";
-    ALARM_OVER = "alarm.over": "An alarm or a warning no longer holds.";
-    ACTION_FAILED = "action.failed": "An action failed or was refused; the next round decides again.";
-    CLAIMED = "generation.claimed": "This task has claimed a generation.";
-    ABANDONED = "generation.abandoned": "This task has abandoned a claim.";
-    FORMED = "generation.formed": "This task has formed a generation.";
-    PUBLISHED = "generation.published": "The cluster identity is in Qdrant's key map.";
-    RECOVERY_CLAIMED = "requorum.claimed": "Quorum recovery: this task claims the next generation for the survivors.";
-    RECOVERY_FORMED = "requorum.formed": "The survivors' generation is formed; the last changes to collections and aliases may be lost.";
-    RECOVERY_RESUMED = "requorum.resumed": "A claim for the survivors failed early: this task goes on in its generation.";
-    RECOVERY_RESTS = "requorum.rests": "Another survivor claims the next generation: this task stops its Qdrant meanwhile.";
-    RECOVERY_REJOINS = "requorum.rejoins": "This survivor starts Raft anew to join with its data.";
-    RECOVERY_SHED = "requorum.shed": "This survivor drops its copy of a shard: a settled member has a newer one.";
-    RECOVERY_REJOINED = "requorum.rejoined": "This survivor has joined with its data.";
-    RECREATED = "generation.recreated": "This member has restored lost records of its generation in the store.";
-    JOINED = "peer.joined": "Qdrant on this task votes in the cluster.";
-    DISCARDED = "disk.discarded": "Qdrant's files on this disk were removed: they were never served, or held no collection.";
-    FREED_LATE = "disk.freed_late": "An interrupted removal of Qdrant's files was finished.";
-    QUARANTINED = "disk.set_aside": "The data on this disk is quarantined, and why.";
-    READY = "ready": "The load balancer may send traffic to this task.";
-    QDRANT_BUILD = "qdrant.build": "The release of Qdrant, and our patches that are in it.";
+    STARTED = "entrypoint.started": "The entrypoint has loaded its configuration and determined the task's identity.";
+    SUMMARY = "entrypoint.summary": "The enabled and disabled features, and the URLs of the dashboard and the status page.";
+    WARNING = "entrypoint.warning": "The configuration or the environment is valid but likely to cause problems.";
+    FAILED = "entrypoint.failed": "The entrypoint hit a fatal error and exits.";
+    DECISION = "decision": "The reconcile loop's decision changed. Includes the phase, action, reason and observations.";
+    ALARM = "alarm": "A critical alarm was raised and needs an operator.";
+    ALARM_WARNING = "alarm.warning": "A warning was raised for a problem that resolves itself or is not yet urgent.";
+    ALARM_OVER = "alarm.over": "An alarm or a warning has cleared.";
+    ACTION_FAILED = "action.failed": "An action failed or was rejected. The next iteration of the reconcile loop decides again.";
+    CLAIMED = "generation.claimed": "This task has claimed the next cluster generation.";
+    ABANDONED = "generation.abandoned": "This task has marked a claim as abandoned.";
+    FORMED = "generation.formed": "This task has bootstrapped a new cluster generation.";
+    PUBLISHED = "generation.published": "The cluster identity was written to the cluster metadata.";
+    RECOVERY_CLAIMED = "requorum.claimed": "Quorum recovery: this task has claimed the next generation on behalf of the survivors.";
+    RECOVERY_FORMED = "requorum.formed": "Quorum recovery: the new generation is formed. The latest changes to collections and aliases may be lost.";
+    RECOVERY_RESUMED = "requorum.resumed": "Quorum recovery: the claim failed early, so this task resumes in its current generation.";
+    RECOVERY_RESTS = "requorum.rests": "Quorum recovery: this task stops its Qdrant while another survivor claims the next generation.";
+    RECOVERY_REJOINS = "requorum.rejoins": "Quorum recovery: this task resets its Raft state to join the new generation with its data.";
+    RECOVERY_SHED = "requorum.shed": "Quorum recovery: this task drops a replica because a stable member has a newer one.";
+    RECOVERY_REJOINED = "requorum.rejoined": "Quorum recovery: this task has joined the new generation with its data.";
+    RECREATED = "generation.recreated": "This member has rewritten records of its generation that were missing from the store.";
+    JOINED = "peer.joined": "This task's Qdrant has joined the cluster as a Raft voter.";
+    DISCARDED = "disk.discarded": "Qdrant's files were deleted from this disk, because they were never served or contained no collection.";
+    FREED_LATE = "disk.freed_late": "An interrupted deletion of Qdrant's files was completed.";
+    QUARANTINED = "disk.set_aside": "The data on this disk was quarantined.";
+    READY = "ready": "This task is ready for traffic from the load balancer.";
+    QDRANT_BUILD = "qdrant.build": "The Qdrant version and which of our patches it includes.";
     QDRANT_STARTED = "qdrant.started": "Qdrant was started.";
-    QDRANT_EXITED = "qdrant.exited": "Qdrant ended by itself: how, and when it is started again.";
-    QDRANT_KILLED = "qdrant.killed": "Qdrant was killed because it must not serve.";
-    SUSPENDED = "qdrant.stands_still": "Qdrant is suspended: the others may have removed its peer.";
-    WENT_ON = "qdrant.went_on": "Qdrant goes on: the others list its peer.";
-    QDRANT_STOPPED = "qdrant.stopped": "Qdrant has ended because the task is stopped.";
-    JOIN_FAILED = "join.failed": "Qdrant could not join and tries again; the disk is kept.";
+    QDRANT_EXITED = "qdrant.exited": "Qdrant exited unexpectedly. Includes the exit status and the restart delay.";
+    QDRANT_KILLED = "qdrant.killed": "Qdrant was killed to prevent it from serving.";
+    SUSPENDED = "qdrant.stands_still": "Qdrant was suspended because its peer may have been removed from the cluster.";
+    WENT_ON = "qdrant.went_on": "Qdrant was resumed because its peer is still in the cluster.";
+    QDRANT_STOPPED = "qdrant.stopped": "Qdrant has exited as part of the task's shutdown.";
+    JOIN_FAILED = "join.failed": "Qdrant failed to join the cluster and will retry. The data on disk is kept.";
     STORE_LOST = "store.lost": "The store cannot be read or written.";
-    STORE_BACK = "store.back": "The store answers again.";
-    PEER_GONE = "peer.gone": "A peer is dead: it is silent, and a second witness says so.";
-    PEER_BACK = "peer.back": "A dead peer answers again, before it was removed.";
-    PEER_REMOVED = "peer.removed": "A dead peer was taken out of Raft.";
-    PAUSED = "steward.paused": "An operator has paused the controller: until when, and why.";
-    RESUMED = "steward.resumed": "An operator has ended the pause.";
-    GRANT_GIVEN = "grant.given": "The controller lets a task join, or become ready.";
-    GRANT_WITHDRAWN = "grant.withdrawn": "The controller has taken a permission back: it was used, or is no longer needed.";
-    DRAIN_BEGUN = "evacuation.begun": "The controller drains a task so that ECS can end it, and why.";
-    DRAIN_ENDED = "evacuation.ended": "No task is being drained any more.";
-    PEER_RELEASED = "peer.released": "A drained task holds no copy any more and waits for its end.";
-    REPAIR_PLAN = "heal.plan": "The repair plan has changed: what is next, and why everything else waits.";
-    REPAIR_ACTION = "heal.action": "The controller has asked Qdrant for a change.";
-    REPAIR_REFUSED = "heal.refused": "The last look before a change spoke against it.";
-    REPAIR_FAILED = "heal.failed": "Qdrant refused a change, or did not answer; it is tried again later.";
-    DIVERGENCE_SUSPECT = "divergence.suspect": "An Active replica is behind the others by its clocks; they are compared again.";
+    STORE_BACK = "store.back": "The store is available again.";
+    PEER_GONE = "peer.gone": "A peer is considered dead: it is unreachable, and a second signal such as its heartbeat or DNS confirms it.";
+    PEER_BACK = "peer.back": "A peer that was considered dead became reachable before it was removed.";
+    PEER_REMOVED = "peer.removed": "A dead peer was removed from Raft.";
+    PAUSED = "steward.paused": "An operator paused the controller.";
+    RESUMED = "steward.resumed": "An operator resumed the controller.";
+    GRANT_GIVEN = "grant.given": "The controller allowed a task to join or to become ready.";
+    GRANT_WITHDRAWN = "grant.withdrawn": "The controller cleared a task's admission, because it was used or is no longer needed.";
+    DRAIN_BEGUN = "evacuation.begun": "The controller started to drain a task so that ECS can stop it.";
+    DRAIN_ENDED = "evacuation.ended": "No task is being drained any longer.";
+    PEER_RELEASED = "peer.released": "A drained task has no replicas left and is waiting for ECS to stop it.";
+    REPAIR_PLAN = "heal.plan": "The repair plan changed. Includes the next action and what the controller is waiting for.";
+    REPAIR_ACTION = "heal.action": "The controller sent a change request to Qdrant.";
+    REPAIR_REFUSED = "heal.refused": "The controller skipped a change because its final precondition check failed.";
+    REPAIR_FAILED = "heal.failed": "Qdrant rejected a change or did not respond. The controller retries later.";
+    DIVERGENCE_SUSPECT = "divergence.suspect": "An Active replica's clocks lag behind the other replicas. The comparison will be repeated.";
     DIVERGENCE_FOUND = "divergence.found": "Active replicas differ in their clocks or points. The controller repairs a replica that is behind or outvoted; points without a majority need an operator.";
     DIVERGENCE_REWRITTEN = "divergence.rewritten": "The outvoted points of a replica were overwritten with the majority's values.";
     DIVERGENCE_OVER = "divergence.over": "The replicas no longer differ.";
-    WANTED = "service.wanted": "The revision and number of tasks that ECS wants, when they change.";
-    WANTED_UNKNOWN = "service.unknown": "The ECS API does not say what is wanted, and why.";
-    PROTECTION_HELD = "protection.held": "ECS has confirmed the task protection.";
-    PROTECTION_OFF = "protection.off": "This task has given its protection back, and why.";
-    PROTECTION_REFUSED = "protection.refused": "ECS did not do what was asked about protection; it is asked again.";
-    PROTECTION_LOST = "protection.lost": "Task protection has run out.";
-    MEMBER_FORGOTTEN = "member.forgotten": "The controller has removed the store's record of a long dead task.";
-    MEMBER_STOPPED = "member.stopped": "The controller has told ECS to stop an unreachable task, in case it still runs.";
-    MEMBER_KEPT = "member.kept": "The record of a long silent task stays in the store, and why.";
-    BACKUP_ASKED = "set.asked": "Somebody has asked for a backup; the request waits for the controller.";
-    BACKUP_REQUEST_DROPPED = "set.request_dropped": "A request for a backup was dropped, and why.";
-    BACKUP_BEGUN = "set.begun": "A backup is planned: which task copies which shard.";
-    BACKUP_PART = "set.part": "This task has copied a shard for a backup and read it back.";
-    BACKUP_ADDED = "set.added": "So many bytes of a shard were read from Qdrant, and were new in the backup repository.";
-    REPOSITORY_UNCHECKED = "store.unchecked": "A backup begins though the search for lost files of the repository has not ended well, and why.";
-    REPOSITORY_MENDED = "set.mended": "A file of the backup repository was lost or damaged; what still exists of its content is written again. At level info: a new password opens the repository.";
-    REPOSITORY_PRUNED = "set.pruned": "What no backup needs was taken out of the backup repository, or marked to go: in packs.";
-    BACKUP_PART_FAILED = "set.part_failed": "This task could not copy a shard for a backup, and why.";
-    BACKUP_NOT_TAKEN = "set.not_taken": "This task copies nothing (more) for a backup, and why.";
-    BACKUP_WAITS = "set.waits": "What a backup waits for.";
-    BACKUP_MADE = "set.made": "A backup is finished and complete.";
-    BACKUP_INCOMPLETE = "set.incomplete": "A backup is finished, but lacks parts of some collections: which, and why.";
-    BACKUP_GIVEN_UP = "set.given_up": "A backup will never be finished, and why.";
-    BACKUP_MISSED = "set.missed": "Scheduled times have passed without a backup.";
-    FINAL_BACKUP = "set.last": "Clients are shut out and the final backup begins.";
-    FINAL_BACKUP_WAITS = "set.last_waits": "What the final backup of several tasks waits for.";
-    FINAL_BACKUP_ABSENT = "set.last_absent": "The final backup is made without these peers; writes that only they have are missing.";
-    FINAL_BACKUP_MADE = "set.last_made": "The final backup of several tasks is there.";
-    FINAL_BACKUP_SKIPPED = "set.last_skipped": "Everything ends with this task without a final backup, and why.";
-    FINAL_BACKUP_TIGHT = "set.last_tight": "The final backup will probably not fit into the stop time: raise stopTimeout and ENTRYPOINT_STOP_TIMEOUT, or back up more often.";
-    FINAL_BACKUP_FAILED = "set.last_failed": "There is no final backup: what was written since the newest backup is lost with this disk.";
-    ENDED = "generation.ended": "The final backup has every acknowledged write; the next task restores it without waiting.";
-    ENDED_UNSAID = "generation.ended_unsaid": "The final backup is made, but not on record as the last, and why; the next task waits for the loss time-out.";
-    RESTORE_BEGUN = "restore.begun": "Everything was lost: this backup is restored before any task is ready.";
-    RESTORE_SKIPPED = "restore.skipped": "A newer backup is not restored, and why.";
-    RESTORE_WAITS = "restore.waits": "Why the restore does not go on now.";
-    RESTORE_CLEARED = "restore.cleared": "A half restored collection was deleted, to be made again or because the chosen backup lacks it.";
-    RESTORE_COLLECTION = "restore.collection": "A collection is restored: every copy of each shard counts the same.";
-    RESTORE_COUNTS = "restore.counts": "A restored shard has another number of points than was counted around its backup.";
-    RESTORE_FAILED = "restore.failed": "A backup could not be restored, and why.";
-    RESTORE_ACCEPTED = "restore.accepted": "A person has decided that what is not restored stays lost.";
-    RESTORE_ASKED = "restore.asked": "Somebody asked for a restore, or decided about the restore of everything.";
-    RESTORE_REPLACED = "restore.replaced": "A collection was deleted because a restored one takes its place, as asked.";
-    RESTORE_DONE = "restore.done": "A restore by hand is finished.";
-    RESTORE_UNDONE = "restore.undone": "A restore by hand was given up or called off, and what it had made is deleted.";
-    RESTORE_FINISHED = "restore.finished": "Everything is restored and the cluster may serve.";
-    BACKUP_LENT = "set.lent": "This task has served a file of a backup for a recovery.";
-    BACKUP_NOT_LENT = "set.not_lent": "This task could not serve a file of a backup, and why.";
-    VERIFICATION_BEGUN = "proof.begun": "A verification begins: which files, and on which task.";
-    VERIFICATION_DONE = "proof.done": "A verification is finished: how many files are good, and at which level.";
-    VERIFICATION_FAILED = "proof.failed": "A file of a backup is bad, and why. The backup no longer counts as good.";
-    VERIFICATION_WAITS = "proof.waits": "Why nothing is verified now.";
-    VERIFICATION_SCRATCH = "proof.scratch": "What became of a scratch Qdrant's folder.";
-    BACKUP_DELETED = "set.deleted": "A backup that is no longer needed was deleted, and why.";
-    BACKUP_KEPT = "set.kept": "A backup that was to be deleted is still there, and why.";
-    CANARY_FAILED = "canary.failed": "The canary failed: which step, on which node, and why.";
-    CANARY_WELL = "canary.well": "The canary went well on every node again.";
-    STOPPING = "stopping": "The task stops, after a signal or because its Qdrant hangs.";
-    HANDED_OVER = "handover.done": "A stopping task is out of the cluster: nothing on it is missed.";
-    HANDOVER_SHORT = "handover.short": "A task ends as a member of the cluster, and why; these shards are short of copies now.";
-    STOPPED = "stopped": "The task ends, with this exit code.";
+    WANTED = "service.wanted": "The ECS service's desired revision or task count changed.";
+    WANTED_UNKNOWN = "service.unknown": "The desired revision and task count are unknown, because the ECS API is disabled or failing.";
+    PROTECTION_HELD = "protection.held": "ECS has enabled task protection.";
+    PROTECTION_OFF = "protection.off": "This task has released its task protection.";
+    PROTECTION_REFUSED = "protection.refused": "A task protection request failed and will be retried.";
+    PROTECTION_LOST = "protection.lost": "Task protection has expired.";
+    MEMBER_FORGOTTEN = "member.forgotten": "The controller removed a long-dead task's record from the store.";
+    MEMBER_STOPPED = "member.stopped": "The controller asked ECS to stop an unreachable task, in case it is still running.";
+    MEMBER_KEPT = "member.kept": "The record of a long-unreachable task is kept in the store for now.";
+    BACKUP_ASKED = "set.asked": "A manual backup was requested and is queued for the controller.";
+    BACKUP_REQUEST_DROPPED = "set.request_dropped": "A backup request was dropped.";
+    BACKUP_BEGUN = "set.begun": "A backup has started, and each shard is assigned to a task.";
+    BACKUP_PART = "set.part": "This task has backed up a shard and read it back.";
+    BACKUP_ADDED = "set.added": "How many bytes of a shard were read from Qdrant, and how many were new to the backup repository.";
+    REPOSITORY_UNCHECKED = "store.unchecked": "A backup is starting although the check for missing repository files did not succeed.";
+    REPOSITORY_MENDED = "set.mended": "A file in the backup repository was missing or corrupt, and its recoverable content was rewritten. At level info: a new password was added to the repository.";
+    REPOSITORY_PRUNED = "set.pruned": "Packs that no backup needs were deleted from the backup repository, or marked for deletion.";
+    BACKUP_PART_FAILED = "set.part_failed": "This task failed to back up a shard.";
+    BACKUP_NOT_TAKEN = "set.not_taken": "This task is not taking part in a backup, or has stopped taking part.";
+    BACKUP_WAITS = "set.waits": "A backup is waiting, for the given reason.";
+    BACKUP_MADE = "set.made": "A backup has finished and is complete.";
+    BACKUP_INCOMPLETE = "set.incomplete": "A backup has finished, but some collections in it are incomplete.";
+    BACKUP_GIVEN_UP = "set.given_up": "A backup was abandoned.";
+    BACKUP_MISSED = "set.missed": "One or more scheduled backups were missed.";
+    FINAL_BACKUP = "set.last": "Client access is blocked and the final backup is starting.";
+    FINAL_BACKUP_WAITS = "set.last_waits": "The final backup of a multi-task cluster is waiting, for the given reason.";
+    FINAL_BACKUP_ABSENT = "set.last_absent": "The final backup proceeds without some peers, so it misses any writes that only they have.";
+    FINAL_BACKUP_MADE = "set.last_made": "The final backup of a multi-task cluster has finished.";
+    FINAL_BACKUP_SKIPPED = "set.last_skipped": "The whole cluster is shutting down without a final backup.";
+    FINAL_BACKUP_TIGHT = "set.last_tight": "The final backup will probably not finish within the stop timeout. Increase stopTimeout and ENTRYPOINT_STOP_TIMEOUT, or back up more often.";
+    FINAL_BACKUP_FAILED = "set.last_failed": "The final backup failed. Writes since the latest backup are lost with this task's disk.";
+    ENDED = "generation.ended": "The final backup contains every acknowledged write. The next task restores it without waiting.";
+    ENDED_UNSAID = "generation.ended_unsaid": "The final backup has finished, but no clean shutdown was recorded. The next task waits for the loss timeout.";
+    RESTORE_BEGUN = "restore.begun": "Disaster recovery has started. No task becomes ready until the backup is restored.";
+    RESTORE_SKIPPED = "restore.skipped": "A newer backup was skipped when choosing which one to restore.";
+    RESTORE_WAITS = "restore.waits": "The restore is waiting, for the given reason.";
+    RESTORE_CLEARED = "restore.cleared": "A partly restored collection was deleted, either to restore it again or because the chosen backup does not contain it.";
+    RESTORE_COLLECTION = "restore.collection": "A collection was restored, and all replicas of each shard have the same point count.";
+    RESTORE_COUNTS = "restore.counts": "A restored shard's point count differs from the count at the time of the backup.";
+    RESTORE_FAILED = "restore.failed": "A backup could not be restored.";
+    RESTORE_ACCEPTED = "restore.accepted": "An operator accepted the loss of the data that could not be restored.";
+    RESTORE_ASKED = "restore.asked": "An operator requested or cancelled a restore, or made a decision about disaster recovery.";
+    RESTORE_REPLACED = "restore.replaced": "A collection was deleted and replaced by a restored one, as requested.";
+    RESTORE_DONE = "restore.done": "A manual restore has finished.";
+    RESTORE_UNDONE = "restore.undone": "A manual restore failed or was cancelled, and the collections that it created were deleted.";
+    RESTORE_FINISHED = "restore.finished": "Disaster recovery has finished, and the cluster can serve.";
+    BACKUP_LENT = "set.lent": "This task served a backup file to a Qdrant that is restoring it.";
+    BACKUP_NOT_LENT = "set.not_lent": "This task failed to serve a backup file.";
+    VERIFICATION_BEGUN = "proof.begun": "A backup verification has started. Includes the files and the task that verifies them.";
+    VERIFICATION_DONE = "proof.done": "A backup verification has finished. Includes the level and the number of files that passed.";
+    VERIFICATION_FAILED = "proof.failed": "A backup file failed verification, so the backup no longer counts as good.";
+    VERIFICATION_WAITS = "proof.waits": "Backup verification is waiting, for the given reason.";
+    VERIFICATION_SCRATCH = "proof.scratch": "The result of cleaning up the directory of a temporary Qdrant used for test restores.";
+    BACKUP_DELETED = "set.deleted": "A backup that is no longer needed was deleted.";
+    BACKUP_KEPT = "set.kept": "A backup that was due for deletion was not deleted.";
+    CANARY_FAILED = "canary.failed": "The canary failed. Includes the step, the node and the error.";
+    CANARY_WELL = "canary.well": "The canary passed on every node again.";
+    STOPPING = "stopping": "The task is shutting down, after a signal or because its Qdrant is hung.";
+    HANDED_OVER = "handover.done": "A stopping task has left the cluster, which no longer needs any of its data.";
+    HANDOVER_SHORT = "handover.short": "A task is stopping without having left the cluster. The listed shards are now under-replicated.";
+    STOPPED = "stopped": "The task is exiting. Includes the exit code.";
 }
 
 #[cfg(test)]
@@ -143,12 +143,12 @@ mod tests {
         assert_eq!(names.len(), ALL.len());
     }
 
-    /// `UPDATE_DOCS=1` writes the page anew.
+    /// `UPDATE_DOCS=1` regenerates the page.
     #[test]
     fn the_page_lists_every_event() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/events.md");
         let mut page = String::from(
-            "# Events\n\nOne JSON object a line on standard output; `event` is one of these. Generated from `entrypoint/src/events.rs`.\n\n| event | meaning |\n|---|---|\n",
+            "# Events\n\nThe entrypoint logs one JSON object per line to standard output. The `event` field has one of the values below, and the message gives the details and the reason. Event names are stable, so some use older terms: `set` is a backup, `proof` a verification, `steward` the controller, `heal` a repair and `requorum` quorum recovery.\n\n<!-- Generated from entrypoint/src/events.rs: UPDATE_DOCS=1 cargo test -p entrypoint --lib events -->\n\n| Event | Description |\n|---|---|\n",
         );
         for (name, meaning) in ALL {
             page.push_str(&format!("| `{name}` | {meaning} |\n"));

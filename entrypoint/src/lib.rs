@@ -1,9 +1,9 @@
-//! The program that runs as PID 1: all input and output of the product.
+//! The program that runs as PID 1. It performs all I/O; the decisions are made in `planner`.
 //!
-//! The modules are listed from the top down, and import only from below (`docs/architecture.md`). The jobs have
-//! the names of their counterparts in `planner`, so a decision and its execution are found together.
+//! The modules are listed by layer, and each imports only from lower layers (`docs/architecture.md`). Each job has the
+//! same name as the `planner` module whose decisions it executes.
 //!
-//! What is public serves the tests and the rehearsal; it is no stable interface.
+//! Items are public only for the tests and the rehearsal. They are not a stable API.
 
 #![warn(unreachable_pub)]
 

@@ -1,8 +1,7 @@
-//! Log lines: one JSON object each on standard output, or text for people.
+//! Logging to standard output, as one JSON object per line or as human-readable text.
 //!
-//! A log driver that blocks must not stop the loop of PID 1, which ECS would take for dead: lines
-//! go through a bounded queue and a thread of its own, and those that find it full are lost and
-//! counted.
+//! A blocked log driver must not stall the reconcile loop, or ECS would consider the task unhealthy. Lines therefore
+//! go through a bounded queue to a dedicated thread. If the queue is full, they are dropped and counted.
 
 pub(crate) mod recent_events;
 
@@ -19,13 +18,12 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::config::{LogFormat, LogLevel};
 use crate::log::recent_events::Recent;
 
-/// So many lines wait for a log driver that is stuck; well under a mebibyte.
+/// The number of lines buffered while the log driver is blocked. Typical lines total well under 1 MiB.
 const QUEUE: usize = 2048;
 
 static OUT: OnceLock<NonBlocking> = OnceLock::new();
 
-/// Sends every event of this process to standard output. Called once; the guard, when it is
-/// dropped, writes what is still queued, for a second at most.
+/// Installs the global logger; call it only once. Dropping the guard flushes the queue, for at most one second.
 pub(crate) fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
     let (writer, guard) = NonBlockingBuilder::default()
         .lossy(true)
@@ -34,7 +32,7 @@ pub(crate) fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
         .finish(std::io::stdout());
     OUT.get_or_init(|| writer.clone());
     let level = LevelFilter::from_level(level.into());
-    // Of each of its tries the client of S3 has a line; what became of them the store says.
+    // The S3 client logs every retry. The store reports the final result, which is enough.
     let quiet = Targets::new()
         .with_default(level)
         .with_target("object_store", LevelFilter::WARN);
@@ -61,21 +59,21 @@ pub(crate) fn start(format: LogFormat, level: LogLevel) -> WorkerGuard {
     guard
 }
 
-/// Log lines that were lost so far because standard output did not take them.
+/// The number of log lines dropped so far because standard output was blocked.
 pub(crate) fn lost_lines() -> usize {
     OUT.get()
         .map_or(0, |out| out.error_counter().dropped_lines())
 }
 
-/// Writes a line as it is, between the others. One that finds the queue full is lost and counted.
+/// Writes a line verbatim through the log queue. If the queue is full, the line is dropped and counted.
 pub(crate) fn plain(line: &str) {
     if let Some(mut out) = OUT.get().cloned() {
-        // In one piece, or another line might come between; the queue takes it or counts it as lost.
+        // A single write keeps other lines from interleaving. The queue counts drops, so the result is ignored.
         let _ = out.write_all(format!("{line}\n").as_bytes());
     }
 }
 
-/// In pass-through standard output is Qdrant's alone; what little we say goes to standard error.
+/// In pass-through mode standard output belongs to Qdrant, so the entrypoint logs to standard error.
 pub(crate) fn start_for_passthrough() {
     tracing_subscriber::fmt()
         .with_max_level(LevelFilter::WARN)
@@ -85,7 +83,7 @@ pub(crate) fn start_for_passthrough() {
         .init();
 }
 
-/// An error and its causes in one line: `read x: permission denied`.
+/// Formats an error and its causes on one line: `read x: permission denied`.
 pub(crate) fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -97,7 +95,7 @@ pub(crate) fn chain(error: &dyn Error) -> String {
     text
 }
 
-/// A failure as an observation: unknown, with the error and its causes as the reason.
+/// Converts an error into [`Observed::Unknown`], with the error chain as the reason.
 pub(crate) fn observed<T>(result: Result<T, impl Into<anyhow::Error>>) -> Observed<T> {
     match result {
         Ok(value) => Observed::Known(value),

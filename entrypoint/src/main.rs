@@ -1,4 +1,4 @@
-//! PID 1 of the image. What it does is in the library; this reads the command line.
+//! The container's PID 1. All logic is in the library.
 
 use std::process::ExitCode;
 

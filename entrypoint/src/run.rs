@@ -1,4 +1,5 @@
-//! Wires the program together. Without a command it sets everything up, runs rounds, and ends with Qdrant's exit code.
+//! Wires the program together. Without a command it sets up the task, runs the reconcile loop, and exits with Qdrant's
+//! exit code.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -38,21 +39,21 @@ use crate::task::Observer;
 use crate::task::{Task, TaskParts, long_sleep};
 use crate::{events, log};
 
-/// Where the image keeps Qdrant.
+/// The path of the Qdrant binary in the image.
 const QDRANT_BIN: &str = "/qdrant/qdrant";
-/// How long task metadata may stay incomplete, as its first answers can be.
+/// How long to wait for complete task metadata. The first responses after startup can be incomplete.
 const METADATA_LIMIT: Duration = Duration::from_secs(30);
-/// How long another task may stay on our disk: a file server keeps the locks of a client that has died for 90 s.
-const DISK_PATIENCE: Duration = Duration::from_secs(100);
-/// A round has many deadlines, and a settled member pauses for a heartbeat between two; only a loop
-/// that hangs for good is not alive.
+/// How long to wait for another task's lock on the disk. A file server keeps a dead client's locks for 90 s.
+const DISK_LOCK_TIMEOUT: Duration = Duration::from_secs(100);
+/// The minimum liveness timeout. An iteration can run into several timeouts and then sleep for a heartbeat, and only
+/// a permanently stuck loop should fail the health check.
 const LIVENESS_FLOOR: Duration = Duration::from_secs(60);
 
-/// Runs the program; `args` without its name. Returns the exit code.
+/// Runs the program and returns its exit code. `args` excludes the program name.
 pub fn main(args: Vec<OsString>) -> u8 {
     crate::platform::heap::share();
     if let Err(error) = crate::platform::descriptors::take_all() {
-        eprintln!("entrypoint: the limit of open files stays as it is: {error}");
+        eprintln!("entrypoint: cannot raise the open file limit: {error}");
     }
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -60,7 +61,7 @@ pub fn main(args: Vec<OsString>) -> u8 {
     {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("entrypoint: cannot start: {error}");
+            eprintln!("entrypoint: cannot start the async runtime: {error}");
             return EX_UNAVAILABLE;
         }
     };
@@ -77,7 +78,7 @@ pub fn main(args: Vec<OsString>) -> u8 {
             Next::RunTask(config) => runtime.block_on(run(*config)),
         },
     };
-    // A store call that hangs for ever must not keep the process.
+    // Do not wait for blocking threads: a hung store call would keep the process from exiting.
     runtime.shutdown_background();
     code
 }
@@ -86,12 +87,12 @@ fn exit_code(code: i32) -> u8 {
     u8::try_from(code.rem_euclid(256)).unwrap_or(u8::MAX)
 }
 
-/// Runs this task until a signal ends it; returns the exit code.
+/// Runs the task until it is stopped, and returns the exit code.
 async fn run(config: Config) -> u8 {
     let _flushed_at_the_end = log::start(config.log, config.log_level);
-    match live(Arc::new(config)).await {
+    match run_task(Arc::new(config)).await {
         Ok(code) => {
-            tracing::info!(event = events::STOPPED, code);
+            tracing::info!(event = events::STOPPED, code, "Exiting with code {code}");
             exit_code(code)
         }
         Err(error) => {
@@ -101,11 +102,11 @@ async fn run(config: Config) -> u8 {
     }
 }
 
-async fn live(config: Arc<Config>) -> anyhow::Result<i32> {
-    // Signals first: one that comes during the set-up must not kill us by default.
-    let mut term = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
-    let mut int = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
-    let reaper = Reaper::if_pid_one().context("listen for SIGCHLD")?;
+async fn run_task(config: Arc<Config>) -> anyhow::Result<i32> {
+    // Install the handlers first, so that a signal during setup causes a clean exit.
+    let mut term = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
+    let mut int = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
+    let reaper = Reaper::if_pid_one().context("cannot install the SIGCHLD handler")?;
     for warning in &config.warnings {
         tracing::warn!(event = events::WARNING, "{warning}");
     }
@@ -122,9 +123,9 @@ async fn live(config: Arc<Config>) -> anyhow::Result<i32> {
         }
     };
     tokio::pin!(reap);
-    let signalled = "a signal asked the task to stop";
+    let signalled = "received a termination signal; stopping the task";
     let why = tokio::select! {
-        () = task.run() => "Qdrant hangs and its replicas exist elsewhere; stopping so that ECS replaces this task",
+        () = task.run() => "Qdrant is hung and its replicas exist elsewhere; stopping so that ECS replaces this task",
         never = &mut reap => match never {},
         _ = term.recv() => signalled,
         _ = int.recv() => signalled,
@@ -138,42 +139,44 @@ async fn live(config: Arc<Config>) -> anyhow::Result<i32> {
 }
 
 async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
-    let http = Wire::new(Connections::single(), None).context("set up HTTP")?;
+    let http = Wire::new(Connections::single(), None).context("cannot create the HTTP client")?;
     let identity = identity::discover(&config, &http, METADATA_LIMIT)
         .await
-        .context("find out who this task is")?;
+        .context("cannot determine the task's identity")?;
     let config = Arc::new(Config::clone(&config).at(identity.address));
-    qdrant::check_ports(&config).context("look whether Qdrant can listen")?;
-    let disk =
-        Disk::open(config.qdrant.storage_path.clone()).context("open the storage directory")?;
-    let held = disk.hold(&identity.task, DISK_PATIENCE).await;
-    let held = held.context("take the storage directory for this task alone")?;
+    qdrant::check_ports(&config).context("Qdrant cannot listen on its ports")?;
+    let disk = Disk::open(config.qdrant.storage_path.clone())
+        .context("cannot open the storage directory")?;
+    let held = disk.hold(&identity.task, DISK_LOCK_TIMEOUT).await;
+    let held = held.context("cannot lock the storage directory")?;
     disk.belongs_to(&identity.task)
-        .context("look for the mark of another task")?;
-    // Nothing is touched yet: an unreachable EFS would hang us here.
-    let place = store::open(&config.store, &config.aws).context("prepare the store")?;
+        .context("cannot check which task owns the storage directory")?;
+    // This does no I/O yet, because an unreachable EFS would block startup.
+    let place = store::open(&config.store, &config.aws).context("cannot set up the store")?;
     let backup_store = BackupStore::of(&config, Arc::clone(&place));
     let store = StoreHandle::new(place, config.store_timeout);
     let records = store.clone();
     let mut ledger = StoreRecords::new(store, identity.task.as_str().into());
     let tls = Tls::prepare(&config, identity.address, &mut ledger).await;
-    let tls = tls.context("prepare TLS")?;
+    let tls = tls.context("cannot set up TLS")?;
     let ours = Qdrant::new(&config, identity.address, tls.clone());
-    let mut ours = ours.context("prepare Qdrant")?;
+    let mut ours = ours.context("cannot set up Qdrant")?;
     ours.identify().await;
     let between = tls.as_ref().and_then(Tls::between_tasks);
     let observer = Observer::new(&config, identity.address, ours.client(), between);
-    let observer = observer.context("prepare discovery")?;
+    let observer = observer.context("cannot set up peer discovery")?;
     announce(&config, &identity, &ledger);
     let at = SocketAddr::new(config.bind, config.control_port);
     let listener = control_port::bind(at)
         .await
-        .with_context(|| format!("listen on {at}"))?;
+        .with_context(|| format!("cannot listen on {at}"))?;
     let budget = StopBudget::new(config.stop_timeout, config.stop_margin, config.stop_linger)
-        .context("divide the stop time-out")?;
+        .context("invalid stop timeout settings")?;
     let protection = protection(&config, http);
     let ecs = Api::new(&config, &identity)
-        .inspect_err(|why| tracing::info!(event = events::WANTED_UNKNOWN, "it is not asked: {why}"))
+        .inspect_err(|why| {
+            tracing::info!(event = events::WANTED_UNKNOWN, "ECS API disabled: {why}")
+        })
         .ok();
     let wanted = ecs.clone().map(|api| Wanted::start(api, config.ecs_poll));
     let qdrant_client = ours.client().clone();
@@ -181,9 +184,9 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     let file_server = FileServer::new(backup_store.clone());
     let asking = BackupRequests::new(&config, ours.client().clone());
     let restoring = Restoring::new(&config, ours.client().clone(), backup_store.clone());
-    let still = ours.suspension().clone();
-    let wakefulness = Wakefulness::watch(long_sleep(&config), move || still.woken())
-        .context("start the watch over this process")?;
+    let suspension = ours.suspension().clone();
+    let wakefulness = Wakefulness::watch(long_sleep(&config), move || suspension.woken())
+        .context("cannot start the thread that detects process freezes")?;
     let (task, board, canary) = Task::new(TaskParts {
         config: Arc::clone(&config),
         identity,
@@ -205,7 +208,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         http: config.qdrant.http_port,
         grpc: config.qdrant.grpc_port,
     };
-    let sets = control_port::BackupHandles {
+    let handles = control_port::BackupHandles {
         file_server,
         asking,
         restoring,
@@ -222,29 +225,29 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
     tokio::spawn(cloudwatch::run(board.clone(), config.cloudwatch, namespace));
     let peers_file = PeersFile::new(records, board.clone(), ports);
     leader::spawn(&task.posts.subscribe(), move || peers_file.clone()).detach();
-    let patience = LIVENESS_FLOOR.max(config.store_timeout * 8 + config.heartbeat * 3);
+    let liveness_timeout = LIVENESS_FLOOR.max(config.store_timeout * 8 + config.heartbeat * 3);
     tokio::spawn(async move {
         let served = control_port::serve(
             listener,
             board,
             keys,
-            patience,
+            liveness_timeout,
             qdrant_client,
             waiting_tasks,
-            sets,
+            handles,
         );
         if let Err(error) = served.await {
             tracing::error!(
                 event = events::FAILED,
-                "the control port has closed: {error}"
+                "The control port server failed: {error}"
             );
         }
     });
     Ok((task, held))
 }
 
-/// Nothing where protection is off, or where nobody would ever empty a protected task: with
-/// `dry-run` every deployment would wait for it until a person comes.
+/// Starts task protection if it is enabled. With `dry-run` it stays off: the controller would never drain a protected
+/// task, so every deployment would block until an operator intervenes.
 fn protection(config: &Config, http: Wire) -> Option<ProtectionKeeper> {
     let (Auto::Auto, RepairMode::Act, Some(agent)) =
         (config.protection, config.heal, &config.agent_uri)
@@ -267,7 +270,10 @@ fn announce(config: &Config, identity: &Identity, ledger: &StoreRecords) {
         cluster_size = config.cluster_size,
         store = ledger.place(),
         qdrant = %config.qdrant_bin.display(),
-        "who we are"
+        "Starting task {} at {}{}",
+        identity.task,
+        identity.address,
+        identity.zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default()
     );
     for line in config.summary(identity.address) {
         tracing::info!(event = events::SUMMARY, "{line}");

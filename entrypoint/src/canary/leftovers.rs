@@ -1,5 +1,5 @@
-//! The latest canaries, on record before their collections are created; and the deletion of such a collection,
-//! after everything that `planner::canary` asks for was read.
+//! Records canary collections in the cluster metadata before they are created, and deletes them after checking the
+//! preconditions of `planner::canary`.
 
 use anyhow::{Result, anyhow};
 use planner::canary::{KeepCollection, Leftover, may_delete};
@@ -7,10 +7,10 @@ use qdrant_api::Client;
 
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 
-/// So many are remembered: the creation of one that was given up may still commit while the next one runs.
+/// The number of canary names on record. An abandoned creation may still commit while a later canary runs.
 const REMEMBERED: usize = 16;
 
-/// Leaves it on record that this canary is ours.
+/// Records in the cluster metadata that this collection is a canary.
 pub(super) async fn record(client: &Client, name: &str) -> Result<()> {
     let client = client.with_timeout(COMMIT_TIMEOUT);
     let mut recorded = client.recorded_canaries().await?;
@@ -19,10 +19,10 @@ pub(super) async fn record(client: &Client, name: &str) -> Result<()> {
     Ok(client.record_canaries(recorded).await?)
 }
 
-/// Deletes every canary that there is.
+/// Deletes all canary collections.
 ///
 /// # Errors
-/// What is left first, and why.
+/// The first deletion that failed.
 pub(super) async fn clean(client: &Client) -> Result<()> {
     let mut left = Ok(());
     for name in client.canaries().await? {
@@ -31,29 +31,29 @@ pub(super) async fn clean(client: &Client) -> Result<()> {
     left
 }
 
-/// Deletes one canary, when it is proven to be one. One that somebody uses is taken off the record: from then on
-/// it is a user's collection like any other, in every backup and repaired.
+/// Deletes a collection if it is provably a canary. If a user has written to it or aliased it, it is removed from the
+/// record instead, and is backed up and repaired like any other collection from then on.
 ///
 /// # Errors
-/// Why it is still there.
+/// The reason why the collection was not deleted.
 pub(super) async fn delete(client: &Client, name: &str) -> Result<()> {
     let client = client.with_timeout(COMMIT_TIMEOUT);
     let mut recorded = client.recorded_canaries().await?;
     let aliases = client.aliases().await?;
-    let there = Leftover {
+    let leftover = Leftover {
         name,
         recorded: &recorded,
         points: Some(client.count(name, true, None).await?),
         aliased: Some(aliases.iter().any(|alias| alias.collection_name == name)),
     };
-    match may_delete(&there) {
+    match may_delete(&leftover) {
         Ok(canary) => Ok(client.delete_collection(canary.as_str()).await.map(drop)?),
         Err(why) => {
             if matches!(why, KeepCollection::Points | KeepCollection::Alias) {
                 recorded.retain(|canary| canary != name);
                 client.record_canaries(recorded).await?;
             }
-            Err(anyhow!("the collection {name} is kept: {why:#}"))
+            Err(anyhow!("canary collection {name} was not deleted: {why:#}"))
         }
     }
 }
@@ -63,7 +63,7 @@ mod tests {
     use planner::canary::CanaryName;
 
     #[test]
-    fn a_canary_has_the_name_that_is_looked_for() {
+    fn generated_names_are_recognized_as_canaries() {
         let name = CanaryName::new(7);
         assert!(qdrant_api::is_canary(name.as_str()));
         assert!(!qdrant_api::is_canary("entrypoint-canary-of-mine"));

@@ -1,8 +1,8 @@
-//! The canary: a small collection that the controller's task creates, writes, reads, searches and deletes, every
-//! few minutes and when somebody asks. It finds out whether clients are served, on every node.
+//! The canary checks that every node can serve clients. Every few minutes, and on request, the leader creates a small
+//! collection, writes, reads and searches it, and deletes it.
 //!
-//! When it may begin and what it may delete is `planner::canary`'s; `qdrant_api` keeps the collections that are on
-//! record as canaries out of every other list, so that none is backed up, repaired or balanced.
+//! `planner::canary` decides when it may run and what it may delete. `qdrant_api` hides recorded canaries from the
+//! collection list, so that they are never backed up, repaired or rebalanced.
 
 mod leftovers;
 mod run;
@@ -25,21 +25,21 @@ use crate::runtime::status::Board;
 use crate::runtime::status::{Outcome, Step, StepName};
 use crate::{events, log};
 
-/// What a canary that died has left is tried again so soon.
-const CLEAN_AGAIN: Duration = Duration::from_secs(10);
-/// Without a schedule it is still looked for canaries that others have left.
-const LOOK: Duration = Duration::from_secs(300);
+/// The retry interval for deleting the collection of an interrupted run.
+const CLEANUP_RETRY: Duration = Duration::from_secs(10);
+/// How often to check for leftover collections if scheduled runs are disabled.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The canary of one task. Clones share their schedule.
+/// The canary job. Clones share the schedule.
 #[derive(Clone)]
 pub(crate) struct Canary {
     client: Client,
     pause: Pause,
     board: watch::Sender<Board>,
-    posts: Leadership,
-    /// When the next one is due. Locked while a canary runs or is cleaned up.
+    leadership: Leadership,
+    /// When the next run is due. The lock is held during a run and its cleanup.
     due: Arc<Mutex<Instant>>,
-    /// This clone has taken a step in its term.
+    /// Whether this clone has run since this task became the leader.
     started: bool,
 }
 
@@ -53,64 +53,64 @@ impl LeaderJob for Canary {
         } else if *due <= Instant::now() {
             let clean = self.clean().await;
             if clean && self.pause != Pause::Off {
-                self.by_schedule().await;
+                self.run_scheduled().await;
             }
-            // What it leaves would keep a dead peer in Raft: the controller does not see its copies.
+            // A leftover collection would keep a dead peer in Raft, because the controller cannot see its replicas.
             *due = self.next(clean && self.clean().await);
         }
-        // A manual canary that leaves something brings the time forward.
+        // Wake up early, because a manual run that leaves a collection behind moves `due` forward.
         Next::After(
             due.saturating_duration_since(Instant::now())
-                .min(CLEAN_AGAIN),
+                .min(CLEANUP_RETRY),
         )
     }
 }
 
 impl Canary {
-    /// `client` asks our own Qdrant.
+    /// `client` connects to the local Qdrant.
     pub(crate) fn new(
         client: Client,
         pause: Pause,
         board: watch::Sender<Board>,
-        posts: Leadership,
+        leadership: Leadership,
     ) -> Self {
         Self {
             client,
             pause,
             board,
-            posts,
+            leadership,
             due: Arc::new(Mutex::new(Instant::now())),
             started: false,
         }
     }
 
-    /// Runs a canary now. Once begun, it is finished and cleaned up even if the caller stops waiting.
+    /// Runs the canary now. Once started, the run finishes and cleans up even if the caller stops waiting.
     pub(crate) async fn now(&self) -> Result<Outcome> {
         let (answer, outcome) = oneshot::channel();
         let canary = self.clone();
         let mut due = Arc::clone(&self.due).lock_owned().await;
         tokio::spawn(async move {
-            // The caller may have gone.
-            let _ = answer.send(canary.by_hand().await);
-            let leads = canary.posts.borrow().is_some();
+            // The caller may have disconnected.
+            let _ = answer.send(canary.run_manual().await);
+            let leads = canary.leadership.borrow().is_some();
             if leads && !canary.clean().await {
                 *due = canary.next(false);
             }
         });
-        outcome.await.ok().context("this task is ending")?
+        outcome.await.ok().context("this task is shutting down")?
     }
 
-    /// When something is to be done next; `clean` says that no canary is left.
+    /// Returns when the next step is due. `clean` means that no leftover collection exists.
     fn next(&self, clean: bool) -> Instant {
         let pause = match (clean, self.pause) {
-            (false, _) => CLEAN_AGAIN,
+            (false, _) => CLEANUP_RETRY,
             (true, Pause::Every(pause)) => pause,
-            (true, Pause::Off) => LOOK,
+            (true, Pause::Off) => CLEANUP_INTERVAL,
         };
         Instant::now() + pause
     }
 
-    /// Deletes what is left of canaries that died; whether none is left.
+    /// Deletes the collections of interrupted runs. Returns whether none is left.
     async fn clean(&self) -> bool {
         if pause::may_hold(&self.client).await {
             return false;
@@ -119,9 +119,11 @@ impl Canary {
             self.change(|last| drop(last.take_if(|last| last.is_leftover())));
             return true;
         };
-        self.rests(format!("an earlier canary is not cleaned up: {why:#}"));
-        // No other runs meanwhile. Where nothing else explains it, it has to count towards the alarm.
-        if self.may().await.is_ok() {
+        self.report_skipped(format!(
+            "cannot clean up after an earlier canary run: {why:#}"
+        ));
+        // The leftover blocks further runs. Unless something else blocks them too, count it as a failure for the alarm.
+        if self.check_preconditions().await.is_ok() {
             self.change(|last| *last = Some(Outcome::leftover(format!("{why:#}"), last.as_ref())));
         }
         false
@@ -134,30 +136,33 @@ impl Canary {
         });
     }
 
-    async fn by_schedule(&self) {
-        match self.may().await {
-            Ok(()) => drop(self.fly().await),
-            Err(why) => self.rests(why.to_string()),
+    async fn run_scheduled(&self) {
+        match self.check_preconditions().await {
+            Ok(()) => drop(self.run_and_record().await),
+            Err(why) => self.report_skipped(why.to_string()),
         }
     }
 
-    async fn by_hand(&self) -> Result<Outcome> {
-        self.may()
+    async fn run_manual(&self) -> Result<Outcome> {
+        self.check_preconditions()
             .await
-            .map_err(|why| anyhow!("no canary now: {why:#}"))?;
+            .map_err(|why| anyhow!("the canary cannot run now: {why:#}"))?;
         leftovers::clean(&self.client).await?;
-        Ok(self.fly().await)
+        Ok(self.run_and_record().await)
     }
 
-    async fn fly(&self) -> Outcome {
+    async fn run_and_record(&self) -> Outcome {
         let before = self.board.borrow().status.canary.last.clone();
         let failed = before.map_or(0, |outcome| outcome.failed_in_a_row);
         let outcome = run::run(&self.client, failed).await;
         if !outcome.is_well() {
             let problems = outcome.problems().collect::<Vec<_>>().join("; ");
-            tracing::info!(event = events::CANARY_FAILED, "{problems}");
+            tracing::info!(event = events::CANARY_FAILED, "Canary failed: {problems}");
         } else if failed > 0 {
-            tracing::info!(event = events::CANARY_WELL, "every node serves again");
+            tracing::info!(
+                event = events::CANARY_WELL,
+                "Canary passed on all nodes again"
+            );
         }
         self.board.send_if_modified(|board| {
             board.status.canary.last = Some(outcome.clone());
@@ -167,49 +172,49 @@ impl Canary {
         outcome
     }
 
-    fn rests(&self, why: String) {
+    fn report_skipped(&self, why: String) {
         self.board.send_if_modified(|board| {
             board.status.canary.rests = Some(why);
             false
         });
     }
 
-    /// Looks at everything that speaks against a canary now.
-    async fn may(&self) -> Result<(), CanaryPause> {
+    /// Returns the reason why the canary must not run now, if any. The cheap checks come first.
+    async fn check_preconditions(&self) -> Result<(), CanaryPause> {
         let (ending, filling) = {
             let status = &self.board.borrow().status;
             let ending = status.details.ending || status.shut.is_some();
             (ending, status.restore.filling.is_some())
         };
-        let mut sight = match &*self.posts.borrow() {
+        let mut input = match &*self.leadership.borrow() {
             None => CanaryInput::default(),
-            Some(post) => CanaryInput {
+            Some(context) => CanaryInput {
                 leads: true,
-                restoring: post.restoring || filling,
+                restoring: context.restoring || filling,
                 ending,
-                silent: Some(silent(post)),
-                // Asked below, and only when nothing else speaks against it.
+                silent: Some(unavailable_nodes(context)),
+                // Optimistic placeholders. The real values are fetched below, if the other checks pass.
                 commits: Some(true),
                 paused: false,
                 free_collections: None,
             },
         };
-        may_begin(&sight)?;
-        sight.paused = pause::may_hold(&self.client).await;
+        may_begin(&input)?;
+        input.paused = pause::may_hold(&self.client).await;
         // If the limit cannot be read, the canary runs and reports what fails.
         match self.client.free_collections().await {
-            Ok(free) => sight.free_collections = free,
+            Ok(free) => input.free_collections = free,
             Err(error) => tracing::debug!("Collection limit unavailable: {}", log::chain(&error)),
         }
-        may_begin(&sight)?;
-        sight.commits = probe_commit(&self.client).await.ok().map(|()| true);
-        may_begin(&sight)
+        may_begin(&input)?;
+        input.commits = probe_commit(&self.client).await.ok().map(|()| true);
+        may_begin(&input)
     }
 }
 
-/// Nodes that do not answer, or are about to end.
-fn silent(post: &LeaderContext) -> usize {
-    let peers = post.peers.values();
+/// Counts the nodes that are unreachable or shutting down.
+fn unavailable_nodes(context: &LeaderContext) -> usize {
+    let peers = context.peers.values();
     peers
         .filter(|peer| peer.liveness != Liveness::Alive || peer.details.ending)
         .count()

@@ -1,4 +1,4 @@
-//! One canary from its creation to its deletion.
+//! A single canary run, from creating the collection to deleting it.
 
 use std::time::{Duration, Instant};
 
@@ -17,21 +17,21 @@ use super::{Outcome, Step, StepName, leftovers};
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
 use crate::qdrant::other_qdrant::qdrant_of;
 
-/// A client that waits longer calls it an outage.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// With more copies it would try consensus, not the nodes.
-const MOST_COPIES: usize = 12;
+/// A client would consider a slower response an outage.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// With more replicas, the run would mostly measure consensus rather than the nodes.
+const MAX_REPLICAS: usize = 12;
 
-/// A node and how it is asked.
+/// A peer and the client for its Qdrant.
 type Node = (PeerId, Result<Client>);
 
-/// Runs one. `failed`: so many have failed in a row before it.
+/// Runs the canary once. `failed` is the number of consecutive failures before this run.
 pub(super) async fn run(client: &Client, failed: u32) -> Outcome {
     let (at, began) = (Timestamp::now(), Instant::now());
     let mut steps = Vec::new();
     let nodes = match nodes(client).await {
         Ok(nodes) => {
-            fly(client, &nodes, &mut steps).await;
+            run_steps(client, &nodes, &mut steps).await;
             nodes.len()
         }
         Err(why) => {
@@ -52,7 +52,7 @@ pub(super) async fn run(client: &Client, failed: u32) -> Outcome {
     outcome
 }
 
-async fn fly(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
+async fn run_steps(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
     let name = CanaryName::new(rand::random());
     let name = name.as_str();
     let began = Instant::now();
@@ -61,12 +61,12 @@ async fn fly(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
     steps.push(step(StepName::Create, began, created.err()));
     if exists {
         let began = Instant::now();
-        // Through another node than this one, whose Qdrant everything else is asked of.
+        // Write through another node if there is one, because all other requests already use the local Qdrant.
         let through = nodes.last().map(|(_, node)| node);
         let written = match through {
             Some(Ok(node)) => write(node, name).await,
             Some(Err(why)) => Err(anyhow!("{why:#}")),
-            None => Err(anyhow!("no node is listed")),
+            None => Err(anyhow!("Qdrant lists no peers")),
         };
         steps.push(step(StepName::Write, began, written.err()));
         for (what, ask) in [(StepName::Read, false), (StepName::Search, true)] {
@@ -83,13 +83,13 @@ async fn fly(client: &Client, nodes: &[Node], steps: &mut Vec<Step>) {
             steps.push(step(what, began, problems));
         }
     }
-    // Also when its creation seems to have failed: no answer does not mean that it is not there.
+    // Clean up even if the creation failed: a request that timed out may still have created the collection.
     let began = Instant::now();
-    let there = client
+    let listed = client
         .canaries()
         .await
         .map(|all| all.iter().any(|one| one == name));
-    let deleted = match there {
+    let deleted = match listed {
         Ok(true) => leftovers::delete(client, name).await,
         Ok(false) => Ok(()),
         Err(error) => Err(error.into()),
@@ -108,39 +108,39 @@ fn step(name: StepName, began: Instant, problems: impl IntoIterator<Item = anyho
     }
 }
 
-/// Every node that our Qdrant lists, ourselves first.
+/// Returns all peers that the local Qdrant lists, with the local one first.
 async fn nodes(client: &Client) -> Result<Vec<Node>> {
     let info = match client.cluster().await? {
         Cluster::Enabled(info) => info,
-        Cluster::Disabled => bail!("Qdrant runs without a cluster"),
+        Cluster::Disabled => bail!("Qdrant is not running in distributed mode"),
     };
     let mut peers: Vec<PeerId> = info.peers.keys().copied().map(PeerId).collect();
     peers.sort_by_key(|peer| peer.0 != info.peer_id);
     let node = |peer| {
         let node = qdrant_of(client, &info, peer);
-        (peer, node.map(|node| node.with_timeout(PATIENCE)))
+        (peer, node.map(|node| node.with_timeout(REQUEST_TIMEOUT)))
     };
     Ok(peers.into_iter().map(node).collect())
 }
 
 async fn create(client: &Client, name: &str, nodes: usize) -> Result<()> {
     leftovers::record(client, name).await?;
-    let copies = u32::try_from(nodes.clamp(1, MOST_COPIES)).unwrap_or(1);
+    let replicas = u32::try_from(nodes.clamp(1, MAX_REPLICAS)).unwrap_or(1);
     let with = CreateCollection {
         vectors: VectorParams {
             size: 2,
             distance: Distance::Dot,
         },
         shard_number: Some(1),
-        replication_factor: Some(copies),
-        // A write that one copy does not take is a failure that a client might not see.
-        write_consistency_factor: Some(copies),
+        replication_factor: Some(replicas),
+        // Require every replica, to expose write failures that a normal client would not notice.
+        write_consistency_factor: Some(replicas),
     };
     let client = client.with_timeout(COMMIT_TIMEOUT);
     Ok(client.create_canary(name, &with).await?)
 }
 
-/// The further on, the nearer to the vector that is searched with.
+/// The test points. A higher ID scores higher against the search vector.
 fn points() -> Vec<Point> {
     let point = |id: u64| Point {
         id: PointId::Num(id),
@@ -158,7 +158,9 @@ async fn write(node: &Client, name: &str) -> Result<()> {
     let written = node.upsert_points(name, &points(), true, None).await?;
     match written.status {
         UpdateStatus::Completed => Ok(()),
-        other => Err(anyhow!("the write is {other:?}, not completed")),
+        other => Err(anyhow!(
+            "the write returned status {other:?} instead of Completed"
+        )),
     }
 }
 
@@ -172,7 +174,10 @@ async fn read(node: &Client, name: &str) -> Result<()> {
     found.sort();
     match found == ids() {
         true => Ok(()),
-        false => Err(anyhow!("{} of {POINTS} points were read", found.len())),
+        false => Err(anyhow!(
+            "the read returned {} of {POINTS} points",
+            found.len()
+        )),
     }
 }
 
@@ -186,6 +191,8 @@ async fn search(node: &Client, name: &str) -> Result<()> {
     let found = node.nearest(name, &what).await?;
     match found.first().map(|point| &point.id) {
         Some(PointId::Num(POINTS)) => Ok(()),
-        first => Err(anyhow!("the nearest point is {first:?}, not {POINTS}")),
+        first => Err(anyhow!(
+            "the search returned {first:?} as the nearest point, expected {POINTS}"
+        )),
     }
 }

@@ -1,4 +1,4 @@
-//! The commands and their flags. The comments are the text of `--help`.
+//! The command-line interface. The doc comments in this file are the text of `--help`.
 
 use std::path::PathBuf;
 
@@ -6,60 +6,60 @@ use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use planner::records::backup::ids::BackupId;
 
-/// Identical, empty, short-lived tasks become one Qdrant cluster.
+/// Runs a self-managing Qdrant cluster on identical, ephemeral ECS tasks.
 ///
-/// Everything is configured by environment variables: see `check-config`. Started with Qdrant's
-/// own flags (--uri, --bootstrap, …) it supervises Qdrant and does nothing else.
+/// All configuration comes from environment variables; see `check-config`. If started with Qdrant's
+/// own flags (--uri, --bootstrap, …), the entrypoint only supervises Qdrant.
 #[derive(Debug, Parser)]
 #[command(name = "entrypoint", version)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub command: Option<Command>,
-    /// As JSON.
+    /// Print the result as JSON.
     #[arg(long, global = true)]
     pub json: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run this task (the default).
+    /// Run Qdrant as a node of the cluster (the default).
     Run,
-    /// The container health check: exit 0 while the loop of PID 1 is alive.
+    /// Container health check: exit with 0 if the reconcile loop is running.
     Health,
-    /// Print what this task says of itself.
+    /// Show this task's status and active alarms.
     Status,
-    /// Print where each node of the cluster is reached, and whether it is ready.
+    /// List the cluster's nodes with their addresses and readiness.
     Peers,
-    /// Print the latest events of this task.
+    /// Show this task's recent log events.
     Events,
-    /// Try the cluster now: create, write, read, search and delete a small collection on every node.
+    /// Test every node now: create, write, read, search and delete a small collection.
     Canary,
-    /// Print every alarm that there is: when it is raised, what it means, what to do first.
+    /// List all defined alarms with their conditions and recommended actions.
     Alarms {
-        /// As a rules file for Prometheus.
+        /// Print them as a Prometheus rules file.
         #[arg(long, conflicts_with = "json")]
         prometheus: bool,
     },
-    /// Print the completions for a shell: `source <(entrypoint completions bash)`.
+    /// Print a shell completion script: `source <(entrypoint completions bash)`.
     Completions {
-        /// Which shell.
+        /// The shell to generate completions for.
         shell: Shell,
     },
-    /// Print what the controller of this cluster would do next, and why everything else waits.
+    /// Show the controller's next actions and what it is waiting for.
     Plan,
-    /// Ask the controller for no changes, in the whole cluster.
+    /// Pause the controller, so that it makes no changes to the cluster.
     Pause {
-        /// Who asks.
+        /// Your name, recorded with the pause.
         #[arg(long)]
         owner: String,
-        /// What for.
+        /// The reason, recorded with the pause.
         #[arg(long)]
         reason: String,
-        /// For how long: 30m, 2h; at most seven days.
+        /// How long to pause, such as 30m or 2h; at most seven days.
         #[arg(long = "for", value_parser = humantime::parse_duration)]
         duration: std::time::Duration,
     },
-    /// End a pause.
+    /// Resume the controller after a pause.
     Resume,
     /// List, create, verify and pin backups.
     #[command(alias = "snapshots")]
@@ -67,12 +67,12 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: BackupCommand,
     },
-    /// Bring collections back out of a backup, beside what is served; or decide while the cluster waits for
-    /// the restore of everything.
+    /// Restore collections from a backup into the running cluster, or unblock a disaster recovery that is waiting
+    /// for an operator.
     Restore(Restore),
-    /// Check the configuration, print what is in effect, and exit.
+    /// Validate the configuration and print the effective values.
     CheckConfig {
-        /// Print the reference of all variables instead.
+        /// Print the reference of all variables as Markdown instead.
         #[arg(long, conflicts_with = "json")]
         markdown: bool,
     },
@@ -80,93 +80,93 @@ pub(crate) enum Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Every backup, and why it is kept or goes. Changes nothing.
+    /// List all backups with their size, state, verification and retention (read-only).
     List,
-    /// Read the files of the backups again: sizes, hashes, archives. Changes nothing.
+    /// Verify the sizes, checksums and archive structure of backup files (read-only).
     #[command(alias = "check")]
     Verify {
-        /// A copy of the store instead of the store itself.
+        /// Verify a copy of the store in this directory instead of the configured store.
         directory: Option<PathBuf>,
-        /// Only this backup.
+        /// Verify only this backup.
         #[arg(long, alias = "set")]
         backup: Option<BackupId>,
     },
-    /// Ask for a backup now, through any task of the cluster.
+    /// Request a backup now. Works on any task of the cluster.
     #[command(alias = "take")]
     Create {
-        /// This collection alone; otherwise all.
+        /// Back up only this collection (default: all collections).
         #[arg(long)]
         collection: Option<String>,
-        /// Who asks; otherwise the name of the user.
+        /// Your name, recorded with the request (default: the current user).
         #[arg(long)]
         owner: Option<String>,
-        /// Wait until there is one, at most 40 minutes.
+        /// Wait up to 40 minutes for the backup to finish.
         #[arg(long)]
         wait: bool,
     },
-    /// What the next deletion would take, and why. Changes nothing.
+    /// List the backups that retention will delete (read-only).
     Prune {
-        /// There is nothing else: the controller deletes by itself.
+        /// Required: the controller deletes expired backups automatically.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Keep a backup until its pin is taken away.
+    /// Protect a backup from deletion until it is unpinned.
     Pin {
-        /// The backup.
+        /// The backup ID, as shown by `backup list`.
         backup: BackupId,
-        /// Why.
+        /// The reason, recorded with the pin.
         #[arg(long)]
         reason: String,
-        /// Who; otherwise the name of the user.
+        /// Your name, recorded with the pin (default: the current user).
         #[arg(long)]
         owner: Option<String>,
     },
-    /// Take the pin of a backup away.
+    /// Remove a backup's pin, so that retention applies to it again.
     Unpin {
-        /// The backup.
+        /// The backup ID, as shown by `backup list`.
         backup: BackupId,
     },
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
-    /// Which backup: its name, or `latest`, the newest that has what is wanted.
+    /// The backup ID, or `latest` for the newest backup that contains the requested collections.
     #[arg(long, alias = "set", value_parser = backup_or_latest, default_value = "latest")]
     pub backup: BackupOrLatest,
-    /// Only this collection.
+    /// Restore only this collection.
     #[arg(long)]
     pub collection: Option<String>,
-    /// What it is to be called.
+    /// Restore the collection under this name.
     #[arg(long = "as", requires = "collection")]
     pub new_name: Option<String>,
-    /// In the end the aliases of the collection that is there lead to the restored one.
+    /// After the restore, move the existing collection's aliases to the restored one.
     #[arg(long, requires = "new_name", conflicts_with = "replace")]
     pub switch: bool,
-    /// In the end the collections that are there are DELETED, and their names lead to the restored ones.
+    /// After the restore, DELETE the existing collections and make their names aliases of the restored ones.
     #[arg(long)]
     pub replace: bool,
-    /// Take a backup that a newer Qdrant made although the one that is here has not restored it for a test.
+    /// Allow a backup from a newer Qdrant version, even if it has not passed a test restore with this version.
     #[arg(long, conflicts_with = "accept_loss")]
     pub newer_qdrant: bool,
-    /// Print what would be done, and do nothing.
+    /// Show what would be restored, without changing anything.
     #[arg(long)]
     pub dry_run: bool,
-    /// Wait until it is done.
+    /// Wait until the restore has finished.
     #[arg(long)]
     pub wait: bool,
-    /// What is missing stays lost: while everything is restored the cluster then serves what it has, and else what
-    /// earlier backups have and nobody saw end is on record as ended.
+    /// Accept the loss of collections that cannot be restored, and serve the rest. Outside disaster recovery,
+    /// record collections that exist only in older backups as deleted.
     #[arg(long, conflicts_with_all = ["collection", "replace"])]
     pub accept_loss: bool,
-    /// End the restore by hand that is under way, and delete what was made of it.
+    /// Cancel the running manual restore and delete the collections that it has created.
     #[arg(long, conflicts_with_all = ["collection", "replace", "accept_loss", "dry_run", "wait"])]
     pub call_off: bool,
-    /// Who asks; otherwise the name of the user.
+    /// Your name, recorded with the request (default: the current user).
     #[arg(long)]
     pub owner: Option<String>,
 }
 
-/// A backup by its name, or the newest.
+/// The value of `restore --backup`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BackupOrLatest {
     Named(BackupId),

@@ -1,6 +1,5 @@
-//! `entrypoint backup …`: lists backups, why each is kept, and whether its files are intact.
-//! Reads the store alone, needs no running task and changes nothing. The controller judges anew
-//! before it deletes.
+//! `entrypoint backup list`, `prune` and `verify`. These commands only read the store and need no running task. The
+//! controller evaluates retention again before it deletes anything.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,19 +23,18 @@ use crate::config::Config;
 use crate::store::records::StoreRecords;
 use crate::store::{self, DirectoryStore, Store, StoreHandle};
 
-/// A backup as a person sees it.
+/// A backup and its retention decision. Scripts rely on the serialized names and values.
 #[derive(Serialize)]
 struct Judged {
     #[serde(rename = "set")]
     backup: BackupId,
-    /// What there is of it.
     state: String,
     kept: bool,
     verdict: &'static str,
     why: String,
 }
 
-/// Prints every backup with why it is kept, or that it goes.
+/// Prints every backup with its retention decision.
 pub(crate) async fn list(config: &Config, json: bool) -> Result<()> {
     print(&judged(config).await?, json);
     Ok(())
@@ -57,25 +55,25 @@ fn shown(backups: &[Judged], width: u16) -> String {
     table::rows(&["backup", "state", "verdict", "why"], rows, width)
 }
 
-/// What would be deleted next, and why: what [`list`] says of those that are not kept.
+/// Like [`list`], but prints only the backups that retention will delete.
 pub(crate) async fn prune(config: &Config, json: bool) -> Result<()> {
     let mut backups = judged(config).await?;
     backups.retain(|one| !one.kept);
     match backups.is_empty() && !json {
-        true => println!("nothing: every backup is kept"),
+        true => println!("Nothing to delete: all backups are retained"),
         false => print(&backups, json),
     }
     Ok(())
 }
 
-/// Every backup, with whether it is kept.
+/// Reads all backups and applies the retention policy to them.
 async fn judged(config: &Config) -> Result<Vec<Judged>> {
     let settings = retention_settings(config)
-        .context("no backups are made or deleted: ENTRYPOINT_BACKUP_INTERVAL is off")?;
+        .context("backups and retention are disabled: ENTRYPOINT_BACKUP_INTERVAL is off")?;
     let (backup_store, ours) = open(config).await?;
-    let there = BackupCatalog::read(&backup_store, &ours, "").await?;
-    let verdicts = decide_retention(&settings, there.seen(), there.is_failing());
-    let judged = there.seen().iter().map(|backup| {
+    let catalog = BackupCatalog::read(&backup_store, &ours, "").await?;
+    let verdicts = decide_retention(&settings, catalog.seen(), catalog.is_failing());
+    let judged = catalog.seen().iter().map(|backup| {
         let verdict = verdicts.get(&backup.id);
         let (word, why) = match verdict {
             Some(RetentionDecision::Keep(reasons)) => {
@@ -117,8 +115,7 @@ fn state(backup: &KnownBackup) -> String {
     }
 }
 
-/// Checks the files of one backup, or of all, in the store of the configuration or in `copy` of
-/// one. Gives the exit code.
+/// Verifies one backup or all, in the configured store or in a `copy` of it. Returns the exit code.
 pub(crate) async fn verify(
     config: &Config,
     copy: Option<PathBuf>,
@@ -135,14 +132,14 @@ pub(crate) async fn verify(
         None => backups.into_iter().collect(),
         Some(backup) if backups.contains(&backup) => vec![backup],
         Some(backup) => {
-            bail!("there is no backup {backup} in {}", backup_store.describe());
+            bail!("backup {backup} not found in {}", backup_store.describe());
         }
     };
     let mut all = Vec::new();
     for backup in backups {
         let one = verified(&backup_store, backup).await;
         if !json {
-            tell(&one);
+            print_verified(&one);
         }
         all.push(one);
     }
@@ -151,10 +148,10 @@ pub(crate) async fn verify(
     }
     let wrong = all.iter().any(|one| !one.files.wrong.is_empty());
     let unread = all.iter().any(|one| !one.files.unread.is_empty());
-    // A folder that is not there looks like one without backups, and says as little.
+    // A missing directory looks like an empty one, and neither may count as a successful verification.
     if all.iter().all(|one| one.skipped.is_some()) {
         bail!(
-            "no finished backup is in {}, so nothing was checked: it must be the folder that holds `sets`",
+            "no finished backup found in {}, so nothing was checked: the path must be the directory that contains `sets`",
             backup_store.describe()
         );
     }
@@ -165,12 +162,12 @@ pub(crate) async fn verify(
     })
 }
 
-/// What reading one backup came to.
+/// The result of verifying one backup.
 #[derive(Serialize)]
 struct Verified {
     #[serde(rename = "set")]
     backup: BackupId,
-    /// Why it counts for nothing.
+    /// Why the backup was not verified. Scripts rely on these strings.
     skipped: Option<&'static str>,
     incomplete: Vec<CollectionName>,
     files: Checked,
@@ -203,30 +200,33 @@ async fn verified(store: &BackupStore, backup: BackupId) -> Verified {
     found
 }
 
-fn tell(one: &Verified) {
+fn print_verified(one: &Verified) {
     let (backup, found) = (one.backup, &one.files);
     if let Some(why) = one.skipped {
-        return println!("{backup}  {why}: it counts for nothing");
+        return println!("{backup}  skipped: the backup {why}");
     }
     for name in &one.incomplete {
-        println!("{backup}  {name} is not complete");
+        println!("{backup}  collection {name} is incomplete");
     }
     for why in &found.wrong {
-        println!("{backup}  WRONG: {why}");
+        println!("{backup}  FAILED: {why}");
     }
     for why in &found.unread {
-        println!("{backup}  not read: {why}");
+        println!("{backup}  unreadable: {why}");
     }
-    println!("{backup}  {} files good, {} bytes", found.good, found.bytes);
+    println!(
+        "{backup}  {} files verified, {} bytes",
+        found.good, found.bytes
+    );
 }
 
-/// The backups, and the store's own name: a backup of another store is not ours.
+/// Opens the store and reads its ID, which distinguishes this cluster's backups from foreign ones.
 pub(crate) async fn open(config: &Config) -> Result<(BackupStore, StoreId)> {
     let store = store::open(&config.store, &config.aws)?;
     let records = StoreHandle::new(Arc::clone(&store) as Arc<dyn Store>, config.store_timeout);
-    let id = StoreRecords::new(records, TaskId::from("a look from outside"))
+    let id = StoreRecords::new(records, TaskId::from("command line"))
         .store_id()
         .await?;
-    let id = id.context("the store belongs to no cluster yet")?;
+    let id = id.context("no cluster has initialized this store yet")?;
     Ok((BackupStore::of(config, store), id))
 }

@@ -1,4 +1,4 @@
-//! `entrypoint backup create`: asks this task for a backup and waits for it.
+//! `entrypoint backup create`: requests a backup through the control port and optionally waits for it.
 
 use std::time::{Duration, Instant};
 
@@ -16,14 +16,13 @@ use crate::backup::run::lacks;
 use crate::config::Config;
 use crate::store;
 
-/// Longer than a backup may take: half of that is the sources', and then it is finished or given
-/// up.
-const LONGEST: Duration = Duration::from_secs(40 * 60);
-const PAUSE: Duration = Duration::from_secs(2);
-/// A request that is gone has its plan in the store; so long may the volume hide it from us.
-const HIDDEN: Duration = Duration::from_secs(60);
-const GONE: &str = "the request is gone and no backup has come of it: `set.request_dropped` or \
-                    `set.given_up` in the leader's log says why";
+/// Longer than a backup can run before the controller either finishes or abandons it.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A request is removed once its plan is in the store, but NFS caching can hide the plan from us for this long.
+const VISIBILITY_DELAY: Duration = Duration::from_secs(60);
+const REQUEST_DROPPED: &str = "the backup request was dropped without producing a backup; see `set.request_dropped` \
+                               or `set.given_up` in the leader's log for the reason";
 
 /// Requests a backup, and waits for it if `wait`.
 pub(crate) async fn run(
@@ -32,7 +31,7 @@ pub(crate) async fn run(
     wait: bool,
     json: bool,
 ) -> Result<()> {
-    // The task reads the cluster metadata twice as well.
+    // The task also reads the cluster metadata twice, so allow more than one commit timeout.
     let answer = ControlPort(config)
         .request(Method::POST, "/v1/sets", Some(request), COMMIT * 2)
         .await?;
@@ -40,12 +39,12 @@ pub(crate) async fn run(
     if !json {
         let Record { by, at, token, .. } = &record;
         println!(
-            "asked for {}, by {by} at {at}: request {token}",
+            "Requested {} (by {by} at {at}, request {token})",
             what(&record.scope)
         );
     }
     let made = match wait {
-        true => Some(waited(config, &record).await?),
+        true => Some(wait_for_backup(config, &record).await?),
         false => None,
     };
     if json {
@@ -60,13 +59,13 @@ pub(crate) async fn run(
     Ok(())
 }
 
-async fn waited(config: &Config, record: &Record) -> Result<(BackupId, String)> {
+async fn wait_for_backup(config: &Config, record: &Record) -> Result<(BackupId, String)> {
     let port = ControlPort(config);
     let backup_store = BackupStore::of(config, store::open(&config.store, &config.aws)?);
-    let end = Instant::now() + LONGEST;
-    let (mut backup, mut gone, mut said) = (None, None, String::new());
+    let end = Instant::now() + WAIT_TIMEOUT;
+    let (mut backup, mut gone, mut last_printed) = (None, None, String::new());
     loop {
-        // Before the backups: it goes when its plan is in the store, and not earlier.
+        // Read the request before the backups: it is removed only after its plan is in the store.
         let waits = port
             .request(Method::GET, "/v1/sets", EMPTY, COMMIT)
             .await
@@ -75,7 +74,7 @@ async fn waited(config: &Config, record: &Record) -> Result<(BackupId, String)> 
             waits.is_ok_and(|waits| waits.is_none_or(|waits| waits.token != record.token));
         let found = match backup {
             Some(backup) => Ok(Some(backup)),
-            None => of(&backup_store, record).await,
+            None => backup_for_request(&backup_store, record).await,
         };
         let mut now = match found {
             Ok(Some(found)) => {
@@ -83,14 +82,14 @@ async fn waited(config: &Config, record: &Record) -> Result<(BackupId, String)> 
                 if let Some(over) = outcome(&backup_store, found).await {
                     return over.map(|line| (found, line));
                 }
-                format!("backup {found} is being made")
+                format!("Backup {found} is in progress")
             }
             Ok(None) => {
                 gone = gone.or(Some(Instant::now())).filter(|_| is_dead);
-                if gone.is_some_and(|since: Instant| since.elapsed() > HIDDEN) {
-                    bail!(GONE);
+                if gone.is_some_and(|since: Instant| since.elapsed() > VISIBILITY_DELAY) {
+                    bail!(REQUEST_DROPPED);
                 }
-                "it is not begun".to_owned()
+                "Waiting for the backup to start".to_owned()
             }
             Err(why) => format!("{why:#}"),
         };
@@ -99,19 +98,22 @@ async fn waited(config: &Config, record: &Record) -> Result<(BackupId, String)> 
         {
             now = format!("{now}; {}", status.backups.waits);
         }
-        if now != said {
+        if now != last_printed {
             eprintln!("{now}");
-            said = now;
+            last_printed = now;
         }
         if Instant::now() > end {
-            bail!("not finished after 40 minutes: {said}");
+            bail!("the backup did not finish within 40 minutes; last status: {last_printed}");
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The backup that was planned for this request. Its name is not earlier than the request.
-async fn of(backup_store: &BackupStore, record: &Record) -> Result<Option<BackupId>> {
+/// Finds the backup that was planned for this request. Its timestamp is never earlier than the request's.
+async fn backup_for_request(
+    backup_store: &BackupStore,
+    record: &Record,
+) -> Result<Option<BackupId>> {
     let backups = backup_store.backups().await?;
     let later = backups
         .into_iter()
@@ -119,8 +121,8 @@ async fn of(backup_store: &BackupStore, record: &Record) -> Result<Option<Backup
     for backup in later.collect::<Vec<_>>() {
         match backup_store.plan(backup).await {
             RecordRead::Good(plan) if is_for(&plan, record) => return Ok(Some(backup)),
-            // It may be this one.
-            RecordRead::Unread(why) => bail!("backup {backup} is not read: {why}"),
+            // The unreadable backup may be the requested one.
+            RecordRead::Unread(why) => bail!("cannot read backup {backup}: {why}"),
             RecordRead::Good(_) | RecordRead::Refused(_) | RecordRead::Absent => {}
         }
     }
@@ -132,10 +134,10 @@ fn is_for(plan: &BackupPlan, record: &Record) -> bool {
     asked.is_some_and(|asked| asked.token == record.token)
 }
 
-/// How it ended; `None`: it has not, as far as is known.
+/// Returns the backup's result, or `None` if it is still running or its state cannot be read.
 async fn outcome(backup_store: &BackupStore, backup: BackupId) -> Option<Result<String>> {
     let failure = match backup_store.tombstone(backup).await {
-        RecordRead::Good(tombstone) => format!("backup {backup} is given up: {}", tombstone.why),
+        RecordRead::Good(tombstone) => format!("backup {backup} was abandoned: {}", tombstone.why),
         RecordRead::Refused(why) => why.to_string(),
         RecordRead::Unread(_) => return None,
         RecordRead::Absent => match backup_store.manifest(backup).await {
@@ -147,7 +149,7 @@ async fn outcome(backup_store: &BackupStore, backup: BackupId) -> Option<Result<
     Some(Err(anyhow::Error::msg(failure)))
 }
 
-/// A backup that lacks something is not what was asked for.
+/// Summarizes a finished backup. An incomplete one is an error.
 fn verdict(manifest: &BackupManifest) -> Result<String> {
     let all = &manifest.collections;
     let files = all.iter().flat_map(|there| &there.files);
@@ -158,11 +160,7 @@ fn verdict(manifest: &BackupManifest) -> Result<String> {
         all.len()
     );
     let lacks = lacks(manifest);
-    ensure!(
-        lacks.is_empty(),
-        "{line}; not complete: {}",
-        lacks.join("; ")
-    );
+    ensure!(lacks.is_empty(), "{line}; incomplete: {}", lacks.join("; "));
     Ok(line)
 }
 
@@ -172,10 +170,10 @@ mod tests {
     use crate::backup::tests::sample;
 
     #[test]
-    fn a_backup_that_lacks_a_collection_is_no_success() {
+    fn an_incomplete_backup_is_an_error() {
         let mut manifest = sample::manifest();
         let why = verdict(&manifest).unwrap_err().to_string();
-        assert!(why.contains("not complete: collection-0000: "), "{why}");
+        assert!(why.contains("incomplete: collection-0000: "), "{why}");
         for there in &mut manifest.collections {
             there.complete = true;
         }

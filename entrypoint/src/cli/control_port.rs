@@ -13,19 +13,19 @@ use serde::de::DeserializeOwned;
 use crate::config::Config;
 use crate::runtime::status::Status;
 
-/// For answers from memory. ECS allows a health check as little as two seconds.
+/// The timeout for routes that are served from memory. An ECS health check timeout can be as short as two seconds.
 pub(crate) const QUICK: Duration = Duration::from_millis(1500);
-/// A write through consensus may wait for an election.
+/// The timeout for writes through consensus, which may have to wait for an election.
 pub(crate) const COMMIT: Duration = Duration::from_secs(15);
 const LONGEST_BODY: usize = 64 << 20;
 
-/// The body of a request that has none.
+/// The `body` argument for a request without a body.
 pub(crate) const EMPTY: Option<&()> = None;
 
 pub(crate) struct ControlPort<'a>(pub &'a Config);
 
 impl ControlPort<'_> {
-    /// Returns the status and body of any answer.
+    /// Returns the status code and body of the response, whether or not it is a success.
     pub(crate) async fn send(
         &self,
         method: Method,
@@ -55,17 +55,17 @@ impl ControlPort<'_> {
             .unwrap_or_default();
         let wire = Wire::new(Connections::single(), None)?;
         let answer = wire.send(request.body(body.into())?, timeout).await;
-        let answer = answer.with_context(|| format!("ask {url}"))?;
+        let answer = answer.with_context(|| format!("request to {url} failed"))?;
         let code = StatusCode::from_u16(answer.code()).unwrap_or(StatusCode::BAD_GATEWAY);
         let body = answer
             .whole(LONGEST_BODY)
             .await
-            .context("read the answer")?;
-        let body = body.context("the answer is too long")?;
+            .context("cannot read the response")?;
+        let body = body.context("the response is too large")?;
         Ok((code, String::from_utf8_lossy(&body).into_owned()))
     }
 
-    /// Returns the body of a success. The body of a refusal is the error.
+    /// Returns the body of a successful response. For any other status, the body becomes the error message.
     pub(crate) async fn request(
         &self,
         method: Method,
@@ -78,11 +78,12 @@ impl ControlPort<'_> {
         Ok(text)
     }
 
-    /// Returns a document as it was sent, and parsed.
+    /// Returns a JSON response both as raw text and parsed.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<(String, T)> {
         let (code, text) = self.send(Method::GET, path, EMPTY, QUICK).await?;
-        ensure!(code.is_success(), "{path} answers {code}: {}", text.trim());
-        let parsed = serde_json::from_str(&text).with_context(|| format!("read {path}"))?;
+        ensure!(code.is_success(), "{path} returned {code}: {}", text.trim());
+        let parsed = serde_json::from_str(&text)
+            .with_context(|| format!("cannot parse the response of {path}"))?;
         Ok((text, parsed))
     }
 
@@ -91,7 +92,7 @@ impl ControlPort<'_> {
     }
 }
 
-/// Parses the body of a success.
+/// Parses a JSON response. The error includes the body.
 pub(crate) fn parse<T: DeserializeOwned>(text: String) -> Result<T> {
     serde_json::from_str(&text).map_err(|error| anyhow!("{text}: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Every command. A command prints its result and returns its exit code or an error; [`execute`] prints the errors.
+//! Dispatches commands. Each prints its result and returns an exit code or an error; [`execute`] prints the errors.
 
 mod args;
 mod backup;
@@ -23,26 +23,26 @@ use crate::config::{Config, ProcessEnv, check_as_json, render_check, render_mark
 use crate::qdrant::process::passthrough;
 use crate::runtime::pause;
 
-/// The command failed, or found something wrong.
+/// The command failed, or a check found a problem.
 const FAILURE: u8 = 1;
-/// `sysexits.h`: the configuration is wrong.
+/// The configuration or the command line is invalid (`EX_USAGE` in `sysexits.h`).
 const EX_CONFIG: u8 = 64;
-/// `sysexits.h`: something that the system should provide is missing.
+/// A required resource is unavailable (`sysexits.h`).
 pub(crate) const EX_UNAVAILABLE: u8 = 69;
 
-/// What the process does after the command line.
+/// What the process does after the command line has been handled.
 pub(crate) enum Next {
     Exit(u8),
     RunTask(Box<Config>),
 }
 
-/// Carries out the command line; `args` are without the program's name.
+/// Parses and executes the command line. `args` excludes the program name.
 pub(crate) async fn execute(args: Vec<OsString>) -> Next {
     let argv = std::iter::once(OsString::from("entrypoint")).chain(args);
     let Cli { command, json } = match Cli::try_parse_from(argv) {
         Ok(cli) => cli,
         Err(error) => {
-            // The terminal is gone when this fails.
+            // Printing fails only if the output is closed, and then the failure cannot be reported either.
             let _ = error.print();
             return Next::Exit(if error.use_stderr() { EX_CONFIG } else { 0 });
         }
@@ -69,7 +69,7 @@ pub(crate) async fn execute(args: Vec<OsString>) -> Next {
     })
 }
 
-/// One line for each mistake.
+/// Configuration errors, one line each.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid configuration")]
 struct InvalidConfig(Vec<String>);
@@ -88,15 +88,15 @@ async fn dispatch(command: Command, json: bool) -> anyhow::Result<Next> {
         ])),
         Command::Run => {
             let config = config()?;
-            // Without a command the variable means pass-through; with `run` the two contradict each other.
+            // Without a command these variables select pass-through mode, which contradicts an explicit `run`.
             if let Some(name) = passthrough::variable_set(variable) {
                 anyhow::bail!(InvalidConfig(vec![format!(
-                    "{name} is set, and `run` chooses Qdrant's address and bootstrap itself: remove {name}, or leave `run` out to pass everything through"
+                    "{name} conflicts with `run`, which sets Qdrant's URI and bootstrap peer itself: remove {name}, or omit `run` to only supervise Qdrant"
                 )]));
             }
             return Ok(Next::RunTask(Box::new(config)));
         }
-        // In pass-through there is no control port, and Qdrant has its own health checks.
+        // Pass-through mode has no control port, and Qdrant has its own health checks.
         Command::Health
             if passthrough::is_what_pid_one_does(Path::new("/proc/1/cmdline"), variable) => {}
         Command::Health => query::health(&config()?).await?,
@@ -167,8 +167,8 @@ async fn dispatch_backup(
         }
         BackupCommand::Prune { dry_run: true } => backup::prune(config, json).await?,
         BackupCommand::Prune { dry_run: false } => {
-            let line = "backup: the controller's task deletes by itself what is not kept; \
-                        `backup prune --dry-run` says what that would be";
+            let line = "backup: the controller deletes expired backups automatically; \
+                        use `backup prune --dry-run` to list them";
             anyhow::bail!(InvalidConfig(vec![line.to_owned()]));
         }
         BackupCommand::Pin {
@@ -198,7 +198,7 @@ async fn dispatch_backup(
     Ok(0)
 }
 
-/// Prints what a command that only acts has done.
+/// Prints the confirmation of a command that returns no data.
 fn print_done(line: &str, json: bool) {
     match json {
         true => println!("{}", serde_json::json!({"done": line.trim_end()})),

@@ -1,4 +1,4 @@
-//! The commands that show what this task's entrypoint knows, and `alarms`.
+//! The commands that query this task's control port, and `alarms`.
 
 use anyhow::{Context, Result, ensure};
 use axum::http::Method;
@@ -13,22 +13,22 @@ use crate::log::recent_events::Line;
 use crate::runtime::status::Outcome;
 use crate::runtime::status::Status;
 
-/// Succeeds while the loop of PID 1 runs. It never fails for quorum, the store or a busy Qdrant, because ECS
-/// kills an unhealthy task.
+/// Succeeds while the reconcile loop is running. Quorum loss, an unavailable store or a busy Qdrant never fail it,
+/// because ECS would kill the unhealthy task and delete its disk.
 pub(crate) async fn health(config: &Config) -> Result<()> {
     let (code, _) = ControlPort(config)
         .send(Method::GET, "/livez", EMPTY, QUICK)
         .await?;
-    ensure!(code.is_success(), "/livez answers {code}");
+    ensure!(code.is_success(), "/livez returned {code}");
     Ok(())
 }
 
 pub(crate) async fn status(config: &Config, json: bool) -> Result<()> {
-    shown(config, "/v1/status", json, described).await
+    print_route(config, "/v1/status", json, format_status).await
 }
 
 pub(crate) async fn plan(config: &Config, json: bool) -> Result<()> {
-    shown(config, "/v1/plan", json, |plan, _| lines(plan)).await
+    print_route(config, "/v1/plan", json, |plan, _| lines(plan)).await
 }
 
 /// One line for each leaf: its path and its value.
@@ -55,7 +55,7 @@ fn lines(value: &serde_json::Value) -> String {
     text
 }
 
-fn described(status: &Status, width: u16) -> String {
+fn format_status(status: &Status, width: u16) -> String {
     let dash = || "-".to_owned();
     let generation = status
         .generation
@@ -89,13 +89,13 @@ fn described(status: &Status, width: u16) -> String {
             format!("{}; see `entrypoint peers`", status.peers.len()),
         ),
     ];
-    for (name, says) in [
+    for (name, activity) in [
         ("backups", &status.backups.waits),
         ("restore", &status.restore.activity),
         ("verification", &status.verification.waits),
     ] {
-        if !says.is_empty() {
-            rows.push((name, says.clone()));
+        if !activity.is_empty() {
+            rows.push((name, activity.clone()));
         }
     }
     let rows = rows
@@ -110,9 +110,9 @@ fn described(status: &Status, width: u16) -> String {
             entry.name
         ));
         let more = [
-            ("what", alarm.text.as_str()),
-            ("means", entry.meaning),
-            ("do", entry.action),
+            ("problem", alarm.text.as_str()),
+            ("meaning", entry.meaning),
+            ("action", entry.action),
         ];
         let more = more.map(|(name, value)| [format!("  {name}"), value.to_owned()]);
         text.push_str(&table::rows(&[], more, width));
@@ -120,8 +120,8 @@ fn described(status: &Status, width: u16) -> String {
     text
 }
 
-/// Prints a document of the control port as it is, or the table that `show` makes of it.
-async fn shown<T: DeserializeOwned>(
+/// Fetches `path` from the control port and prints the raw JSON, or the text that `show` renders from it.
+async fn print_route<T: DeserializeOwned>(
     config: &Config,
     path: &str,
     json: bool,
@@ -135,7 +135,7 @@ async fn shown<T: DeserializeOwned>(
     Ok(())
 }
 
-/// `entrypoint peers`: where each node of the cluster is reached.
+/// `entrypoint peers`: the address and readiness of each node.
 pub(crate) async fn peers(config: &Config, json: bool) -> Result<()> {
     let head = ["zone", "address", "http", "grpc", "ready", "task", "peer"];
     let show = |all: &Peers, width| {
@@ -153,7 +153,7 @@ pub(crate) async fn peers(config: &Config, json: bool) -> Result<()> {
         });
         table::rows(&head, rows, width)
     };
-    shown(config, "/v1/peers", json, show).await
+    print_route(config, "/v1/peers", json, show).await
 }
 
 /// `entrypoint events`: the latest log lines of this task.
@@ -170,30 +170,30 @@ pub(crate) async fn events(config: &Config, json: bool) -> Result<()> {
         });
         table::rows(&["time (UTC)", "level", "event", "text"], rows, width)
     };
-    shown(config, "/v1/events", json, show).await
+    print_route(config, "/v1/events", json, show).await
 }
 
-/// `entrypoint canary`: runs one now, on whichever task does that. Exit code 0 when it went well on every node.
+/// `entrypoint canary`: runs the canary on the leader now. The exit code is 0 if it passed on every node.
 pub(crate) async fn canary(config: &Config, json: bool) -> Result<u8> {
     let text = ControlPort(config)
         .request(Method::POST, "/v1/canary", EMPTY, COMMIT * 5)
         .await?;
-    let outcome: Outcome = serde_json::from_str(&text).context("read how it went")?;
+    let outcome: Outcome = serde_json::from_str(&text).context("cannot parse the canary result")?;
     match json {
         true => println!("{text}"),
-        false => print!("{}", flown(&outcome, table::width())),
+        false => print!("{}", format_canary(&outcome, table::width())),
     }
     Ok(u8::from(!outcome.is_well()))
 }
 
-fn flown(outcome: &Outcome, width: u16) -> String {
+fn format_canary(outcome: &Outcome, width: u16) -> String {
     let rows = outcome.steps.iter().map(|step| {
-        let well = step.problems.is_empty();
+        let passed = step.problems.is_empty();
         [
             step.name.as_str().to_owned(),
             format!("{:.0} ms", step.seconds * 1000.0),
-            if well {
-                "well".to_owned()
+            if passed {
+                "ok".to_owned()
             } else {
                 step.problems.join("; ")
             },
@@ -206,7 +206,7 @@ fn flown(outcome: &Outcome, width: u16) -> String {
     )
 }
 
-/// `entrypoint alarms`: every alarm that there is, for people and for those who watch from outside.
+/// `entrypoint alarms`: lists all defined alarms as a table, as JSON or as Prometheus rules.
 pub(crate) fn alarms(json: bool, prometheus: bool) -> Result<()> {
     match (json, prometheus) {
         (true, _) => println!("{}", serde_json::to_string_pretty(&rules::all())?),
@@ -222,7 +222,7 @@ pub(crate) fn alarms(json: bool, prometheus: bool) -> Result<()> {
                     entry.action.to_owned(),
                 ]
             });
-            let head = ["alarm", "severity", "when", "do first"];
+            let head = ["alarm", "severity", "condition", "action"];
             print!("{}", table::rows(&head, rows, table::width()));
         }
     }

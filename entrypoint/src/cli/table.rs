@@ -1,23 +1,22 @@
-//! Tables for people: aligned, as wide as the terminal, coloured only there. Everything that they show can be had
-//! as JSON as well.
+//! Human-readable tables, fitted to the terminal's width. Colour is used only on a terminal.
 
 use std::io::IsTerminal;
 
 use comfy_table::{ContentArrangement, Table, presets};
 use planner::alarms::Severity;
 
-/// Where there is no terminal: what a mail or a ticket takes.
-const USUAL: u16 = 120;
-/// A word beside it has to fit.
-const NARROWEST: u16 = 40;
+/// The width if the output is not a terminal. It still fits into an email or a ticket.
+const DEFAULT_WIDTH: u16 = 120;
+/// Narrower tables would leave no room for text beside the first column.
+const MIN_WIDTH: u16 = 40;
 
-/// How wide what we print may be.
+/// The output width in columns.
 pub(crate) fn width() -> u16 {
     let terminal = terminal_size::terminal_size().map(|(width, _)| width.0);
-    terminal.unwrap_or(USUAL).max(NARROWEST)
+    terminal.unwrap_or(DEFAULT_WIDTH).max(MIN_WIDTH)
 }
 
-/// Rows under a head; long cells are broken into lines.
+/// Renders a table with an optional header, wrapping long cells to fit `width`.
 pub(crate) fn rows<I, R>(head: &[&str], rows: I, width: u16) -> String
 where
     I: IntoIterator<Item = R>,
@@ -40,12 +39,12 @@ where
     table.trim_fmt() + "\n"
 }
 
-/// A user's text may hold what moves a cursor.
+/// Replaces control characters, because user-supplied text could contain terminal escape sequences.
 fn one_line(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
-/// The word for a severity, red or yellow on a terminal.
+/// The label for a severity, in red or yellow on a terminal.
 pub(crate) fn severity(severity: Severity) -> String {
     let (word, colour) = match severity {
         Severity::Critical => ("ALARM", 31),
@@ -62,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_line_is_wider_than_the_terminal_and_nothing_moves_the_cursor() {
+    fn long_cells_wrap_and_control_characters_are_removed() {
         let long = "a word ".repeat(2000) + "\u{1b}[2J\r";
         let text = rows(&["what", "why"], [["x".to_owned(), long]], 60);
         assert!(

@@ -107,7 +107,7 @@ variables! {
         "15m with several tasks, a bucket or a network file system; else off",
         "The interval between backups of all collections, aligned to midnight UTC.");
     keep_all: Duration = KEEP_ALL var("ENTRYPOINT_BACKUP_KEEP_ALL", Group::Usual, || ms(4 * 3_600_000),
-        "How long every backup is [retained](backups.md#what-is-kept).");
+        "How long every backup is [retained](backups.md#retention).");
     keep_hourly: u32 = KEEP_HOURLY var("ENTRYPOINT_BACKUP_KEEP_HOURLY", Group::Usual, || 24,
         "The number of hourly backups to retain.");
     keep_daily: u32 = KEEP_DAILY var("ENTRYPOINT_BACKUP_KEEP_DAILY", Group::Usual, || 30,
@@ -123,7 +123,7 @@ variables! {
         "A file that contains the backup password, as an alternative to the variable.");
     backup_password_previous: Option<Secret> =
         BACKUP_PASSWORD_PREVIOUS Var { group: Group::Usual, ..key("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
-        "The previous password, during a [password change](backups.md#only-what-has-changed). It stops working with the first restic backup after this variable is removed.") };
+        "The previous password, during a [password change](security.md#change-the-backup-password). It stops working with the first restic backup after this variable is removed.") };
     verification: Period =
         BACKUP_VERIFY var("ENTRYPOINT_BACKUP_VERIFY", Group::Usual, || Period::Every(Duration::from_secs(60)),
         "The interval between [backup verifications](backups.md#verification).");
@@ -189,7 +189,7 @@ variables! {
 
     canary: Period = CANARY var("ENTRYPOINT_CANARY", Group::Usual,
         || Period::Every(Duration::from_secs(300)),
-        "The interval between [canary runs](architecture.md#monitoring). `entrypoint canary` starts one on demand.");
+        "The interval between [canary runs](monitoring.md#canary). `entrypoint canary` starts one on demand.");
 
     stop_timeout: Duration = STOP_TIMEOUT var("ENTRYPOINT_STOP_TIMEOUT", Group::First, || ms(30_000),
         "The time between SIGTERM and SIGKILL. Set it to `stopTimeout` of the task definition.");

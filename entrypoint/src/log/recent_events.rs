@@ -1,5 +1,5 @@
-//! The latest log lines with an event, and how often each event came: for the page, for `entrypoint events`
-//! and for the metrics. Kept in memory, bounded; the whole log is on standard output.
+//! A bounded in-memory buffer of recent log events, and a counter per event name. They feed the status page,
+//! `entrypoint events` and the metrics.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write};
@@ -12,22 +12,22 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// So many lines are kept, of so many bytes at most: a quarter of a mebibyte.
+/// The buffer holds `LINES` lines of about `LONGEST` bytes at most, which is roughly 256 KiB.
 const LINES: usize = 256;
 const LONGEST: usize = 1000;
-/// What is for machines: the line in the log has it.
+/// Large machine-readable fields, which appear only in the full log.
 const LEFT_OUT: [&str; 2] = ["record", "plan"];
 
-/// One line.
+/// A buffered log event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Line {
-    /// When, by this task's clock.
+    /// When it was logged, according to this task's clock.
     pub at: Timestamp,
     /// `INFO`, `WARN` or `ERROR`.
     pub level: String,
     /// Its name in `docs/events.md`.
     pub event: String,
-    /// What it says.
+    /// The message, followed by the other fields as `name=value`.
     pub text: String,
 }
 
@@ -42,30 +42,30 @@ static KEPT: Mutex<Kept> = Mutex::new(Kept {
     counts: BTreeMap::new(),
 });
 
-/// A thread that panicked has left nothing half done here.
+/// Ignores lock poisoning, because a panic cannot leave the buffer inconsistent.
 fn kept() -> MutexGuard<'static, Kept> {
     KEPT.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The latest lines, the oldest first.
+/// The buffered events, oldest first.
 pub(crate) fn lines() -> Vec<Line> {
     kept().lines.iter().cloned().collect()
 }
 
-/// How often each event came since this process began.
+/// How often each event has been logged since this process started.
 pub(crate) fn counts() -> BTreeMap<String, u64> {
     kept().counts.clone()
 }
 
-/// Takes note of every event that is logged.
+/// A tracing layer that records every log line that has an `event` field.
 #[derive(Debug)]
 pub(crate) struct Recent;
 
 impl<S: Subscriber> Layer<S> for Recent {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut said = LoggedFields::default();
-        event.record(&mut said);
-        let Some(name) = said.event else { return };
+        let mut fields = LoggedFields::default();
+        event.record(&mut fields);
+        let Some(name) = fields.event else { return };
         let mut kept = kept();
         *kept.counts.entry(name.clone()).or_default() += 1;
         if kept.lines.len() == LINES {
@@ -75,7 +75,7 @@ impl<S: Subscriber> Layer<S> for Recent {
             at: Timestamp::now(),
             level: event.metadata().level().to_string(),
             event: name,
-            text: said.message + &said.rest,
+            text: fields.message + &fields.rest,
         });
     }
 }
@@ -90,7 +90,7 @@ struct LoggedFields {
 impl LoggedFields {
     fn take(&mut self, field: &Field, value: fmt::Arguments<'_>) {
         let name = field.name();
-        // The message comes first, and however long it is, its event has a name.
+        // Handle the event name before the length limit, because a long message may precede it.
         if name == "event" {
             self.event = Some(value.to_string());
             return;
@@ -131,10 +131,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_with_an_event_are_kept_and_counted_and_no_longer_than_they_may_be() {
+    fn events_are_buffered_counted_and_truncated() {
         let subscriber = tracing_subscriber::registry().with(Recent);
         tracing::subscriber::with_default(subscriber, || {
-            tracing::info!("nobody's");
+            tracing::info!("a line without an event");
             tracing::warn!(
                 event = "test.recent",
                 peer = 7,

@@ -1,5 +1,5 @@
-//! What the commands print, send and return, compared with the files in `golden/`. Scripts rely on it
-//! (docs/compatibility.md). `UPDATE_DOCS=1` records the files again.
+//! Compares the commands' output, requests and exit codes with the files in `golden/`, because scripts rely on them
+//! (docs/compatibility.md). `UPDATE_DOCS=1` regenerates the files.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ fn golden(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// The file's text. `UPDATE_DOCS=1` first replaces it by `current`.
+/// Returns the golden file's text. With `UPDATE_DOCS=1`, first overwrites it with `current`.
 fn recorded(name: &str, current: &str) -> String {
     if std::env::var_os("UPDATE_DOCS").is_some_and(|value| value == "1") {
         std::fs::write(golden(name), current).expect("the golden file is writable");
@@ -41,7 +41,7 @@ fn squeezed(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// A help may gain flags and change its layout. Another test covers `--json`.
+/// The help may gain flags and change its layout, but must keep the recorded lines. Another test covers `--json`.
 #[test]
 fn the_help_keeps_every_command_flag_and_text() {
     let help = |line: &str| {
@@ -75,7 +75,7 @@ fn the_help_keeps_every_command_flag_and_text() {
     }
 }
 
-/// A control port that answers from `responses.json`, and refuses the key `refused`.
+/// A mock control port that responds from `responses.json`, and returns 409 for the API key `refused`.
 async fn respond(
     State(requests): State<Requests>,
     method: Method,
@@ -105,7 +105,7 @@ async fn respond(
 
 /// In the file `>` marks a request, `!` standard error, and `=` the exit code.
 #[tokio::test]
-async fn commands_print_send_and_return_what_they_did() {
+async fn output_requests_and_exit_codes_match_the_golden_file() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
     let requests = Requests::default();

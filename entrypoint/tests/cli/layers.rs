@@ -1,8 +1,8 @@
-//! The modules of `src` import only downwards, as docs/architecture.md says.
+//! Checks that the modules in `src` import only from lower layers, as docs/architecture.md describes.
 
 use std::path::Path;
 
-/// From the top down. Modules of one row do not import each other.
+/// The layers, highest first. Modules in the same layer must not import each other.
 const LAYERS: [&[&str]; 11] = [
     &["run"],
     &["cli"],
@@ -21,7 +21,7 @@ fn layer(module: &str) -> Option<usize> {
     LAYERS.iter().position(|row| row.contains(&module))
 }
 
-/// Adds each `crate::` path of the product code below `path` that does not point down.
+/// Adds to `upward` every `crate::` path in the non-test code under `path` that does not refer to a lower layer.
 fn check(module: &str, path: &Path, upward: &mut Vec<String>) {
     let name = path.file_name().expect("it has a name").to_string_lossy();
     if name.contains("test") {

@@ -1,4 +1,4 @@
-//! The command line as a user meets it: exit codes and the line that says what to do.
+//! Tests the command line by running the binary: exit codes, output and error messages.
 
 #![allow(clippy::expect_used, reason = "tests may fail loudly")]
 
@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 
-/// Runs the program with nothing in its environment but this.
+/// Runs the binary with only the given environment variables.
 fn entrypoint(args: &[&str], env: &[(&str, &str)]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_entrypoint"))
         .args(args)
@@ -25,24 +25,27 @@ fn stderr(output: &Output) -> String {
 }
 
 #[test]
-fn run_beside_qdrants_own_variables_is_refused() {
+fn run_conflicts_with_qdrants_bootstrap_variables() {
     for name in ["QDRANT_URI", "QDRANT_BOOTSTRAP"] {
         let output = entrypoint(&["run"], &[(name, "http://10.0.0.1:6335")]);
         assert_eq!(output.status.code(), Some(64), "{}", stderr(&output));
-        let said = stderr(&output);
-        assert!(said.contains(name) && said.contains("remove"), "{said}");
-        assert_eq!(said.lines().count(), 1, "{said}");
+        let message = stderr(&output);
+        assert!(
+            message.contains(name) && message.contains("remove"),
+            "{message}"
+        );
+        assert_eq!(message.lines().count(), 1, "{message}");
     }
 }
 
 #[test]
-fn an_unknown_command_and_an_unknown_variable_are_64() {
+fn an_unknown_command_or_variable_exits_with_64() {
     let unknown = entrypoint(&["rnu"], &[]);
     assert_eq!(unknown.status.code(), Some(64), "{}", stderr(&unknown));
     let typo = entrypoint(&["check-config"], &[("ENTRYPOINT_CLUSTER_SISE", "3")]);
     assert_eq!(typo.status.code(), Some(64));
-    let said = stderr(&typo);
-    assert!(said.contains("ENTRYPOINT_CLUSTER_SIZE"), "{said}");
+    let message = stderr(&typo);
+    assert!(message.contains("ENTRYPOINT_CLUSTER_SIZE"), "{message}");
 }
 
 #[test]
@@ -60,12 +63,12 @@ fn json_may_come_before_a_command_and_starts_no_task() {
 fn prune_without_dry_run_is_refused_in_one_line() {
     let output = entrypoint(&["snapshots", "prune"], &[]);
     assert_eq!(output.status.code(), Some(64), "{}", stderr(&output));
-    let said = stderr(&output);
+    let message = stderr(&output);
     assert!(
-        said.contains("by itself") && said.contains("--dry-run"),
-        "{said}"
+        message.contains("automatically") && message.contains("--dry-run"),
+        "{message}"
     );
-    assert_eq!(said.lines().count(), 1, "{said}");
+    assert_eq!(message.lines().count(), 1, "{message}");
 }
 
 #[test]
@@ -80,14 +83,14 @@ fn a_pin_needs_a_reason_and_a_backup() {
 }
 
 #[test]
-fn a_check_that_found_nothing_to_check_is_no_proof() {
+fn verify_fails_if_it_finds_no_backup() {
     let empty = tempfile::tempdir().unwrap();
     for folder in [empty.path().to_path_buf(), empty.path().join("typo")] {
         let output = entrypoint(&["snapshots", "check", folder.to_str().unwrap()], &[]);
         assert_eq!(output.status.code(), Some(69), "{}", stderr(&output));
-        let said = stderr(&output);
-        assert!(said.contains("nothing was checked"), "{said}");
-        assert_eq!(said.lines().count(), 1, "{said}");
+        let message = stderr(&output);
+        assert!(message.contains("nothing was checked"), "{message}");
+        assert_eq!(message.lines().count(), 1, "{message}");
     }
 }
 
@@ -121,9 +124,9 @@ fn the_list_of_backups_is_a_table_or_json() {
     assert!(sets[1]["kept"].is_boolean(), "{sets}");
 }
 
-/// What is asked on this machine is never asked of a proxy, which could not reach it and would see the key.
+/// Local requests must not go through a proxy, which could not reach the task and would see the API key.
 #[test]
-fn proxies_are_for_others() {
+fn local_requests_bypass_the_proxy() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
     let alive = std::thread::spawn(move || {
@@ -133,7 +136,7 @@ fn proxies_are_for_others() {
         stream.write_all(answer).unwrap();
         asked
     });
-    // Nobody listens there.
+    // Nothing listens on this port.
     let nowhere = "http://127.0.0.1:1";
     let output = entrypoint(
         &["health"],
@@ -149,7 +152,7 @@ fn proxies_are_for_others() {
 }
 
 #[test]
-fn commands_of_the_first_release_go_on_working() {
+fn command_names_of_the_first_release_still_work() {
     for (old, new) in [
         ("snapshots take", "backup create"),
         ("snapshots check --set 20260228T091500Z", "backup verify"),
@@ -170,17 +173,17 @@ fn commands_of_the_first_release_go_on_working() {
 fn the_configuration_as_json_hides_secrets() {
     let name = "QDRANT__SERVICE__API_KEY";
     let output = entrypoint(&["check-config", "--json"], &[(name, "sesame")]);
-    let said: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
     let key = json!({"name": name, "value": "(hidden)", "source": "set", "file": null});
     assert!(
-        said["variables"].as_array().unwrap().contains(&key),
-        "{said}"
+        printed["variables"].as_array().unwrap().contains(&key),
+        "{printed}"
     );
-    assert!(!said.to_string().contains("sesame"));
+    assert!(!printed.to_string().contains("sesame"));
 }
 
 #[test]
-fn a_backup_that_may_or_may_not_be_deleted_is_unread_and_a_broken_one_wrong() {
+fn verify_distinguishes_a_corrupt_manifest_from_an_unreadable_tombstone() {
     let store = tempfile::tempdir().unwrap();
     let folder = store.path().join("sets/20260228T091500Z");
     std::fs::create_dir_all(&folder).unwrap();
@@ -190,8 +193,8 @@ fn a_backup_that_may_or_may_not_be_deleted_is_unread_and_a_broken_one_wrong() {
             &[],
         );
         assert_eq!(output.status.code(), Some(code), "{}", stderr(&output));
-        let said: Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert!(said[0]["files"][finding][0].is_string(), "{said}");
+        let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(printed[0]["files"][finding][0].is_string(), "{printed}");
     };
     std::fs::write(folder.join("manifest.json"), "{").unwrap();
     verify(1, "wrong");
@@ -200,7 +203,7 @@ fn a_backup_that_may_or_may_not_be_deleted_is_unread_and_a_broken_one_wrong() {
 }
 
 #[test]
-fn every_command_that_answers_does_so_as_json() {
+fn every_command_with_a_result_accepts_json() {
     let alone = "status peers events canary alarms plan pause resume restore check-config";
     let of_backups = "list verify create prune pin unpin".split(' ');
     let all = alone.split(' ').map(|name| vec![name, "--help"]);
