@@ -1,5 +1,5 @@
-//! The page in a real browser, where there is one: what it draws from an answer, that names stay text, and that a
-//! reader without a key sees nothing. SCREENSHOTS=FOLDER keeps pictures.
+//! Tests the status page in Chromium, if it is installed: rendering, escaping of names, and that nothing is shown
+//! without a key. `SCREENSHOTS=FOLDER` saves screenshots.
 
 #![allow(
     clippy::expect_used,
@@ -26,13 +26,13 @@ const EVIL: &str = "<img src=x onerror=\"document.title='broken in'\">";
 fn node(task: &str, zone: Option<&str>, state: &str) -> Value {
     json!({
         "task": task, "peer": "7000000000000000001", "uri": "http://10.0.0.1:6335", "zone": zone,
-        "state": state, "says": "silent for 9 s", "ready": state == "alive", "leads": task == "first",
+        "state": state, "says": "unreachable for 9 s", "ready": state == "alive", "leads": task == "first",
         "leaving": false, "revision": "qdrant:1", "qdrant": "1.19.0", "room": {"alarms": ["disk_high", "node_silent"]},
         "critical": false
     })
 }
 
-/// A cluster in which a node is dead and its copy missing.
+/// A cluster with a dead node and a missing replica.
 fn overview() -> Value {
     json!({
         "format": 1, "now": "2026-12-22T22:00:00Z", "service": "vectors", "generation": 3,
@@ -58,8 +58,8 @@ fn overview() -> Value {
     })
 }
 
-/// Serves the page as the control port does, and these overviews one after the other, the last for ever. Without
-/// any it wants a key that nobody has.
+/// Serves the page as the control port does, and returns the overviews in order, repeating the last one. With no
+/// overviews, every request for one gets 401.
 async fn serve(overviews: Vec<Value>) -> SocketAddr {
     let asked = Arc::new(AtomicUsize::new(0));
     let answer = move |headers: HeaderMap| {
@@ -84,7 +84,7 @@ async fn serve(overviews: Vec<Value>) -> SocketAddr {
     at
 }
 
-/// What the browser made of the page; `None` where there is no browser.
+/// Returns the rendered DOM, or `None` if Chromium is not installed.
 async fn drawn(at: SocketAddr, name: &str, screen: &[&str]) -> Option<String> {
     let profile = tempfile::tempdir().unwrap();
     let mut browser = tokio::process::Command::new("chromium");
@@ -107,7 +107,7 @@ async fn drawn(at: SocketAddr, name: &str, screen: &[&str]) -> Option<String> {
         browser.arg(format!("--screenshot={}", file.display()));
     }
     let Ok(output) = browser.arg(format!("http://{at}/")).output().await else {
-        eprintln!("skipped: there is no chromium");
+        eprintln!("skipped: chromium not found");
         return None;
     };
     let text = String::from_utf8(output.stdout).unwrap();
@@ -126,23 +126,26 @@ async fn a_browser_draws_the_cluster_and_names_stay_text() {
     };
     for text in [
         "The cluster is repairing itself",
-        "1 node not answering, 1 of 1 shard short of copies",
+        "1 node not responding, 1 of 1 shard under-replicated",
         "Zone unknown",
-        "not read: timed out",
+        "status unavailable: timed out",
         "waits for the replacement task",
-        "At rest: not every node answers.",
+        "Skipped: not every node answers.",
         "peer.gone",
         ">disk high<",
         "&lt;img src=x",
     ] {
         assert!(page.contains(text), "{text}: {page}");
     }
-    assert!(!page.contains(">node silent<"), "it is of another node");
+    assert!(
+        !page.contains(">node silent<"),
+        "that alarm is about another node"
+    );
     assert!(!page.contains("<img") && !page.contains("<title>broken in"));
 }
 
 #[tokio::test]
-async fn it_updates_by_itself() {
+async fn the_page_refreshes_automatically() {
     let mut later = overview();
     later["plan"]["waiting_on"] = json!(["waits for something else"]);
     let Some(page) = drawn(serve(vec![overview(), later]).await, "later", &[]).await else {
@@ -153,7 +156,7 @@ async fn it_updates_by_itself() {
 }
 
 #[tokio::test]
-async fn without_a_key_nothing_is_seen() {
+async fn without_a_key_no_data_is_shown() {
     let Some(page) = drawn(serve(vec![]).await, "locked", &[]).await else {
         return;
     };
@@ -164,7 +167,7 @@ async fn without_a_key_nothing_is_seen() {
 }
 
 #[tokio::test]
-async fn among_a_thousand_shards_the_short_one_comes_first_on_a_dark_phone() {
+async fn among_a_thousand_shards_the_under_replicated_one_comes_first_on_a_phone_in_dark_mode() {
     let collection = |number: usize| {
         let shard =
             |id| json!({"id": id, "copies": [[0], [if (number, id) == (99, 3) { 1 } else { 2 }]]});

@@ -1,5 +1,5 @@
-//! What is made from the lists of metrics and alarms is what stands in the repository, and the dashboard asks for
-//! nothing that is not on them.
+//! Checks that the files generated from the metric and alarm lists are up to date, and that the dashboard queries
+//! only existing metrics.
 
 #![allow(
     clippy::expect_used,
@@ -20,7 +20,7 @@ fn at(path: &str) -> PathBuf {
         .join(path)
 }
 
-fn hold(path: &str, generated: &str) {
+fn assert_up_to_date(path: &str, generated: &str) {
     let path = at(path);
     if std::env::var_os("UPDATE_DOCS").is_some_and(|value| value == "1") {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -35,30 +35,30 @@ fn hold(path: &str, generated: &str) {
 }
 
 #[test]
-fn the_page_of_metrics() {
-    hold("docs/metrics.md", &docs::metrics());
+fn the_metrics_page_is_up_to_date() {
+    assert_up_to_date("docs/metrics.md", &docs::metrics());
 }
 
 #[test]
-fn the_rules_for_prometheus() {
-    hold("deploy/alarms/prometheus.yaml", &rules::prometheus());
+fn the_prometheus_rules_are_up_to_date() {
+    assert_up_to_date("deploy/alarms/prometheus.yaml", &rules::prometheus());
 }
 
 #[test]
-fn the_runbooks_table_of_alarms() {
+fn the_runbooks_alarm_table_is_up_to_date() {
     let page = fs::read_to_string(at("docs/runbook.md")).unwrap();
-    let generated = docs::runbook(&page).expect("the runbook has a place for the table");
-    hold("docs/runbook.md", &generated);
+    let generated = docs::runbook(&page).expect("the runbook has the markers for the table");
+    assert_up_to_date("docs/runbook.md", &generated);
 }
 
 #[test]
-fn the_alarms_of_the_templates() {
-    hold("deploy/source/alarms.yaml", &docs::template());
+fn the_cloudformation_alarms_are_up_to_date() {
+    assert_up_to_date("deploy/source/alarms.yaml", &docs::template());
 }
 
-/// Names of metrics in the dashboard's queries: words with a `_` that no function or label has.
+/// Treats every word with an underscore as a metric name, because no function or label in the queries has one.
 #[test]
-fn the_dashboard_asks_for_metrics_that_there_are() {
+fn the_dashboard_queries_only_existing_metrics() {
     let text = fs::read_to_string(at("deploy/grafana.json")).unwrap();
     let dashboard: serde_json::Value = serde_json::from_str(&text).unwrap();
     let mut queries = Vec::new();

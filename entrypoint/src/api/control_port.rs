@@ -1,6 +1,4 @@
-//! The HTTP server of the control port: health, readiness, status, node report, plan, pause,
-//! backups, restores and the page. Of all requests only a pause, a canary and a request for a backup
-//! or restore change anything.
+//! The control port's HTTP server. Only the routes for pausing, the canary, backups and restores change any state.
 
 mod overview_routes;
 
@@ -34,56 +32,56 @@ use crate::runtime::pause;
 use crate::runtime::pause::PauseError;
 use crate::runtime::status::Board;
 
-/// What the handlers share.
+/// State shared by all handlers.
 #[derive(Clone)]
 struct Shared {
     board: watch::Receiver<Board>,
     keys: Arc<[Secret]>,
-    patience: Duration,
-    /// Asks our own Qdrant.
+    liveness_timeout: Duration,
+    /// The client for the local Qdrant.
     qdrant: Client,
     waiting_tasks: WaitingTasks,
     backups: BackupHandles,
-    /// For what only the controller's task knows.
+    /// Forwards requests to the leader's control port.
     wire: Wire,
 }
 
-/// What is asked of this task beside its status.
+/// Handles to the subsystems behind the backup, restore and monitoring routes.
 #[derive(Clone)]
 pub(crate) struct BackupHandles {
-    /// Gives files of backups.
+    /// Serves backup files.
     pub file_server: FileServer,
-    /// Takes requests for requested backups.
+    /// Accepts requests for manual backups.
     pub asking: BackupRequests,
-    /// Takes requests for restores.
+    /// Accepts restore requests.
     pub restoring: Restoring,
-    /// What those who only look are given.
+    /// State for the monitoring routes.
     pub watching: Watching,
 }
 
-/// Serves the control port until the process ends. `keys` are Qdrant's own API keys; without any,
-/// `/v1` is open, as Qdrant is.
+/// Serves the control port until the process exits. `keys` are Qdrant's API keys; if there are none, `/v1` requires
+/// no authentication, just like Qdrant.
 pub(crate) async fn serve(
     listener: TcpListener,
     board: watch::Receiver<Board>,
     keys: Vec<Secret>,
-    patience: Duration,
+    liveness_timeout: Duration,
     qdrant: Client,
     waiting_tasks: WaitingTasks,
     backups: BackupHandles,
 ) -> std::io::Result<()> {
     let tls = backups.watching.tls.clone();
-    let like = Connections {
-        connect: overview_routes::PATIENCE,
-        idle: patience,
+    let connections = Connections {
+        connect: overview_routes::FORWARD_TIMEOUT,
+        idle: liveness_timeout,
         spare: 1,
         http2: false,
     };
-    let wire = Wire::new(like, tls.as_ref().and_then(Tls::between_tasks));
+    let wire = Wire::new(connections, tls.as_ref().and_then(Tls::between_tasks));
     let shared = Shared {
         board,
         keys: keys.into(),
-        patience,
+        liveness_timeout,
         qdrant,
         waiting_tasks,
         backups,
@@ -95,7 +93,6 @@ pub(crate) async fn serve(
     }
 }
 
-/// Binds the control port.
 pub(crate) async fn bind(at: SocketAddr) -> std::io::Result<TcpListener> {
     TcpListener::bind(at).await
 }
@@ -108,15 +105,15 @@ fn router(shared: Shared) -> Router {
         .route("/v1/canary", post(overview_routes::canary))
         .route("/v1/backups", get(requested_backup).post(request_backup))
         .route("/v1/backups/{*file}", get(backup_file))
-        // Their names in the first release, which tasks use among themselves.
+        // The route name of the first release. Tasks still use it to call each other.
         .route("/v1/sets", get(requested_backup).post(request_backup))
         .route(
             "/v1/restores",
-            get(restores).post(ask_restore).delete(call_off_restore),
+            get(restores).post(ask_restore).delete(cancel_restore),
         )
         .route(serve_file::ROUTE, get(backup_file))
         .layer(middleware::from_fn_with_state(shared.clone(), authorize));
-    let shown = Router::new()
+    let read_only = Router::new()
         .route("/metrics", get(overview_routes::metrics))
         .route("/v1/status", get(status))
         .route("/v1/plan", get(plan))
@@ -128,34 +125,36 @@ fn router(shared: Shared) -> Router {
             authorize_to_read,
         ));
     Router::new()
-        // Nothing in it is anybody's: what it shows it asks for with the key.
+        // The page needs no key because it contains no data. It fetches the data with the user's key.
         .route("/", get(overview_routes::page))
-        // Behind a load balancer `/` is Qdrant's.
+        // The load balancer routes `/` to Qdrant, so the page needs a second path.
         .route("/status", get(overview_routes::page))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route(grpc_health::ROUTE, post(grpc_ready))
         .merge(private)
-        .merge(shown)
+        .merge(read_only)
         .with_state(shared)
 }
 
-/// Both keys are taken, so that a key can be changed while tasks with the old one still live.
+/// Accepts both the primary and the alternate key, so that keys can be rotated while old tasks are still running.
 async fn authorize(State(shared): State<Shared>, request: Request, next: Next) -> Response {
     match is_allowed(&shared, request.headers(), None) {
         true => next.run(request).await,
-        false => refusal("this needs Qdrant's API key in the header api-key\n"),
+        false => {
+            refusal("missing or invalid API key: send Qdrant's API key in the api-key header\n")
+        }
     }
 }
 
-/// What is only looked at is shown for Qdrant's read-only key as well.
+/// Read-only routes also accept Qdrant's read-only key.
 async fn authorize_to_read(State(shared): State<Shared>, request: Request, next: Next) -> Response {
     let reader = shared.backups.watching.read_only_key.as_ref();
     match is_allowed(&shared, request.headers(), reader) {
         true => next.run(request).await,
-        false => {
-            refusal("this needs Qdrant's API key, or its read-only key, in the header api-key\n")
-        }
+        false => refusal(
+            "missing or invalid API key: send Qdrant's API key or its read-only key in the api-key header\n",
+        ),
     }
 }
 
@@ -169,7 +168,7 @@ fn refusal(why: &'static str) -> Response {
     (StatusCode::UNAUTHORIZED, why).into_response()
 }
 
-/// `api-key: …` or `Authorization: Bearer …`, as Qdrant takes them.
+/// Extracts the key from `api-key: …` or `Authorization: Bearer …`, the headers that Qdrant accepts.
 fn presented(headers: &HeaderMap) -> Option<&[u8]> {
     if let Some(key) = headers.get("api-key") {
         return Some(key.as_bytes());
@@ -181,19 +180,19 @@ fn presented(headers: &HeaderMap) -> Option<&[u8]> {
 }
 
 async fn livez(State(shared): State<Shared>) -> (StatusCode, &'static str) {
-    match shared.board.borrow().is_alive(shared.patience) {
+    match shared.board.borrow().is_alive(shared.liveness_timeout) {
         true => (StatusCode::OK, "alive\n"),
         false => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "the loop of PID 1 has stopped turning\n",
+            "the reconcile loop has stopped\n",
         ),
     }
 }
 
-/// Whether this task is ready, and why. The decision of a loop that has stopped is outdated.
+/// Returns whether this task is ready, and the reason. If the reconcile loop is stuck, its last decision is stale.
 fn readiness(shared: &Shared) -> (bool, String) {
     let board = shared.board.borrow();
-    match board.is_alive(shared.patience) {
+    match board.is_alive(shared.liveness_timeout) {
         true => (board.status.ready, board.status.ready_reason.clone()),
         false => (false, "the reconcile loop has stopped".to_owned()),
     }
@@ -258,7 +257,11 @@ async fn set_pause(
     let (owner, reason) = (request.owner.clone(), request.reason.clone());
     match pause::set(&shared.qdrant, request).await {
         Ok(until) => {
-            tracing::warn!(event = events::PAUSED, owner, "{reason} (until {until})");
+            tracing::warn!(
+                event = events::PAUSED,
+                owner,
+                "Controller paused until {until}: {reason}"
+            );
             (StatusCode::OK, format!("paused until {until}\n"))
         }
         Err(error) => refused(&error),
@@ -268,7 +271,7 @@ async fn set_pause(
 async fn end_pause(State(shared): State<Shared>) -> (StatusCode, String) {
     match pause::end(&shared.qdrant).await {
         Ok(()) => {
-            tracing::info!(event = events::RESUMED, "the controller may act again");
+            tracing::info!(event = events::RESUMED, "Controller resumed");
             (StatusCode::OK, "resumed\n".to_owned())
         }
         Err(error) => refused(&error),
@@ -283,15 +286,15 @@ fn refused(error: &PauseError) -> (StatusCode, String) {
     (code, format!("{}\n", crate::log::chain(error)))
 }
 
-/// The question of `/v1/hello`.
+/// The query parameters of `/v1/hello`.
 #[derive(Debug, Deserialize)]
-struct Question {
-    /// Who asks, when that task waits for the controller.
+struct HelloQuery {
+    /// The caller's address, if it is waiting for admission by the controller.
     waits: Option<IpAddr>,
 }
 
-async fn report(State(shared): State<Shared>, Query(question): Query<Question>) -> Response {
-    if let Some(address) = question.waits {
+async fn report(State(shared): State<Shared>, Query(query): Query<HelloQuery>) -> Response {
+    if let Some(address) = query.waits {
         shared.waiting_tasks.ask_port(address);
     }
     Json(shared.board.borrow().report()).into_response()
@@ -299,12 +302,12 @@ async fn report(State(shared): State<Shared>, Query(question): Query<Question>) 
 
 async fn request_backup(
     State(shared): State<Shared>,
-    Json(wish): Json<request::RequestedBackup>,
+    Json(requested): Json<request::RequestedBackup>,
 ) -> Response {
-    match shared.backups.asking.take(wish).await {
+    match shared.backups.asking.take(requested).await {
         Ok(record) => {
             let (by, token) = (&record.by, &record.token);
-            tracing::info!(event = events::BACKUP_ASKED, %token, "by {by}: {:?}", record.scope);
+            tracing::info!(event = events::BACKUP_ASKED, %token, "{by} requested {}", request::what(&record.scope));
             (StatusCode::ACCEPTED, Json(record)).into_response()
         }
         Err(error) => not_taken(&error),
@@ -337,20 +340,27 @@ async fn ask_restore(
     match shared.backups.restoring.take(ask, here).await {
         Ok(taken) if dry_run => Json(taken).into_response(),
         Ok(taken) => {
-            tracing::info!(event = events::RESTORE_ASKED, "{taken:?}");
+            tracing::info!(
+                event = events::RESTORE_ASKED,
+                "Restore requested: {taken:?}"
+            );
             (StatusCode::ACCEPTED, Json(taken)).into_response()
         }
         Err(error) => no_restore(&error),
     }
 }
 
-async fn call_off_restore(
+async fn cancel_restore(
     State(shared): State<Shared>,
     Json(by): Json<restore_request::CallOff>,
 ) -> Response {
     match shared.backups.restoring.call_off(&by.owner).await {
         Ok(job) => {
-            tracing::info!(event = events::RESTORE_ASKED, "called off by {}", by.owner);
+            tracing::info!(
+                event = events::RESTORE_ASKED,
+                "Restore cancelled by {}",
+                by.owner
+            );
             (StatusCode::ACCEPTED, Json(job)).into_response()
         }
         Err(error) => no_restore(&error),
@@ -368,9 +378,9 @@ fn no_restore(error: &restore_request::NotTaken) -> Response {
     (error.code(), format!("{}\n", crate::log::chain(error))).into_response()
 }
 
-/// The path as it came: what is encoded in it is not decoded, for no name of ours needs that.
-async fn backup_file(State(shared): State<Shared>, asked: Uri) -> Response {
-    shared.backups.file_server.lend(asked.path()).await
+/// Serves a backup file. The path is not percent-decoded, because valid file names never need encoding.
+async fn backup_file(State(shared): State<Shared>, uri: Uri) -> Response {
+    shared.backups.file_server.lend(uri.path()).await
 }
 
 #[cfg(test)]

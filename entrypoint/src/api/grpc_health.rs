@@ -1,5 +1,5 @@
-//! `/readyz` as gRPC asks it (`grpc.health.v1`): a load balancer checks its gRPC targets with a gRPC call.
-//! Owns: how the answer looks on the wire. Must not: decide whether this task is ready.
+//! Encodes the result of `/readyz` as a `grpc.health.v1` response, because load balancers check gRPC targets with a
+//! gRPC call.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -12,16 +12,16 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body::Frame;
 
-/// Where the call arrives.
+/// The path of the standard gRPC health check.
 pub(crate) const ROUTE: &str = "/grpc.health.v1.Health/Check";
 
-/// Not compressed, two bytes long, and its field 1 is 1: `SERVING`.
+/// A gRPC message frame: uncompressed, two bytes long, with field 1 set to 1 (`SERVING`).
 const SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
 
-/// The answer of a task that is ready, or is not.
+/// Builds the health check response.
 ///
-/// A load balancer looks at the code of a call and not at its message. So one that is not ready fails the call with
-/// `UNAVAILABLE` (14), where gRPC would also allow to answer `NOT_SERVING`.
+/// Load balancers check only the gRPC status code and ignore the message. An unready task therefore fails the call
+/// with `UNAVAILABLE` (14) instead of returning `NOT_SERVING`.
 pub(crate) fn answer(ready: bool) -> Response {
     let kind = [(CONTENT_TYPE, "application/grpc")];
     if !ready {
@@ -38,7 +38,7 @@ pub(crate) fn answer(ready: bool) -> Response {
     (kind, Body::new(Frames(frames.into_iter()))).into_response()
 }
 
-/// A message, and after it the code of the call.
+/// A response body of one message, followed by trailers with the gRPC status.
 struct Frames(std::array::IntoIter<Frame<Bytes>, 2>);
 
 impl http_body::Body for Frames {
@@ -59,7 +59,7 @@ mod tests {
     use http_body::Body as _;
 
     #[tokio::test]
-    async fn a_ready_task_says_so_and_then_that_the_call_went_well() {
+    async fn a_ready_task_returns_serving_and_status_ok() {
         let answer = answer(true);
         assert_eq!(answer.headers()[CONTENT_TYPE], "application/grpc");
         let mut body = answer.into_body();
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_not_ready_fails_the_call_without_a_message() {
+    fn an_unready_task_fails_the_call_without_a_message() {
         let answer = answer(false);
         assert_eq!(answer.headers()["grpc-status"], "14");
         assert!(answer.body().is_end_stream());

@@ -1,4 +1,4 @@
-//! HTTP: the control port with health, readiness, metrics, node report, status and page.
+//! The control port's HTTP API: health, readiness, metrics, node report, status and the status page.
 
 pub(crate) mod control_port;
 pub(crate) mod grpc_health;

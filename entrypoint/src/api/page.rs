@@ -1,10 +1,10 @@
-//! The page at `/` of the control port: one file without anything from elsewhere. It holds no content; it asks
-//! `/v1/overview` with the key that its reader gives once.
+//! The status page at `/` of the control port. It is a single static file without external resources, and loads its
+//! data from `/v1/overview` with an API key that the user enters once.
 
-/// The page.
+/// The page's markup, including its script and styles.
 pub const HTML: &str = include_str!("page/page.html");
 
-/// What a browser lets it do: its own script and style, and questions to the task that it came from.
+/// The Content-Security-Policy: only inline script and styles, and requests to the page's own origin.
 pub const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
                           connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
                           frame-ancestors 'none'";
@@ -14,11 +14,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_small_and_needs_nothing_from_elsewhere() {
+    fn the_page_is_small_and_self_contained() {
         assert!(HTML.len() < 150_000, "{}", HTML.len());
         for foreign in ["http://", "https://", "src=", "@import", "url("] {
-            let there = HTML.replace("http://www.w3.org/2000/svg", "");
-            assert!(!there.contains(foreign), "{foreign}");
+            let html = HTML.replace("http://www.w3.org/2000/svg", "");
+            assert!(!html.contains(foreign), "{foreign}");
         }
     }
 

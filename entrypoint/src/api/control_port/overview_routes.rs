@@ -1,5 +1,5 @@
-//! The routes for people and their tools: page, metrics, overview, events, peers, canary. Any task
-//! answers; it asks the controller's task for what only that one knows.
+//! The monitoring routes: status page, metrics, overview, events, peers and canary. Any task serves them, and forwards
+//! a request to the leader if only the leader has the data.
 
 use std::time::Duration;
 
@@ -26,34 +26,32 @@ use crate::config::Secret;
 use crate::log::recent_events;
 use crate::platform::tls::Tls;
 
-/// The controller's task answers from memory.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
-/// A canary waits for consensus, several times.
-const CANARY_PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout of a forwarded request that the leader serves from memory.
+pub(super) const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
+/// A canary run waits for several consensus operations.
+const CANARY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What those who only look are given.
+/// State for the monitoring routes.
 #[derive(Clone)]
 pub(crate) struct Watching {
-    /// The key that opens this and nothing else.
+    /// Grants access to the read-only routes.
     pub read_only_key: Option<Secret>,
-    /// Runs a canary.
     pub canary: Canary,
-    /// What Qdrant's own metrics say.
+    /// Cached values from Qdrant's own `/metrics`.
     pub qdrant: QdrantFigures,
-    /// Qdrant's ports.
     pub ports: Ports,
-    /// Our own port, which is the same on every task.
+    /// The control port, which is the same on every task.
     pub control_port: u16,
-    /// How it speaks TLS, where it does.
+    /// The TLS configuration, if TLS is enabled.
     pub tls: Option<Tls>,
 }
 
-/// The page. It may show and ask nothing that is not from here.
+/// Serves the status page, with a policy that restricts it to its own origin.
 pub(super) async fn page() -> Response {
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CONTENT_SECURITY_POLICY, page::POLICY),
-        // An image that was rolled out has its own.
+        // The page can change with every deployment.
         (CACHE_CONTROL, "no-cache"),
     ];
     (headers, page::HTML).into_response()
@@ -65,26 +63,36 @@ pub(super) async fn metrics(State(shared): State<Shared>) -> Response {
     ([(CONTENT_TYPE, metrics::MEDIA_TYPE)], figures.text()).into_response()
 }
 
-/// Whose word is wanted.
+/// Query parameters of the routes that may be forwarded to the leader.
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct Whose {
-    /// This task's own, whoever leads: so no question goes round in circles.
+pub(super) struct ForwardQuery {
+    /// Respond locally, even if another task is the leader. This prevents forwarding loops.
     #[serde(default)]
     own: bool,
 }
 
-pub(super) async fn overview(State(shared): State<Shared>, Query(whose): Query<Whose>) -> Response {
+pub(super) async fn overview(
+    State(shared): State<Shared>,
+    Query(query): Query<ForwardQuery>,
+) -> Response {
     let mut ours = overview::of(&shared.board.borrow().status);
-    if whose.own {
+    if query.own {
         return Json(ours).into_response();
     }
-    match ask_controller(&shared, Method::GET, "/v1/overview?own=true", PATIENCE).await {
+    match forward_to_leader(
+        &shared,
+        Method::GET,
+        "/v1/overview?own=true",
+        FORWARD_TIMEOUT,
+    )
+    .await
+    {
         None => Json(ours).into_response(),
         Some(Ok((_, theirs))) if theirs.is_object() => Json(theirs).into_response(),
         Some(answer) => {
             let why = match answer {
-                Ok((code, _)) => format!("the task whose Qdrant leads answers {code}"),
-                Err(why) => format!("the task whose Qdrant leads does not answer: {why:#}"),
+                Ok((code, _)) => format!("the leader task returned {code}"),
+                Err(why) => format!("the leader task is unreachable: {why:#}"),
             };
             if let Some(fields) = ours.as_object_mut() {
                 fields.insert("unknown".to_owned(), why.into());
@@ -102,16 +110,19 @@ pub(super) async fn peers(State(shared): State<Shared>) -> Response {
     match peers::of(&shared.board.borrow().status, shared.backups.watching.ports) {
         Some(peers) => Json(peers).into_response(),
         None => {
-            let why = "this task is no member of the cluster now: ask another one\n";
+            let why = "this task is not a cluster member at the moment; query another task\n";
             (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
         }
     }
 }
 
-pub(super) async fn canary(State(shared): State<Shared>, Query(whose): Query<Whose>) -> Response {
-    if !whose.own {
+pub(super) async fn canary(
+    State(shared): State<Shared>,
+    Query(query): Query<ForwardQuery>,
+) -> Response {
+    if !query.own {
         let path = "/v1/canary?own=true";
-        match ask_controller(&shared, Method::POST, path, CANARY_PATIENCE).await {
+        match forward_to_leader(&shared, Method::POST, path, CANARY_TIMEOUT).await {
             None => {}
             Some(Ok((code, Value::String(text)))) => return (code, text).into_response(),
             Some(Ok((code, outcome))) => return (code, Json(outcome)).into_response(),
@@ -126,13 +137,13 @@ pub(super) async fn canary(State(shared): State<Shared>, Query(whose): Query<Who
     }
 }
 
-/// Asks the task whose Qdrant leads; `None` when that is this one, or nobody knows which. An answer that is no
-/// JSON is given as text.
-async fn ask_controller(
+/// Sends the request to the leader's control port. Returns `None` if this task is the leader or the leader is unknown.
+/// A response that is not JSON is returned as a string.
+async fn forward_to_leader(
     shared: &Shared,
     method: Method,
     path: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Option<Result<(StatusCode, Value)>> {
     let port = shared.backups.watching.control_port;
     let at = overview::controller(&shared.board.borrow().status, port)?;
@@ -149,7 +160,7 @@ async fn ask_controller(
     }
     let asked = async {
         let request = request.body(Bytes::new()).map_err(Broken::Request)?;
-        let mut answer = shared.wire.send(request, patience).await?;
+        let mut answer = shared.wire.send(request, timeout).await?;
         let mut body = Vec::new();
         while let Some(piece) = answer.piece().await? {
             body.extend_from_slice(&piece);

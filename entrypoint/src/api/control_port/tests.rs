@@ -1,4 +1,4 @@
-//! The control port as clients see it, and a task and a Qdrant for the tests of other modules.
+//! Tests of the control port over HTTP. Also provides a status board and a mock Qdrant for other modules' tests.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -32,22 +32,22 @@ pub(crate) fn board() -> Board {
     }
 }
 
-async fn start(board: Board, keys: &[&str], patience: Duration) -> (String, watch::Sender<Board>) {
-    // Nobody listens there.
+async fn start(board: Board, keys: &[&str], timeout: Duration) -> (String, watch::Sender<Board>) {
+    // Nothing listens on this port.
     let nowhere = "127.0.0.1:1".parse::<SocketAddr>().unwrap();
     let nowhere = qdrant_api::BaseUrl::try_from(nowhere).unwrap();
     let qdrant = Client::new(nowhere, None, Duration::from_secs(1)).unwrap();
     serve_with(
         board,
         keys,
-        patience,
+        timeout,
         qdrant,
         &[("ENTRYPOINT_BACKUP_INTERVAL", "15m")],
     )
     .await
 }
 
-/// For whoever only looks. On the control port of the others nobody listens.
+/// State for the monitoring routes, with a control port on which no other task listens.
 pub(crate) fn watching(qdrant: &Client) -> Watching {
     Watching {
         read_only_key: Some(Secret::new("reader")),
@@ -67,11 +67,11 @@ pub(crate) fn watching(qdrant: &Client) -> Watching {
     }
 }
 
-/// The same before this Qdrant, with this in its environment.
+/// Starts a control port in front of the given Qdrant, configured with `env`.
 async fn serve_with(
     board: Board,
     keys: &[&str],
-    patience: Duration,
+    timeout: Duration,
     qdrant: Client,
     env: &[(&str, &str)],
 ) -> (String, watch::Sender<Board>) {
@@ -80,9 +80,9 @@ async fn serve_with(
     let base = format!("http://{}", listener.local_addr().unwrap());
     let keys = keys.iter().map(|key| Secret::new(*key)).collect();
     let asking = BackupRequests::new(&config(env), qdrant.clone());
-    // Nobody asks for a file.
+    // These tests never request a backup file.
     let nothing = DirectoryStore::new("/nonexistent");
-    let backup_store = BackupStore::new(Arc::new(nothing), patience, crate::backup::OPEN);
+    let backup_store = BackupStore::new(Arc::new(nothing), timeout, crate::backup::OPEN);
     let restoring = Restoring::new(&config(env), qdrant.clone(), backup_store.clone());
     let file_server = FileServer::new(backup_store);
     let watching = watching(&qdrant);
@@ -90,7 +90,7 @@ async fn serve_with(
         listener,
         reader,
         keys,
-        patience,
+        timeout,
         qdrant,
         WaitingTasks::default(),
         BackupHandles {
@@ -125,7 +125,7 @@ async fn digests_need_the_full_key_and_the_right_peer() {
     let mut board = board();
     board.status.peer_id = Some(planner::ids::PeerId(7));
     let (base, _board) = start(board, &["key"], Duration::from_secs(60)).await;
-    // The last request reaches for Qdrant, which is not running.
+    // The last request is passed on to Qdrant, which is not running.
     for (key, peer, expected) in [("reader", 7, 401), ("key", 8, 409), ("key", 7, 502)] {
         let body = json!({"peer": peer, "collection": "c", "shard": 0, "limit": 1, "tolerances": {}, "detailed": false});
         let request = Request::post(format!("{base}/v1/digests")).header("api-key", key);
@@ -135,7 +135,7 @@ async fn digests_need_the_full_key_and_the_right_peer() {
 }
 
 #[tokio::test]
-async fn both_keys_open_v1_and_nothing_else_does() {
+async fn v1_accepts_both_keys_and_rejects_others() {
     let (base, _board) = start(board(), &["new", "old"], Duration::from_secs(60)).await;
     for path in ["/v1/status", "/v1/hello", "/v1/plan"] {
         let url = || format!("{base}{path}");
@@ -159,7 +159,7 @@ async fn both_keys_open_v1_and_nothing_else_does() {
 }
 
 #[tokio::test]
-async fn without_a_key_v1_is_open_and_node_report_is_the_boards() {
+async fn without_a_key_v1_is_open_and_the_node_report_follows_the_status() {
     let (base, sender) = start(board(), &[], Duration::from_secs(60)).await;
     let report = |text: &str| serde_json::from_str::<NodeReport>(text).unwrap();
     let (code, text) = get(format!("{base}/v1/hello"), None).await;
@@ -180,7 +180,7 @@ async fn without_a_key_v1_is_open_and_node_report_is_the_boards() {
 }
 
 #[tokio::test]
-async fn the_read_only_key_shows_and_changes_nothing() {
+async fn the_read_only_key_allows_only_reads() {
     let (base, _board) = start(board(), &["key"], PATIENCE).await;
     let reader = Some(("api-key", "reader"));
     for path in [
@@ -195,7 +195,7 @@ async fn the_read_only_key_shows_and_changes_nothing() {
         assert_eq!(get(url(), Some(("api-key", "key"))).await.0, 200, "{path}");
         assert_eq!(get(url(), None).await.0, 401, "{path}");
     }
-    // A task that is in no cluster knows no nodes.
+    // A task that is not a member has no peer list.
     assert_eq!(get(format!("{base}/v1/peers"), reader).await.0, 503);
     assert_eq!(get(format!("{base}/v1/hello"), reader).await.0, 401);
     let pause = r#"{"owner":"o","reason":"r","seconds":60}"#;
@@ -212,7 +212,7 @@ async fn the_read_only_key_shows_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn the_page_needs_no_key_and_tells_nothing() {
+async fn the_page_needs_no_key_and_contains_no_data() {
     let (base, _board) = start(board(), &["key"], PATIENCE).await;
     let (code, page) = get(format!("{base}/"), None).await;
     assert_eq!((code, page.as_str()), (200, crate::api::page::HTML));
@@ -220,7 +220,7 @@ async fn the_page_needs_no_key_and_tells_nothing() {
 }
 
 #[tokio::test]
-async fn a_controller_that_does_not_answer_is_said_and_what_is_known_is_shown() {
+async fn the_overview_falls_back_to_local_data_if_the_leader_is_unreachable() {
     let mut one = board();
     let raft = crate::runtime::status::Raft {
         term: 1,
@@ -241,7 +241,7 @@ async fn a_controller_that_does_not_answer_is_said_and_what_is_known_is_shown() 
     assert_eq!((code, &overview["service"]), (200, &json!("vectors")));
     assert_eq!(overview["cluster"], Value::Null);
     let why = overview["unknown"].as_str().unwrap();
-    assert!(why.contains("does not answer"), "{why}");
+    assert!(why.contains("is unreachable"), "{why}");
 }
 
 #[tokio::test]
@@ -250,7 +250,7 @@ async fn a_pause_needs_the_key_an_owner_a_reason_an_end_and_a_qdrant() {
     let ask = async |body: &str, key: &str| post(format!("{base}/v1/pause"), key, body).await;
     let good = r#"{"owner":"on call","reason":"a restore","seconds":60}"#;
     assert_eq!(ask(good, "wrong").await.0, 401);
-    assert_eq!(ask(good, "key").await.0, 503, "its Qdrant does not answer");
+    assert_eq!(ask(good, "key").await.0, 503, "Qdrant is unreachable");
     for (bad, code, says) in [
         (r#"{"owner":" ","reason":"r","seconds":60}"#, 400, "owner"),
         (
@@ -282,7 +282,7 @@ pub(crate) fn config(env: &[(&str, &str)]) -> Config {
 
 pub(crate) type Keys = Arc<Mutex<BTreeMap<String, Value>>>;
 
-/// A Qdrant with one collection, `notes`, and a key map.
+/// A mock Qdrant with cluster metadata and one collection, `notes`.
 pub(crate) async fn qdrant() -> (Client, Keys) {
     let keys = Keys::default();
     let result = |value: Value| Json(json!({"result": value, "status": "ok", "time": 0.0}));
@@ -315,7 +315,7 @@ const ALL: &str = r#"{"owner":"on call"}"#;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn a_request_for_a_backup_is_on_record_and_is_the_only_one() {
+async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
     let (client, keys) = qdrant().await;
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
     let (base, _board) = serve_with(board(), &["key"], PATIENCE, client, &env).await;
@@ -354,7 +354,7 @@ async fn a_request_for_a_backup_is_on_record_and_is_the_only_one() {
 }
 
 #[tokio::test]
-async fn a_request_that_would_wait_in_vain_is_refused_with_the_reason() {
+async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
     for (env, says) in [
         (vec![], "ENTRYPOINT_BACKUP_INTERVAL is off"),
         (
@@ -383,19 +383,19 @@ async fn a_request_that_would_wait_in_vain_is_refused_with_the_reason() {
     let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
     assert_eq!(code, 409, "{text}");
     assert!(text.contains("ops") && text.contains("a move"), "{text}");
-    // Without a Qdrant that answers nothing is known.
+    // With Qdrant unreachable, the request cannot be checked.
     let (base, _board) = start(board(), &[], PATIENCE).await;
     assert_eq!(post(format!("{base}/v1/sets"), "", ALL).await.0, 503);
 }
 
 #[tokio::test]
-async fn a_loop_that_hangs_is_not_alive() {
+async fn a_stuck_loop_fails_the_liveness_check() {
     let (base, _board) = start(board(), &[], Duration::ZERO).await;
     assert_eq!(get(format!("{base}/livez"), None).await.0, 503);
 }
 
 #[tokio::test]
-async fn a_loop_that_hangs_fails_both_readiness_checks() {
+async fn a_stuck_loop_fails_both_readiness_checks() {
     let (base, board) = start(board(), &[], Duration::ZERO).await;
     board.send_modify(|board| board.status.ready = true);
     assert_eq!(get(format!("{base}/readyz"), None).await.0, 503);
@@ -403,7 +403,7 @@ async fn a_loop_that_hangs_fails_both_readiness_checks() {
 }
 
 #[tokio::test]
-async fn grpc_is_told_of_readiness_over_http_2() {
+async fn the_grpc_health_check_reports_readiness_over_http_2() {
     let (base, board) = start(board(), &["key"], PATIENCE).await;
     for (ready, message) in [(false, &[][..]), (true, &[0, 0, 0, 0, 2, 8, 1])] {
         board.send_modify(|board| board.status.ready = ready);

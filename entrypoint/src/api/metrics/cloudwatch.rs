@@ -1,5 +1,5 @@
-//! Some of the figures as lines that CloudWatch Logs turns into metrics (embedded metric format). One JSON
-//! object on a line of its own, without dimensions: a metric for each task would be paid for each.
+//! Logs selected metrics in CloudWatch's embedded metric format, one JSON object per line. They have no dimensions,
+//! because CloudWatch would bill a per-task metric separately for every task.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::config::{Name, Period as Pause};
 use crate::log;
 use crate::runtime::status::Board;
 
-/// How the metric of an alarm begins. It is only sent while the alarm holds: one that never does costs nothing.
+/// The prefix of alarm metrics. They are sent only while the alarm is active, so inactive alarms cost nothing.
 pub(crate) const ALARM_PREFIX: &str = "alarm_";
 
-/// Writes a line in each pause, until the process ends. Without a `namespace` the service's name is one.
+/// Logs one line per interval until the process exits. `namespace` defaults to the service name.
 pub(crate) async fn run(mut board: watch::Receiver<Board>, pause: Pause, namespace: Option<Name>) {
     let Pause::Every(pause) = pause else { return };
     loop {
@@ -34,7 +34,8 @@ pub(crate) async fn run(mut board: watch::Receiver<Board>, pause: Pause, namespa
     }
 }
 
-/// Every alarm that holds during the pause, if only for a moment: that a cluster is lost is over when the next begins.
+/// Collects every alarm that is active at any moment of the interval. Some, such as cluster loss, clear too quickly to
+/// be sampled.
 pub(crate) async fn raised_within(
     board: &mut watch::Receiver<Board>,
     pause: Duration,
@@ -55,7 +56,7 @@ pub(crate) async fn raised_within(
     }
 }
 
-/// One line with all that is known.
+/// Renders one log line in the embedded metric format.
 pub(crate) fn line(
     raised: &BTreeSet<AlarmName>,
     figures: &Figures,
@@ -77,7 +78,7 @@ pub(crate) fn line(
     }
     let directive = json!({
         "Namespace": namespace,
-        // One backup, and nothing in it.
+        // A single, empty dimension set.
         "Dimensions": [[]],
         "Metrics": metrics,
     });

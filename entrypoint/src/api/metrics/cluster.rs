@@ -1,5 +1,4 @@
-//! The figures of the cluster: how each member sees the others, and what the task whose Qdrant leads knows of
-//! all shards.
+//! Cluster metrics: each member's view of its peers, and the leader's view of shards, backups and the canary.
 
 use jiff::Timestamp;
 use planner::records::backup::{BackupOrigin, VerificationLevel};
@@ -11,7 +10,7 @@ use super::list as m;
 use crate::runtime::status::Backup;
 use crate::runtime::status::Status;
 
-/// What every member sees.
+/// Adds the Raft and peer metrics that every member exports.
 pub(super) fn member(figures: &mut Figures, status: &Status) {
     let generation = status.generation.as_ref();
     figures.put(
@@ -27,7 +26,7 @@ pub(super) fn member(figures: &mut Figures, status: &Status) {
     let Some(peers) = &status.seen.peers else {
         return;
     };
-    // We ourselves are one, and know that our Qdrant answers.
+    // `peers` excludes this node. It is alive, because its Qdrant returned the peer list.
     let (mut alive, mut hung, mut unsure, mut dead) = (1_usize, 0_usize, 0_usize, 0_usize);
     for peer in peers.values() {
         let kind = match peer.liveness {
@@ -52,7 +51,7 @@ pub(super) fn member(figures: &mut Figures, status: &Status) {
     figures.put(&m::VOTERS, Some(others + ours));
 }
 
-/// What the controller saw in its last look at all collections.
+/// Adds the shard and replica metrics from the controller's latest view of the cluster.
 pub(super) fn controller(figures: &mut Figures, status: &Status) {
     let Some(seen) = &status.controller.cluster else {
         return;
@@ -101,7 +100,7 @@ pub(super) fn controller(figures: &mut Figures, status: &Status) {
     figures.put(&m::REPAIR_LAST, repair.last);
 }
 
-/// How old backups and their verifications are.
+/// Adds the metrics about backups and their verification.
 pub(super) fn backups(figures: &mut Figures, status: &Status, now: Timestamp) {
     if let Some(kept) = &status.backups.kept {
         figures.put(&m::SETS_MISSED, Some(kept.missed));
@@ -109,7 +108,7 @@ pub(super) fn backups(figures: &mut Figures, status: &Status, now: Timestamp) {
             &m::SET_AGE,
             kept.newest.map(|newest| age(newest.time(), now)),
         );
-        // One that somebody asked for may be of a single collection.
+        // Skip manual backups, which may contain only one collection.
         let regular = |one: &&Backup| {
             one.origin
                 .is_some_and(|origin| origin != BackupOrigin::Hand)
@@ -136,7 +135,7 @@ pub(super) fn backups(figures: &mut Figures, status: &Status, now: Timestamp) {
     figures.put(&m::SETS_BAD, Some(verifications.bad.len()));
 }
 
-/// How the last canary went.
+/// Adds the metrics of the last canary run.
 pub(super) fn canary(figures: &mut Figures, status: &Status, now: Timestamp) {
     let Some(canary) = status.latest_canary() else {
         return;
@@ -162,7 +161,7 @@ fn name(level: VerificationLevel) -> &'static str {
     }
 }
 
-/// Seconds; below zero where the clock of whoever wrote it is ahead of ours, which is worth seeing.
+/// The age in seconds. It is negative if the writer's clock is ahead of ours, which makes clock skew visible.
 fn age(time: Utc, now: Timestamp) -> i64 {
     let time = i64::try_from(time.unix()).unwrap_or(i64::MAX);
     now.as_second().saturating_sub(time)

@@ -1,4 +1,4 @@
-//! `docs/metrics.md`, the runbook's table of alarms and the alarms of the CloudFormation templates, made from the
+//! Generates `docs/metrics.md`, the runbook's alarm table and the CloudFormation alarms from the metric and alarm
 //! lists.
 
 use std::fmt::Write;
@@ -9,15 +9,15 @@ use super::rules::{self, Watched};
 const HEAD: &str = "\
 # Metrics
 
-<!-- Made from entrypoint/src/api/metrics by its tests. To change it, change the lists there and run
-     UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs -->
+<!-- Generated from entrypoint/src/api/metrics. To change it, edit the lists there and run
+UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs -->
 
-`GET /metrics` on the control port (6336) gives the figures below in the text format of Prometheus. It takes
-Qdrant's API key or its read-only key, as `api-key: KEY` or `Authorization: Bearer KEY`. What a task does not
-know is absent, never zero.
+`GET /metrics` on the control port (6336) returns the metrics below in the Prometheus text format. Authenticate with
+Qdrant's API key or its read-only key, as `api-key: KEY` or `Authorization: Bearer KEY`. A metric whose value is
+unknown is omitted rather than reported as zero.
 
-Scrape every task: each tells of itself, and the one whose Qdrant leads tells of the whole cluster. Sums over
-tasks of the figures under *Cluster* are the cluster's, also while the leader changes.
+Scrape every task. Each reports its own metrics, and the Raft leader also reports those of the whole cluster. Sum the
+*Cluster* metrics over all tasks to follow them across leader changes.
 
 ```yaml
 scrape_configs:
@@ -27,44 +27,56 @@ scrape_configs:
 rule_files: [prometheus.yaml]      # deploy/alarms/prometheus.yaml: every alarm of the runbook
 ```
 
-`deploy/grafana.json` is a dashboard. Qdrant's own figures, such as its response times, are on its own port:
+`deploy/grafana.json` is a Grafana dashboard. Qdrant serves its own metrics, such as response times, at
 `:6333/metrics`.
+
+Metric names are stable, so some use older terms: `copies` are replicas, a `set` is a backup and a `proof` is a
+verification.
 ";
 
 const CLOUD: &str = "
 ## Dashboards made for Qdrant Cloud
 
-Figures that Qdrant Cloud has on `/sys_metrics` have the same name and meaning here. Not here are: those of
-its proxy (`envoy_*`: the load balancer of AWS has its own in CloudWatch), of its operator
-(`qdrant_operator_*`), of Kubernetes' objects (`kube_*` but for limits, readiness and restarts), of single
-collections (`qdrant_collection_*`), reads and writes of disks (`container_fs_*`), and what Qdrant itself
-tells (`rest_responses_*`, `memory_*`, `collection_hardware_metric_*`: scrape `:6333/metrics` as well).
-Labels of Kubernetes, such as `pod`, are missing: use `instance`.
+Metrics that Qdrant Cloud has on `/sys_metrics` have the same name and meaning here. Kubernetes labels such as `pod`
+do not exist; use `instance`. The following metrics are not exported:
+
+| Metrics | Source in Qdrant Cloud | Alternative |
+|---|---|---|
+| `envoy_*` | the proxy | the AWS load balancer's metrics in CloudWatch |
+| `rest_responses_*`, `memory_*`, `collection_hardware_metric_*` | Qdrant | scrape `:6333/metrics` as well |
+| `qdrant_operator_*` | the operator | |
+| `kube_*`, except limits, readiness and restarts | Kubernetes objects | |
+| `qdrant_collection_*` | individual collections | |
+| `container_fs_*` | disk reads and writes | |
 ";
 
 const CLOUDWATCH: &str = "
 ## CloudWatch
 
-`ENTRYPOINT_CLOUDWATCH=1m` writes one line a minute on standard output, which CloudWatch Logs turns into
-metrics of the namespace `ENTRYPOINT_CLOUDWATCH_NAMESPACE`, without dimensions: the tasks of a service share
-them. Only the metrics marked with ☁ are sent, and `alarm_NAME` while an alarm holds. At the prices of 2026
-(0.30 $ a metric and month, 0.50 $ a GB of logs, us-east-1) that is about 5 $ a month for a service of six
-tasks. The templates in `deploy/` have a CloudWatch alarm for each alarm of the runbook, at 0.10 $ a month
-each. `entrypoint alarms --json` has their properties for templates of your own.
+With `ENTRYPOINT_CLOUDWATCH=1m`, each task logs one line per minute that CloudWatch Logs converts into metrics in the
+namespace `ENTRYPOINT_CLOUDWATCH_NAMESPACE`. The metrics have no dimensions, so all tasks of a service share them.
+Only the metrics marked ☁ are sent, plus `alarm_NAME` while an alarm is active.
+
+At 2026 prices in us-east-1 ($0.30 per metric per month, $0.50 per GB of logs), this costs about $5 per month for six
+tasks. The templates in `deploy/` create a CloudWatch alarm for each alarm in the runbook, at $0.10 per month each.
+For your own templates, `entrypoint alarms --json` prints their properties.
 ";
 
 /// The text of `docs/metrics.md`.
 pub fn metrics() -> String {
     let mut text = HEAD.to_owned();
     for (scope, title) in [
-        (Scope::Task, "Each task, of itself"),
-        (Scope::Member, "Each member, of the others"),
-        (Scope::Controller, "Cluster: the task whose Qdrant leads"),
+        (Scope::Task, "Task metrics"),
+        (
+            Scope::Member,
+            "Member metrics: each node's view of the cluster",
+        ),
+        (Scope::Controller, "Cluster metrics: reported by the leader"),
     ] {
         // Writing to a String cannot fail.
         let _ = write!(
             text,
-            "\n## {title}\n\n| metric | type | meaning |\n|---|---|---|\n"
+            "\n## {title}\n\n| Metric | Type | Description |\n|---|---|---|\n"
         );
         for metric in ALL.iter().filter(|metric| metric.scope == scope) {
             let sent = if metric.cloudwatch.is_some() {
@@ -81,21 +93,21 @@ pub fn metrics() -> String {
     text
 }
 
-/// The runbook's table of alarms.
+/// The runbook's index of alarms. Each row links to the alarm's handwritten section.
 pub fn alarms() -> String {
-    let mut text = "| alarm | when | what it means | do first |\n|---|---|---|---|\n".to_owned();
+    let mut text = "| Alarm | Severity | Condition |\n|---|---|---|\n".to_owned();
     for alarm in rules::all() {
         let entry = alarm.entry;
         let _ = writeln!(
             text,
-            "| `{}` ({}) | {} | {} | {} |",
-            entry.name, entry.severity, entry.condition, entry.meaning, entry.action
+            "| [`{0}`](#{0}) | {1} | {2} |",
+            entry.name, entry.severity, entry.condition
         );
     }
     text
 }
 
-/// The runbook with the table as it should be; `None` when it has no place for it.
+/// Returns the runbook with an up-to-date alarm table, or `None` if the table's markers are missing.
 pub fn runbook(page: &str) -> Option<String> {
     let (begin, end) = ("<!-- alarms: made by a test -->\n", "<!-- /alarms -->\n");
     between(page, begin, end, &format!("\n{}\n", alarms()))
@@ -104,7 +116,7 @@ pub fn runbook(page: &str) -> Option<String> {
 /// `deploy/source/alarms.yaml`, the alarms of the CloudFormation templates.
 pub fn template() -> String {
     let mut text = "\
-# The alarms of docs/runbook.md for CloudWatch. Made from planner/src/alarms.rs:
+# CloudWatch alarms for the alarms in docs/runbook.md. Generated from planner/src/alarms.rs:
 # UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
 Resources:
 "
@@ -116,7 +128,7 @@ Resources:
     } in rules::all()
     {
         let (period, periods) = (alarm.period, alarm.evaluation_periods);
-        // One of several periods is the same as the maximum of a longer one, which is shorter to write.
+        // "1 out of N periods" is equivalent to the maximum over one longer period, which takes fewer bytes.
         let window = match alarm.datapoints_to_alarm {
             1 => format!("Period: {}, EvaluationPeriods: 1", period * periods),
             many => {
@@ -139,7 +151,7 @@ Resources:
     text
 }
 
-/// The page with this text between the first two such lines.
+/// Replaces the text between the first `begin` marker and the following `end` marker.
 fn between(page: &str, begin: &str, end: &str, text: &str) -> Option<String> {
     let (before, rest) = page.split_once(begin)?;
     let (_, after) = rest.split_once(end)?;

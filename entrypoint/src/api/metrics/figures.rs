@@ -1,4 +1,4 @@
-//! Figures on their way out. What is not known is not in here, and so is absent for who reads it: never zero.
+//! Collects metric samples and renders them. Unknown values are omitted, never reported as zero.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -13,15 +13,15 @@ pub(crate) type Label<'a> = (&'static str, &'a str);
 /// One value of a metric.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// What tells it from the metric's other values.
+    /// The labels that distinguish this sample from others of the same metric.
     pub labels: Vec<(&'static str, String)>,
-    /// The value.
+    /// The sample's value, which is always finite.
     pub value: f64,
 }
 
-/// What can be a value.
+/// A type that converts to a metric value.
 pub trait Figure {
-    /// As the formats have it.
+    /// Converts to the `f64` that Prometheus and CloudWatch use.
     fn number(self) -> f64;
 }
 
@@ -33,7 +33,7 @@ impl Figure for f64 {
 
 impl Figure for u64 {
     fn number(self) -> f64 {
-        // Exact up to 8 PiB, and nearly so above.
+        // Exact up to 2^53 (8 PiB), and close enough above that.
         self as f64
     }
 }
@@ -62,19 +62,19 @@ impl Figure for Duration {
     }
 }
 
-/// All that is known now.
+/// The samples of one scrape, by metric name.
 #[derive(Debug, Default)]
 pub struct Figures {
     all: HashMap<&'static str, Vec<Sample>>,
 }
 
 impl Figures {
-    /// The value of a metric that has one; `None` says nothing.
+    /// Adds a sample without labels. `None` adds nothing.
     pub fn put<F: Figure>(&mut self, metric: &'static Metric, value: Option<F>) {
         self.with(metric, &[], value);
     }
 
-    /// One of several values of a metric.
+    /// Adds a sample with labels. `None` and non-finite values add nothing.
     pub fn with<F: Figure>(
         &mut self,
         metric: &'static Metric,
@@ -93,15 +93,15 @@ impl Figures {
         samples.push(Sample { labels, value });
     }
 
-    /// The values of a metric.
+    /// Returns the samples of a metric.
     pub fn of(&self, metric: &Metric) -> &[Sample] {
         self.all.get(metric.name).map_or(&[], Vec::as_slice)
     }
 
-    /// In the text format of Prometheus (0.0.4), in the order of the list.
+    /// Renders the Prometheus text format (0.0.4), in declaration order.
     ///
-    /// The library that Qdrant uses cannot write untyped metrics, and the one for OpenMetrics writes names of
-    /// counters that `promtool check metrics` does not take.
+    /// This is handwritten because the library that Qdrant uses cannot write untyped metrics, and the OpenMetrics
+    /// library writes counter names that `promtool check metrics` rejects.
     pub fn text(&self) -> String {
         let mut text = String::with_capacity(16 << 10);
         for metric in ALL {
@@ -110,7 +110,7 @@ impl Figures {
                 continue;
             }
             let (name, kind) = (metric.name, metric.kind.name());
-            // Writing to a String cannot fail; the results are of no use.
+            // Writing to a String cannot fail, so the results are ignored.
             let _ = writeln!(text, "# HELP {name} {}\n# TYPE {name} {kind}", metric.help);
             for sample in samples {
                 text.push_str(name);
@@ -128,7 +128,7 @@ impl Figures {
     }
 }
 
-/// A user's text stays text.
+/// Escapes a label value, which may be user-supplied.
 fn escaped(value: &str) -> Cow<'_, str> {
     match value.contains(['\\', '"', '\n']) {
         false => value.into(),
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_in_a_label_stays_one_value() {
+    fn label_values_are_escaped() {
         let mut figures = Figures::default();
         figures.with(&list::ALARM, &[("name", "a\"} 1\nb\\")], Some(1.0));
         let text = figures.text();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_absent() {
+    fn unknown_values_are_omitted() {
         let mut figures = Figures::default();
         figures.put(&list::READY, None::<u64>);
         figures.put(&list::SET_AGE, Some(f64::NAN));

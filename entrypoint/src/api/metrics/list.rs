@@ -1,23 +1,23 @@
-//! Every metric: name, type, whose figure it is, what it means. `docs/metrics.md` is made from this list, and
-//! nothing is written that is not on it. A name is never reused for something else.
+//! Declares every metric with its name, type, scope and description. Only metrics on this list are exported, and
+//! `docs/metrics.md` is generated from it. A name is never reused for a different metric.
 //!
-//! Where `/sys_metrics` of Qdrant Cloud has a figure, ours has the same name and meaning, so that dashboards
-//! made for it work. Some of those names end in `_total` and are no counters: they are untyped here, since
-//! `promtool` takes any other gauge of such a name for a mistake.
+//! Metrics that Qdrant Cloud has on `/sys_metrics` keep their name and meaning, so that its dashboards work. Some of
+//! them end in `_total` but are not counters. Those are declared untyped, because `promtool` rejects a gauge with
+//! such a name.
 
-/// What a figure does over time.
+/// The Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It goes up and down.
+    /// A value that can rise and fall.
     Gauge,
-    /// It goes up until the process begins anew.
+    /// A value that only rises, until the process restarts.
     Counter,
-    /// It goes up and down, and Qdrant's name for it is that of a counter.
+    /// A gauge that Qdrant names like a counter.
     Untyped,
 }
 
 impl Kind {
-    /// As the text format has it.
+    /// The type's name in the Prometheus text format.
     pub fn name(self) -> &'static str {
         match self {
             Self::Gauge => "gauge",
@@ -27,30 +27,30 @@ impl Kind {
     }
 }
 
-/// Who tells it.
+/// Which tasks export a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Every task, of itself.
+    /// Every task exports it about itself.
     Task,
-    /// Every member of the cluster, as it sees the others.
+    /// Every member exports its own view of the cluster.
     Member,
-    /// The task whose Qdrant leads, of the whole cluster.
+    /// Only the leader exports it, for the whole cluster.
     Controller,
 }
 
-/// In what CloudWatch counts it, where it is sent there.
+/// The unit of a metric that is sent to CloudWatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// `Count`.
+    /// A dimensionless number.
     Count,
-    /// `Bytes`.
+    /// A size in bytes.
     Bytes,
-    /// `Seconds`.
+    /// A duration in seconds.
     Seconds,
 }
 
 impl Unit {
-    /// In CloudWatch's spelling.
+    /// The unit's name in CloudWatch.
     pub fn name(self) -> &'static str {
         match self {
             Self::Count => "Count",
@@ -60,18 +60,18 @@ impl Unit {
     }
 }
 
-/// One metric.
+/// The declaration of a metric.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// Its name.
+    /// The name in Prometheus and CloudWatch.
     pub name: &'static str,
-    /// What it does over time.
+    /// The Prometheus type.
     pub kind: Kind,
-    /// Who tells it.
+    /// Which tasks export it.
     pub scope: Scope,
-    /// It is sent to CloudWatch, in this unit.
+    /// The CloudWatch unit, or `None` if the metric is not sent to CloudWatch.
     pub cloudwatch: Option<Unit>,
-    /// What it means.
+    /// The description for the `# HELP` line and the documentation.
     pub help: &'static str,
 }
 
@@ -97,193 +97,193 @@ macro_rules! metrics {
             };
         )*
 
-        /// All of them, in the order of the documentation.
+        /// All metrics, in documentation order.
         pub static ALL: &[&Metric] = &[$(&$name),*];
     };
 }
 
 metrics! {
     READY = "entrypoint_ready" Gauge Task [Count]
-        "1 while /readyz answers 200";
+        "1 while /readyz returns 200";
     ALARMS = "entrypoint_alarms" Gauge Task [Count]
-        "Alarms that hold now, warnings included";
+        "Number of active alarms, including warnings";
     ALARM = "entrypoint_alarm" Gauge Task []
-        "1 for each alarm that holds now, by its name in the runbook";
+        "1 for each active alarm, labelled with its name in the runbook";
     INFO = "entrypoint_info" Gauge Task []
-        "1, with the versions of entrypoint and Qdrant and the zone of this task";
+        "Always 1, labelled with the entrypoint version, the Qdrant version and the zone";
     LOST_LOG_LINES = "entrypoint_lost_log_lines_total" Counter Task []
-        "Log lines that standard output did not take";
+        "Log lines dropped because standard output was blocked";
     EVENTS = "entrypoint_events_total" Counter Task []
-        "Log lines of each event (docs/events.md) since this process began";
+        "Log lines per event (docs/events.md) since this process started";
     QDRANT_RESTARTS = "entrypoint_qdrant_restarts_total" Counter Task []
-        "How often Qdrant was started again after it had ended unasked";
+        "Restarts of Qdrant after an unexpected exit";
     OOM_KILLS = "entrypoint_oom_kills_total" Counter Task []
-        "Processes of this container that the kernel ended for lack of memory";
+        "Processes in this container killed by the kernel's OOM killer";
     MEMORY_LIMIT = "entrypoint_memory_limit_bytes" Gauge Task [Bytes]
-        "Memory that this container may use";
+        "Memory limit of this container";
     DISK_SIZE = "entrypoint_disk_size_bytes" Gauge Task []
-        "Size of the file system with Qdrant's data (storage), its temporary files, or the backups (repository)";
+        "Size of the file system that holds Qdrant's data (storage), its temporary files, or the backups (repository)";
     DISK_FREE = "entrypoint_disk_free_bytes" Gauge Task []
-        "What is free of it";
+        "Free space on the file system that holds Qdrant's data, its temporary files, or the backups";
     DESCRIPTORS_LIMIT = "entrypoint_file_descriptors_limit" Gauge Task []
-        "How many files and sockets Qdrant may have open";
+        "Qdrant's limit on open files and sockets";
     STORE_WRITE = "entrypoint_store_write_seconds" Gauge Task [Seconds]
-        "How long the last heartbeat took to be written into the store";
+        "Latency of the last heartbeat write to the store";
     DNS_ADDRESSES = "entrypoint_dns_addresses" Gauge Task []
-        "Addresses in the last answer of DNS";
+        "Number of addresses in the last DNS answer";
     DNS_FAILS = "entrypoint_dns_fails" Gauge Task []
-        "1 while DNS gives no answer";
+        "1 while DNS lookups fail";
     BACKUP_READ = "entrypoint_backup_read_bytes_total" Counter Task []
-        "What this task has read from Qdrant for backups into the repository";
+        "Bytes that this task has read from Qdrant for backups to the restic repository";
     BACKUP_ADDED = "entrypoint_backup_added_bytes_total" Counter Task []
-        "What it has added to the repository";
+        "Bytes that this task has added to the restic repository";
 
     NODES = "entrypoint_nodes" Gauge Member []
-        "Nodes that Qdrant lists, this one included, by state: alive, hung (the task answers, its Qdrant does not), unsure, dead";
+        "Raft peers including this one, by state: alive, hung (the task responds but its Qdrant does not), unsure (unreachable but not confirmed dead), dead";
     NODES_SILENT = "entrypoint_nodes_silent" Gauge Member [Count]
-        "Those of them that are not alive";
+        "Raft peers that are hung, unreachable or dead";
     VOTERS = "entrypoint_voters" Gauge Member []
-        "Nodes that vote in Raft, as far as they have said so";
+        "Peers known to be Raft voters";
     LEADS = "entrypoint_leads" Gauge Member []
-        "1 on the task whose Qdrant believes that it leads";
+        "1 if this task's Qdrant considers itself the Raft leader";
     LEADER_KNOWN = "entrypoint_leader_known" Gauge Member []
-        "1 while this task's Qdrant knows a leader";
+        "1 while this task's Qdrant knows the Raft leader";
     COMMIT_AGE = "entrypoint_last_commit_age_seconds" Gauge Member []
-        "Since this task's Qdrant last saw something commit; it grows while nobody changes anything";
+        "Time since this task's Qdrant last saw a Raft commit; it also grows in an idle cluster";
     FAILING_NODES = "entrypoint_failing_nodes" Gauge Member []
-        "Listed nodes to which this task's Qdrant could not send its last message of consensus";
+        "Peers to which this task's Qdrant failed to send its last Raft message";
     GENERATION = "entrypoint_generation" Gauge Member []
-        "Number of the generation to which this task belongs";
+        "Number of the cluster generation that this task belongs to";
 
     DEAD = "entrypoint_nodes_dead_total" Counter Controller []
-        "Nodes that were found dead while this task led";
+        "Peers declared dead while this task was the leader";
     REMOVED = "entrypoint_nodes_removed_total" Counter Controller []
-        "Dead nodes that left Raft while this task led";
+        "Dead peers removed from Raft while this task was the leader";
     JOINED = "entrypoint_joined_total" Counter Task []
-        "How often this task's Qdrant has joined a cluster since this process began";
+        "Times that this task's Qdrant has joined a cluster since this process started";
     SHARDS = "entrypoint_shards" Gauge Controller []
-        "Shards of all collections that could be read";
+        "Shards in all collections whose state could be read";
     SHARDS_COMPLETE = "entrypoint_shards_complete" Gauge Controller []
-        "Those with all wanted copies Active on nodes that answer";
+        "Shards whose desired replicas are all Active on reachable nodes";
     SHARDS_INCOMPLETE = "entrypoint_shards_incomplete" Gauge Controller [Count]
-        "Those with fewer";
+        "Under-replicated shards";
     SHARDS_ONE_COPY = "entrypoint_shards_one_copy" Gauge Controller []
-        "Those with one living copy that should have more";
+        "Under-replicated shards with only one live replica";
     SHARDS_ZONE_SHORT = "entrypoint_shards_zone_short" Gauge Controller []
-        "Those with two copies in one zone while another zone has two fewer";
+        "Shards that have at least two more replicas in one zone than in another";
     SHARDS_UNAVAILABLE = "entrypoint_shards_unavailable" Gauge Controller [Count]
-        "Those without any copy that is Active on a node that answers";
+        "Shards with no Active replica on a reachable node";
     SHARDS_LOST = "entrypoint_shards_lost" Gauge Controller []
-        "Of them, those whose loss is on record";
+        "Unavailable shards that are recorded as lost";
     SHARDS_DIVERGED = "entrypoint_shards_diverged" Gauge Controller []
         "Shards whose Active replicas differ in their clocks or points";
     COMPARISON_AGE = "entrypoint_shard_comparison_age_seconds" Gauge Controller []
-        "Since all points of a replicated shard were last compared, by collection and shard; before this leader's first full comparison, since it first saw the shard";
+        "Time since the last full content comparison of a replicated shard, by collection and shard; until this leader completes one, the time since it first saw the shard";
     COMPARED_POINTS = "entrypoint_compared_points_total" Counter Controller []
-        "Points that were compared between replicas while this task led";
+        "Points compared between replicas while this task was the leader";
     COPIES_WANTED = "entrypoint_copies_wanted" Gauge Controller []
-        "Copies of all shards that there should be, as the replication factors say";
+        "Desired number of replicas over all shards, according to the replication factors";
     COPIES_ACTIVE = "entrypoint_copies_active" Gauge Controller []
-        "Copies that are Active on nodes that answer";
+        "Active replicas on reachable nodes";
     TRANSFERS = "entrypoint_transfers" Gauge Controller []
-        "Transfers of shards that are under way";
+        "Shard transfers in progress";
     REPAIR_AGE = "entrypoint_repair_running_seconds" Gauge Controller [Seconds]
-        "For how long copies have been missing; 0 when none is";
+        "How long the cluster has been under-replicated; 0 if it is not";
     REPAIR_LAST = "entrypoint_repair_last_seconds" Gauge Controller []
-        "How long copies were missing the last time, from the first missing one to the last made anew";
+        "Duration of the last period of under-replication";
     PAUSED = "entrypoint_paused" Gauge Controller []
-        "1 while somebody has asked for no changes";
+        "1 while the controller is paused";
     RESTORING = "entrypoint_restoring" Gauge Controller []
-        "1 while a restore is under way or waits";
+        "1 while a restore is running or waiting";
     RESTORE_COLLECTIONS = "entrypoint_restore_collections" Gauge Controller []
-        "Its collections, by state: done, left";
+        "Collections in the current restore, by state: done, left";
 
     SET_AGE = "entrypoint_set_age_seconds" Gauge Controller [Seconds]
-        "Since the newest backup in which every collection is complete began: what a total loss costs now";
+        "Time since the start of the latest complete backup, which is the current RPO";
     SET_BYTES = "entrypoint_set_bytes" Gauge Controller []
-        "Size of the newest backup";
+        "Size of the latest automatic backup";
     SET_SECONDS = "entrypoint_set_duration_seconds" Gauge Controller []
-        "How long it took to be made";
+        "Duration of the latest automatic backup";
     SET_MISSING = "entrypoint_set_missing_collections" Gauge Controller []
-        "Collections that are not complete in it";
+        "Incomplete collections in the latest automatic backup";
     SETS_MISSED = "entrypoint_sets_missed_total" Counter Controller []
-        "Scheduled times that passed without a backup while this task led";
+        "Scheduled backups missed while this task was the leader";
     PROOF_SET_AGE = "entrypoint_proof_set_age_seconds" Gauge Controller []
-        "Since the newest backup began of which every file was verified at this level (l0 stored, l1 readable, l2 restorable)";
+        "Age of the latest backup that is fully verified at this level (l0 checksums, l1 archive structure, l2 test restore)";
     PROOF_AGE = "entrypoint_proof_age_seconds" Gauge Controller []
-        "Since a verification of this level last found a file good";
+        "Time since a backup file last passed verification at this level";
     SETS_BAD = "entrypoint_sets_bad" Gauge Controller [Count]
-        "Backups of which a file was found bad";
+        "Backups with a file that failed verification";
 
     CANARY_OK = "entrypoint_canary_ok" Gauge Controller [Count]
-        "1 when the last canary went well on every node, 0 when not";
+        "1 if the last canary run passed on every node, otherwise 0";
     CANARY_AGE = "entrypoint_canary_age_seconds" Gauge Controller []
-        "Since the last canary began";
+        "Time since the last canary run started";
     CANARY_SECONDS = "entrypoint_canary_duration_seconds" Gauge Controller [Seconds]
-        "How long it took";
+        "Duration of the last canary run";
     CANARY_STEP = "entrypoint_canary_step_seconds" Gauge Controller []
-        "How long each of its steps took, the slowest node counting";
+        "Duration of each step of the last canary run, on the slowest node";
 
     APP_INFO = "app_info" Gauge Task []
-        "1, with the version of Qdrant";
+        "Always 1, labelled with the Qdrant version";
     RECOVERY_MODE = "app_status_recovery_mode" Gauge Task []
         "1 while Qdrant runs in recovery mode";
     COLLECTIONS = "collections_total" Untyped Task []
-        "Collections, as this task's Qdrant says";
+        "Number of collections, as reported by this task's Qdrant";
     VECTORS = "collections_vector_total" Untyped Task []
-        "Vectors in all collections, as this task's Qdrant says";
+        "Number of vectors in all collections, as reported by this task's Qdrant";
     CLUSTER_ENABLED = "cluster_enabled" Gauge Task []
-        "1: every task is part of a cluster";
+        "Always 1, because every task runs in distributed mode";
     CLUSTER_PEERS = "cluster_peers_total" Untyped Member []
-        "Nodes that this task's Qdrant lists";
+        "Number of peers that this task's Qdrant lists";
     CLUSTER_PENDING = "cluster_pending_operations_total" Untyped Member []
-        "Entries of consensus that are committed and not yet applied here";
+        "Raft entries that are committed but not yet applied on this node";
     CLUSTER_TERM = "cluster_term" Gauge Member []
-        "Raft's term";
+        "Current Raft term";
     CLUSTER_COMMIT = "cluster_commit" Gauge Member []
-        "The last entry of consensus that is known here to be committed";
+        "Raft commit index on this node";
     CLUSTER_VOTER = "cluster_voter" Gauge Member []
-        "1 while this task's Qdrant votes";
+        "1 while this task's Qdrant is a Raft voter";
     CPU = "container_cpu_usage_seconds_total" Counter Task []
-        "Processor time that this container used";
+        "CPU time used by this container";
     CPU_PERIODS = "container_cpu_cfs_periods_total" Counter Task []
-        "Periods in which there was a quota of processor time";
+        "Elapsed CPU quota periods";
     CPU_THROTTLED = "container_cpu_cfs_throttled_periods_total" Counter Task []
-        "Those in which it was used up: more was wanted than this task has";
+        "CPU quota periods in which this container was throttled";
     CPU_HELD_BACK = "container_cpu_cfs_throttled_seconds_total" Counter Task []
-        "For how long this container was held back by it";
+        "Total time for which this container was throttled";
     DESCRIPTORS = "container_file_descriptors" Gauge Task []
         "Files and sockets that Qdrant has open";
     MEMORY_CACHE = "container_memory_cache" Gauge Task []
-        "Bytes of files in memory";
+        "Bytes in the page cache";
     MEMORY_MAPPED = "container_memory_mapped_file" Gauge Task []
-        "Bytes of files that are mapped into memory";
+        "Bytes of memory-mapped files";
     MEMORY_RSS = "container_memory_rss" Gauge Task [Bytes]
-        "Bytes of memory that belong to no file: they count towards an out-of-memory kill";
+        "Bytes of anonymous memory, which counts towards an OOM kill";
     MEMORY_WORKING_SET = "container_memory_working_set_bytes" Gauge Task []
-        "All memory in use but for files that the kernel gives up first";
+        "Memory in use, excluding inactive page cache";
     RSS_ANON = "qdrant_node_rssanon_bytes" Gauge Task []
-        "The same of Qdrant's process alone, without files";
+        "Anonymous memory of the Qdrant process";
     RECEIVED = "container_network_receive_bytes_total" Counter Task []
-        "Bytes received";
+        "Bytes received over the network";
     SENT = "container_network_transmit_bytes_total" Counter Task []
-        "Bytes sent";
+        "Bytes sent over the network";
     VOLUME_SIZE = "kubelet_volume_stats_capacity_bytes" Gauge Task []
-        "Size of the disk with Qdrant's data";
+        "Size of Qdrant's data disk";
     VOLUME_USED = "kubelet_volume_stats_used_bytes" Gauge Task []
-        "What is used of it";
+        "Used space on Qdrant's data disk";
     VOLUME_FREE = "kubelet_volume_stats_available_bytes" Gauge Task [Bytes]
-        "What Qdrant may still write";
+        "Available space on Qdrant's data disk";
     VOLUME_INODES = "kubelet_volume_stats_inodes" Gauge Task []
-        "Its inodes";
+        "Total inodes on Qdrant's data disk";
     VOLUME_INODES_USED = "kubelet_volume_stats_inodes_used" Gauge Task []
-        "Those that are used";
+        "Used inodes on Qdrant's data disk";
     LIMITS = "kube_pod_container_resource_limits" Gauge Task []
-        "What this task may use (resource memory, unit byte)";
+        "Resource limits of this task (resource memory, unit byte)";
     POD_READY = "kube_pod_status_ready" Gauge Task []
-        "As entrypoint_ready, by condition (true, false)";
+        "Same as entrypoint_ready, by condition (true, false)";
     POD_RESTARTS = "kube_pod_container_status_restarts_total" Counter Task []
-        "As entrypoint_qdrant_restarts_total: the container itself is never started again";
+        "Same as entrypoint_qdrant_restarts_total, because the container itself is never restarted";
 }
 
 #[cfg(test)]

@@ -1,6 +1,4 @@
-//! `/metrics`: what this task knows of itself and of the cluster, as figures.
-//! Owns: which figure is which metric. Must not: find anything out; it says what the status says, and leaves
-//! out what is not known.
+//! `/metrics`: converts this task's status into metrics about the task and the cluster. Unknown values are omitted.
 
 pub(crate) mod cloudwatch;
 mod cluster;
@@ -17,13 +15,13 @@ pub(crate) use self::figures::Figures;
 pub(crate) use self::qdrant::{Asked, QdrantFigures};
 use crate::runtime::status::Status;
 
-/// What [`Figures::text`] writes.
+/// The content type of [`Figures::text`].
 pub const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// All figures of `status` at `now`. `qdrant` is what our own Qdrant said lately.
+/// Collects all metrics from `status` at time `now`. `qdrant` holds recent values from Qdrant's own metrics.
 pub fn figures(status: &Status, qdrant: Option<Asked>, now: Timestamp) -> Figures {
     let mut figures = Figures::default();
-    task::tell(&mut figures, status);
+    task::general(&mut figures, status);
     task::vitals(&mut figures, &status.vitals);
     task::qdrant(&mut figures, status, qdrant);
     cluster::member(&mut figures, status);

@@ -1,6 +1,6 @@
-//! What only Qdrant's own `/metrics` says: the numbers of collections and vectors. It is asked when somebody
-//! scrapes us, beside that scrape, which gets what the last question came to: Qdrant looks at every shard for
-//! its answer, and nobody waits for that.
+//! Caches the values that only Qdrant's own `/metrics` provides, such as the numbers of collections and vectors.
+//! Qdrant inspects every shard to compute them, so a scrape returns the cached values and refreshes them in the
+//! background.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,23 +8,23 @@ use std::time::{Duration, Instant};
 use qdrant_api::Client;
 use tokio::sync::Mutex;
 
-/// It is asked again after this, and its answer holds so long.
-const AGAIN: Duration = Duration::from_secs(10);
-const HOLDS: Duration = Duration::from_secs(180);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// Older cached values are treated as unknown.
+const MAX_AGE: Duration = Duration::from_secs(180);
 
-/// What it said.
+/// Values read from Qdrant's own `/metrics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Asked {
-    /// Collections.
+    /// The number of collections.
     pub collections: Option<f64>,
-    /// Vectors in all of them.
+    /// The number of vectors in all collections.
     pub vectors: Option<f64>,
-    /// Whether it runs in recovery mode.
+    /// 1 if Qdrant is running in recovery mode.
     pub recovery_mode: Option<f64>,
 }
 
 impl Asked {
-    /// Reads the text format; what is not there is not known.
+    /// Parses the Prometheus text format. Missing or malformed metrics are `None`.
     fn parse(text: &str) -> Self {
         let value = |name: &str| {
             let line = text
@@ -40,7 +40,7 @@ impl Asked {
     }
 }
 
-/// Asks our own Qdrant.
+/// A cache of the local Qdrant's metrics.
 #[derive(Clone)]
 pub(crate) struct QdrantFigures {
     client: Client,
@@ -54,7 +54,6 @@ struct Last {
 }
 
 impl QdrantFigures {
-    /// Through this client.
     pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
@@ -62,14 +61,17 @@ impl QdrantFigures {
         }
     }
 
-    /// What it said lately; has it asked again.
+    /// Returns the cached values, and starts a background refresh if one is due.
     pub(crate) async fn recent(&self) -> Option<Asked> {
         let mut last = self.last.lock().await;
-        if last.begun.is_none_or(|begun| begun.elapsed() > AGAIN) {
+        if last
+            .begun
+            .is_none_or(|begun| begun.elapsed() > REFRESH_INTERVAL)
+        {
             last.begun = Some(Instant::now());
             let this = self.clone();
             tokio::spawn(async move {
-                // What it does not say now stays unknown once the last answer is too old.
+                // On failure, keep the cached values until they expire.
                 if let Ok(text) = this.client.metrics().await {
                     let answer = Some((Instant::now(), Asked::parse(&text)));
                     this.last.lock().await.answer = answer;
@@ -77,7 +79,7 @@ impl QdrantFigures {
             });
         }
         let (at, asked) = last.answer?;
-        (at.elapsed() < HOLDS).then_some(asked)
+        (at.elapsed() < MAX_AGE).then_some(asked)
     }
 }
 
@@ -86,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_an_answer_is_half_known() {
+    fn valid_metrics_are_read_even_if_others_are_malformed() {
         let text =
             "# TYPE collections_total gauge\ncollections_total 3\ncollections_vector_total x\n";
         let asked = Asked::parse(text);

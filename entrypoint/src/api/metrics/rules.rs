@@ -1,5 +1,5 @@
-//! The alarms for those who watch from outside: rules for Prometheus, alarms for CloudWatch. Made from the one
-//! list of alarms, and two more that no task can raise: that none answers, and that none is ready.
+//! Generates Prometheus rules and CloudWatch alarms from the alarm list. Adds two alarms that no task can raise
+//! itself: that no task reports metrics, and that no task is ready.
 
 use std::fmt::Write;
 
@@ -9,68 +9,68 @@ use serde::Serialize;
 use super::cloudwatch::ALARM_PREFIX;
 use super::list::READY;
 
-/// An alarm as it is watched from outside.
+/// An alarm with its rules for external monitoring systems.
 #[derive(Debug, Serialize)]
 pub struct Watched {
-    /// What is written down of it.
+    /// The alarm's name, severity and documentation.
     #[serde(flatten)]
     pub entry: Entry,
-    /// When it is raised, for Prometheus.
+    /// The Prometheus rule.
     pub prometheus: Prometheus,
-    /// The same for CloudWatch, where ENTRYPOINT_CLOUDWATCH is on.
+    /// The CloudWatch alarm, which requires `ENTRYPOINT_CLOUDWATCH`.
     pub cloudwatch: CloudWatch,
 }
 
-/// A rule for Prometheus.
+/// A Prometheus alerting rule.
 #[derive(Debug, Serialize)]
 pub struct Prometheus {
     /// The name of the alert.
     pub alert: String,
-    /// Its expression.
+    /// The PromQL expression.
     pub expr: String,
-    /// How long that has to hold.
+    /// How long the expression must be true before the alert fires.
     #[serde(rename = "for")]
     pub lasts: &'static str,
 }
 
-/// What an `AWS::CloudWatch::Alarm` is made from, with its names of properties. Its metric has no dimension.
+/// The properties of an `AWS::CloudWatch::Alarm`. Its metric has no dimensions.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CloudWatch {
     /// The metric, in the namespace of ENTRYPOINT_CLOUDWATCH_NAMESPACE.
     pub metric_name: String,
-    /// What is compared.
+    /// The statistic that is compared with the threshold.
     pub statistic: &'static str,
-    /// How.
+    /// How the statistic is compared with the threshold.
     pub comparison_operator: &'static str,
-    /// With what.
+    /// The value that the statistic is compared with.
     pub threshold: u32,
-    /// In seconds.
+    /// The length of a period in seconds.
     pub period: u32,
-    /// Of so many periods …
+    /// The number of recent periods that are evaluated.
     pub evaluation_periods: u32,
-    /// … so many must be over the threshold.
+    /// How many of the evaluated periods must breach the threshold.
     pub datapoints_to_alarm: u32,
-    /// What it means when nobody says anything.
+    /// How periods without data are treated.
     pub treat_missing_data: &'static str,
 }
 
-/// No task answers, or is heard. None can say so itself.
-const SILENT: Entry = Entry {
+/// No task reports metrics, which only an external monitor can detect.
+const NO_METRICS: Entry = Entry {
     name: "no_task_answers",
     severity: Severity::Critical,
-    condition: "No task of the service has told a figure for two minutes.",
-    meaning: "Nothing serves, or nobody hears the tasks.",
-    action: "Look at the service in ECS: do tasks run, and why did the last ones end?",
+    condition: "No task has reported metrics for two minutes.",
+    meaning: "The service is down, or its metrics are not being collected.",
+    action: "Check in ECS whether tasks are running, and why the last ones stopped.",
 };
 
-/// They answer, and none is ready.
+/// Tasks report metrics, but none is ready.
 const UNREADY: Entry = Entry {
     name: "no_task_ready",
     severity: Severity::Critical,
-    condition: "For two minutes no task of the service has been ready.",
-    meaning: "The load balancer has nobody to send clients to.",
-    action: "Open the page of any task, or `entrypoint status`: the reason stands there.",
+    condition: "No task has been ready for two minutes.",
+    meaning: "The load balancer has no healthy target.",
+    action: "Find the reason on any task's status page, or run `entrypoint status`.",
 };
 
 /// Every alarm, in the order of the documentation.
@@ -84,7 +84,7 @@ pub fn all() -> Vec<Watched> {
                     "max by (name) (entrypoint_alarm{{name=\"{}\"}}) == 1",
                     entry.name
                 ),
-                // What mends itself has two minutes for it.
+                // Give warnings two minutes to resolve themselves.
                 lasts: match entry.severity {
                     Severity::Critical => "0m",
                     Severity::Warning => "2m",
@@ -105,7 +105,7 @@ pub fn all() -> Vec<Watched> {
         }
     });
     let outside = [
-        (SILENT, format!("absent({})", READY.name), "breaching"),
+        (NO_METRICS, format!("absent({})", READY.name), "breaching"),
         (UNREADY, format!("max({}) == 0", READY.name), "notBreaching"),
     ];
     let outside = outside
@@ -143,7 +143,7 @@ impl CloudWatch {
     }
 }
 
-/// `disk_full` is the alert `QdrantDiskFull`.
+/// Converts an alarm name to an alert name: `disk_full` becomes `QdrantDiskFull`.
 fn title(name: &str) -> String {
     let words = name.split('_').map(|word| {
         let (first, rest) = word.split_at(word.len().min(1));
@@ -152,11 +152,11 @@ fn title(name: &str) -> String {
     format!("Qdrant{}", words.collect::<String>())
 }
 
-/// The rules file for Prometheus. Texts are written as JSON strings, which YAML takes.
+/// Renders the Prometheus rules file. Strings are quoted as JSON, which is valid YAML.
 pub fn prometheus() -> String {
     let mut text = "\
-# Alerts for Prometheus, one for each alarm of docs/runbook.md. Made from the list in the code: change it there
-# (planner/src/alarms.rs) and run UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
+# Prometheus alerts, one for each alarm in docs/runbook.md. Generated from planner/src/alarms.rs: edit that file
+# and run UPDATE_DOCS=1 cargo test -p entrypoint --test watching_docs
 groups:
   - name: qdrant-on-fargate
     rules:

@@ -1,4 +1,4 @@
-//! The figures that every task tells of itself.
+//! The metrics that every task exports about itself.
 
 use planner::alarms::AlarmName;
 
@@ -11,7 +11,7 @@ use crate::platform::vitals::{Place, Vitals};
 use crate::runtime::status::BackupBytes;
 use crate::runtime::status::Status;
 
-pub(super) fn tell(figures: &mut Figures, status: &Status) {
+pub(super) fn general(figures: &mut Figures, status: &Status) {
     figures.put(&m::READY, Some(status.ready));
     figures.put(&m::ALARMS, Some(status.alarms.len()));
     for alarm in AlarmName::ALL {
@@ -88,7 +88,7 @@ pub(super) fn vitals(figures: &mut Figures, vitals: &Vitals) {
         figures.put(&m::VOLUME_SIZE, Some(disk.size));
         figures.put(&m::VOLUME_USED, Some(disk.level().used));
         figures.put(&m::VOLUME_FREE, Some(disk.free));
-        // Some file systems do not count them.
+        // Some file systems do not report inode counts.
         let counted = (disk.inodes > 0).then_some(disk);
         figures.put(&m::VOLUME_INODES, counted.map(|disk| disk.inodes));
         let used =
@@ -106,7 +106,7 @@ pub(super) fn vitals(figures: &mut Figures, vitals: &Vitals) {
     }
 }
 
-/// What Qdrant itself said on its own `/metrics`, and in `/cluster`.
+/// Adds the values from Qdrant's own `/metrics` and `/cluster`.
 pub(super) fn qdrant(figures: &mut Figures, status: &Status, asked: Option<Asked>) {
     if let Some(asked) = asked {
         figures.put(&m::COLLECTIONS, asked.collections);

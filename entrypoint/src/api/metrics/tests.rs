@@ -1,4 +1,4 @@
-//! What a scrape says, as those read it who get it: `promtool` looks at it where there is one.
+//! Tests of the exported metrics and alert rules. They are also checked with `promtool` if it is installed.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -51,7 +51,7 @@ fn text(status: &Status) -> String {
     figures(status, None, now).text()
 }
 
-/// A controller with this many shards, of three copies each, one of which is not Active.
+/// The status of a controller with `shards` shards. Each has three replicas, one of which is Dead.
 pub(crate) fn controller(shards: u32) -> Status {
     let copy = |state: &str| Copy {
         state: CopyState::parse(state),
@@ -102,7 +102,7 @@ pub(crate) fn controller(shards: u32) -> Status {
     status
 }
 
-/// A status with something of everything.
+/// A status with data for every group of metrics.
 fn full() -> Status {
     let mut status = controller(10);
     status.details.qdrant = Some("1.19.0".to_owned());
@@ -156,7 +156,7 @@ fn full() -> Status {
 }
 
 #[test]
-fn what_is_not_known_is_left_out() {
+fn unknown_values_are_omitted() {
     let text = text(&board().status);
     assert!(text.contains("entrypoint_ready 0\n"), "{text}");
     for unknown in [
@@ -172,7 +172,7 @@ fn what_is_not_known_is_left_out() {
 }
 
 #[test]
-fn what_is_known_is_told_once() {
+fn each_known_value_is_exported_once() {
     let text = text(&full());
     for line in [
         "entrypoint_set_age_seconds 600",
@@ -202,14 +202,14 @@ fn what_is_known_is_told_once() {
 }
 
 #[test]
-fn a_clock_that_is_behind_the_backups_shows_as_an_age_below_zero() {
+fn a_backup_dated_in_the_future_has_a_negative_age() {
     let behind = Timestamp::from_second(1_799_999_940).unwrap();
     let text = figures(&full(), None, behind).text();
     assert!(text.contains("entrypoint_set_age_seconds -60\n"), "{text}");
 }
 
-/// `promtool` with these arguments and this on its standard input: whether it is content, and what it says. Content
-/// where there is none.
+/// Runs `promtool` with `input` on standard input, and returns whether it succeeded and its output. Reports success if
+/// `promtool` is not installed.
 fn promtool(args: &[&str], input: &str) -> (bool, String) {
     let program = std::env::var_os("PROMTOOL").unwrap_or_else(|| "promtool".into());
     let mut command = Command::new(program);
@@ -219,7 +219,7 @@ fn promtool(args: &[&str], input: &str) -> (bool, String) {
         .stdout(Stdio::piped());
     let Ok(mut child) = command.stderr(Stdio::piped()).spawn() else {
         eprintln!(
-            "skipped: there is no promtool (Debian's package prometheus; PROMTOOL names another one)"
+            "skipped: promtool not found (install Debian's prometheus package, or set PROMTOOL)"
         );
         return (true, String::new());
     };
@@ -230,14 +230,14 @@ fn promtool(args: &[&str], input: &str) -> (bool, String) {
         .write_all(input.as_bytes())
         .unwrap();
     let output = child.wait_with_output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8(said).unwrap())
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8(printed).unwrap())
 }
 
 #[test]
 fn promtool_finds_nothing_wrong() {
-    let (well, said) = promtool(&["check", "metrics"], &text(&full()));
-    assert!(well && said.trim().is_empty(), "{said}");
+    let (ok, output) = promtool(&["check", "metrics"], &text(&full()));
+    assert!(ok && output.trim().is_empty(), "{output}");
 }
 
 #[test]
@@ -272,12 +272,12 @@ fn every_rule_fires_for_its_alarm_and_for_no_other() {
     }
     let file = folder.path().join("tests.yaml");
     std::fs::write(&file, tests).unwrap();
-    let (well, said) = promtool(&["test", "rules", file.to_str().unwrap()], "");
-    assert!(well, "{said}");
+    let (ok, output) = promtool(&["test", "rules", file.to_str().unwrap()], "");
+    assert!(ok, "{output}");
 }
 
 #[test]
-fn a_line_for_cloudwatch_keeps_its_limits_with_every_alarm() {
+fn the_cloudwatch_line_stays_within_limits_with_all_alarms_active() {
     let status = full();
     let all = AlarmName::ALL.iter().copied().collect();
     let now = Timestamp::from_second(1_800_000_600).unwrap();
@@ -304,32 +304,32 @@ fn a_line_for_cloudwatch_keeps_its_limits_with_every_alarm() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alarm_of_a_moment_is_in_the_next_line_for_cloudwatch() {
-    let (says, mut hears) = tokio::sync::watch::channel(board());
+async fn a_brief_alarm_appears_in_the_next_cloudwatch_line() {
+    let (sender, mut receiver) = tokio::sync::watch::channel(board());
     let alarm = AlarmName::ALL[0];
-    let collects = cloudwatch::raised_within(&mut hears, Duration::from_millis(200));
+    let collects = cloudwatch::raised_within(&mut receiver, Duration::from_millis(200));
     let raises = async {
-        says.send_modify(|board| board.status.raised = vec![Raised::new(alarm, "for a moment")]);
-        // Whichever of the two goes first each time, the other has had its turn after this.
+        sender.send_modify(|board| board.status.raised = vec![Raised::new(alarm, "for a moment")]);
+        // Yield twice, so that the collector runs regardless of the order in which `join!` polls.
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
-        says.send_modify(|board| board.status.raised.clear());
+        sender.send_modify(|board| board.status.raised.clear());
     };
     let (all, ()) = tokio::join!(collects, raises);
     assert_eq!(all, [alarm].into());
     assert!(
-        cloudwatch::raised_within(&mut hears, Duration::ZERO)
+        cloudwatch::raised_within(&mut receiver, Duration::ZERO)
             .await
             .is_empty()
     );
 }
 
 #[test]
-fn a_scrape_of_a_thousand_shards_takes_a_moment() {
+fn a_scrape_of_a_thousand_shards_is_fast() {
     let status = controller(1000);
     text(&status);
     let limit = Duration::from_millis(5);
-    // On a busy machine most tries are preempted.
+    // On a busy machine most attempts are preempted, so one fast attempt is enough.
     let mut tries = (0..1000).map(|_| {
         let began = Instant::now();
         text(&status);

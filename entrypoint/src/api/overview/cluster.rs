@@ -1,5 +1,5 @@
-//! The controller's view of all shards, short enough for thousands of them: a copy is the place of its node in
-//! the list of nodes, and its state when that is not Active.
+//! Encodes the controller's view of all shards compactly enough for thousands of them. A replica is its node's index
+//! in the node list, plus its state if that is not Active.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::runtime::status::Cluster;
 
 type Index = BTreeMap<PeerId, usize>;
 
-/// The cluster as JSON. `nodes` is where each node stands in the list.
+/// Encodes the cluster as JSON. `nodes` maps each peer to its index in the node list.
 pub(crate) fn of(seen: &Cluster, nodes: &Index) -> Value {
     let (view, report) = (&seen.view, &seen.report);
     let collections = match &view.collections {
@@ -44,24 +44,24 @@ pub(crate) fn of(seen: &Cluster, nodes: &Index) -> Value {
     })
 }
 
-fn collection(seen: &Cluster, name: &str, there: &Collection, nodes: &Index) -> Value {
+fn collection(seen: &Cluster, name: &str, collection: &Collection, nodes: &Index) -> Value {
     let place = |peer: &PeerId| nodes.get(peer);
     let lost = |id| {
         let mut losses = seen.view.losses.iter();
         losses.any(|loss| loss.collection.0 == name && loss.shard == id)
     };
-    let shards = there.shards.iter();
+    let shards = collection.shards.iter();
     json!({
         "name": name,
-        "factor": there.factor,
-        "resharding": there.resharding,
+        "factor": collection.factor,
+        "resharding": collection.resharding,
         "shards": shards.map(|(id, shard)| json!({
             "id": id,
             "key": shard.key,
             "lost": lost(*id),
-            "copies": copies(shard, nodes),
+            "copies": replicas(shard, nodes),
         })).collect::<Vec<_>>(),
-        "transfers": there.transfers.iter().map(|transfer| json!({
+        "transfers": collection.transfers.iter().map(|transfer| json!({
             "shard": transfer.shard,
             "from": place(&transfer.from),
             "to": place(&transfer.to),
@@ -71,8 +71,8 @@ fn collection(seen: &Cluster, name: &str, there: &Collection, nodes: &Index) -> 
     })
 }
 
-/// `[node]`, or `[node, state]` when it is not Active; a node that is not listed any more is null.
-fn copies(shard: &Shard, nodes: &Index) -> Vec<Value> {
+/// Encodes each replica as `[node]`, or `[node, state]` if it is not Active. `node` is null for a removed peer.
+fn replicas(shard: &Shard, nodes: &Index) -> Vec<Value> {
     let copy = |(peer, copy): (&PeerId, &planner::repair::cluster_view::Copy)| {
         let node = nodes.get(peer);
         match (&copy.state, &copy.lacks) {

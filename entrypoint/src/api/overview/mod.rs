@@ -1,5 +1,5 @@
-//! `/v1/overview`: all that the page shows, in one answer. Any task gives it; what only the task whose Qdrant
-//! leads knows is asked of that one. What is not known is null, with the reason beside it.
+//! `/v1/overview`: all data for the status page in one response. Any task serves it, by forwarding the request to the
+//! leader. Unknown values are null, or carry the reason why they are unknown.
 
 mod cluster;
 mod nodes;
@@ -16,10 +16,10 @@ use crate::log::recent_events;
 use crate::platform::discovery::host_of;
 use crate::runtime::status::Status;
 
-/// So many of the latest events are shown.
+/// The number of recent events in the overview.
 const EVENTS: usize = 80;
 
-/// What this task knows.
+/// Builds the overview from this task's own status.
 pub(crate) fn of(status: &Status) -> Value {
     let nodes = nodes::all(status);
     let index: BTreeMap<_, _> = nodes
@@ -63,7 +63,7 @@ pub(crate) fn of(status: &Status) -> Value {
     })
 }
 
-/// This task's alarms with what to do about them.
+/// This task's active alarms with their recommended actions, critical ones first.
 fn alarms(status: &Status) -> Vec<Value> {
     let mut all: Vec<_> = status.raised.iter().collect();
     all.sort_by_key(|alarm| (alarm.name.entry().severity == Severity::Warning, alarm.name));
@@ -80,7 +80,7 @@ fn alarms(status: &Status) -> Vec<Value> {
     shown.collect()
 }
 
-/// What is written down of an alarm that another task has, when this version knows it.
+/// Looks up an alarm that another task reports. A newer version may report names that this one does not know.
 fn entry_of(name: &str) -> Option<planner::alarms::Entry> {
     let mut all = AlarmName::ALL.iter().map(|alarm| alarm.entry());
     all.find(|entry| entry.name == name)
@@ -92,7 +92,7 @@ fn events() -> Vec<recent_events::Line> {
     lines
 }
 
-/// Where the control port of the task is whose Qdrant leads, when that is another one.
+/// The address of the leader's control port, if another task is the leader.
 pub(crate) fn controller(status: &Status, port: u16) -> Option<SocketAddr> {
     let leader = status.seen.raft.as_ref()?.leader?;
     if status.peer_id == Some(leader) {

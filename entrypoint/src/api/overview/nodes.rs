@@ -1,4 +1,4 @@
-//! Every task that is known: this one, the nodes that its Qdrant lists, and those that are not in yet.
+//! The node list of the overview: this task, the peers that its Qdrant lists, and tasks that have not joined yet.
 
 use planner::ids::{PeerId, TaskId};
 use planner::records::{NodeDetails, NodeResources};
@@ -9,33 +9,32 @@ use serde::Serialize;
 use super::entry_of;
 use crate::runtime::status::Status;
 
-/// One task.
+/// A task as shown on the status page.
 #[derive(Debug, Serialize)]
 pub(crate) struct Node {
-    /// Its name; `None` while it has never answered.
+    /// `None` if the task has never responded.
     pub task: Option<TaskId>,
-    /// Its node in Raft. Text: JavaScript's numbers are too short for it.
+    /// The Raft peer ID, serialized as a string because JavaScript numbers cannot represent it exactly.
     #[serde(serialize_with = "as_text")]
     pub peer: Option<PeerId>,
-    /// Where its Qdrant talks to the others.
+    /// Qdrant's peer-to-peer URI.
     pub uri: Option<String>,
-    /// Its zone.
     pub zone: Option<String>,
-    /// `alive`, `hung`, `unsure`, `dead`, or `outside`: it is not in the cluster (yet).
+    /// `alive`, `hung`, `unsure`, `dead`, or `outside` for a task that has not joined the cluster.
     pub state: &'static str,
-    /// More about that.
+    /// A human-readable explanation of the state.
     pub says: String,
-    /// It may get traffic.
+    /// Whether the task is ready for traffic.
     pub ready: bool,
-    /// Its Qdrant leads.
+    /// Whether its Qdrant is the Raft leader.
     pub leads: bool,
-    /// It is being stopped, or emptied.
+    /// Whether the task is being stopped or drained.
     pub leaving: bool,
-    /// Its task definition.
+    /// The task definition revision.
     pub revision: Option<String>,
-    /// The release of its Qdrant.
+    /// The Qdrant version.
     pub qdrant: Option<String>,
-    /// Its room.
+    /// Disk and memory usage, and the names of the task's alarms.
     pub room: NodeResources,
     /// Whether one of its alarms is critical.
     pub critical: bool,
@@ -48,7 +47,7 @@ fn as_text<S: serde::Serializer>(peer: &Option<PeerId>, out: S) -> Result<S::Ok,
     }
 }
 
-/// All of them.
+/// Lists all known tasks, this one first.
 pub(crate) fn all(status: &Status) -> Vec<Node> {
     let leader = status.seen.raft.as_ref().and_then(|raft| raft.leader);
     let ourselves = Node {
@@ -69,7 +68,7 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
     };
     let peers = status.seen.peers.iter().flat_map(|peers| peers.iter());
     let peers = peers.map(|(id, peer)| {
-        // The controller knows as well who is being emptied.
+        // Only the controller knows which task is being drained.
         let view = status
             .controller
             .cluster
@@ -117,7 +116,7 @@ fn listed(id: PeerId, peer: &Peer, leader: Option<PeerId>, leaving: bool) -> Nod
     }
 }
 
-/// What a task says of itself; the rest is to be filled in.
+/// Builds a node from the details in a node report. The caller fills in the remaining fields.
 fn details(details: &NodeDetails) -> Node {
     let critical = details
         .resources

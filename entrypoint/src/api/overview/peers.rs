@@ -1,5 +1,4 @@
-//! `/v1/peers`, and `peers.json` in the store: where each node of the cluster is reached from inside the
-//! network, for clients that spread their requests themselves.
+//! `/v1/peers`, and `peers.json` in the store: the private addresses of all nodes, for client-side load balancing.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -16,46 +15,43 @@ use crate::runtime::status::{Board, Status};
 use crate::store::records::StoreRecords;
 use crate::store::{Key, StoreHandle, Write};
 
-/// All nodes.
+/// The body of `/v1/peers` and the contents of `peers.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Peers {
-    /// Version of this record.
+    /// The format version of this record.
     pub format: u32,
-    /// The service.
     pub service: String,
-    /// Each node, in the order of zones and addresses.
+    /// Sorted by zone, then by address.
     pub peers: Vec<Peer>,
 }
 
-/// One node.
+/// The client endpoint of one node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Peer {
-    /// Its zone, when it has said it.
+    /// The Availability Zone, if the task has reported it.
     pub zone: Option<String>,
-    /// Its private address.
+    /// The private IP address.
     pub address: IpAddr,
     /// The port of the REST API.
     pub http_port: u16,
     /// The port of the gRPC API.
     pub grpc_port: u16,
-    /// It answers, and may get traffic.
+    /// Whether the node is reachable and ready for traffic.
     pub ready: bool,
-    /// Its task, when it has said it.
+    /// The task ID, if the task has reported it.
     pub task: Option<TaskId>,
-    /// Its node in Raft. Text: it is longer than the numbers of many JSON readers.
+    /// The Raft peer ID, as a string because many JSON parsers cannot represent it exactly as a number.
     pub peer_id: String,
 }
 
 /// The ports of Qdrant, which are the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ports {
-    /// REST.
     pub http: u16,
-    /// gRPC.
     pub grpc: u16,
 }
 
-/// The nodes as this task sees them; `None` while it is no member, or its Qdrant does not answer.
+/// Lists the nodes that this task knows. Returns `None` if it is not a member or its Qdrant is not responding.
 pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
     let seen = status.seen.peers.as_deref()?;
     let peer = |id: PeerId, address, zone, ready, task| Peer {
@@ -95,13 +91,12 @@ pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
     })
 }
 
-/// Where it is in the store.
 const FILE: &str = "peers.json";
-/// How often it is looked whether something has changed.
-const PAUSE: Duration = Duration::from_secs(5);
+/// How often to check the peer list for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps `peers.json` in the store up to date while this task's Qdrant leads. Nothing depends on that file but
-/// those who read it, so a store that does not take it is asked again, and is told of by others.
+/// Keeps `peers.json` in the store up to date while this task is the leader. Only clients read that file, so a failed
+/// write is simply retried; store outages are reported elsewhere.
 #[derive(Clone)]
 pub(crate) struct PeersFile {
     store: StoreHandle,
@@ -136,11 +131,11 @@ impl LeaderJob for PeersFile {
                 .ok()
                 .map(|()| peers);
         }
-        Next::After(PAUSE)
+        Next::After(POLL_INTERVAL)
     }
 }
 
-/// Writes them, unless the store is another cluster's: it may have been exchanged under us.
+/// Writes `peers.json`, unless the store belongs to another cluster: it may have been replaced while this task ran.
 pub(super) async fn write(
     store: &StoreHandle,
     task: &TaskId,
@@ -150,12 +145,15 @@ pub(super) async fn write(
     let found = StoreRecords::new(store.clone(), task.clone())
         .store_id()
         .await?;
-    anyhow::ensure!(found.as_ref() == Some(ours), "the store is not ours");
+    anyhow::ensure!(
+        found.as_ref() == Some(ours),
+        "the store does not belong to this cluster"
+    );
     match store
         .put(&Key::new(FILE)?, serde_json::to_vec_pretty(peers)?)
         .await?
     {
         Write::Written(()) => Ok(()),
-        Write::Pending(_) => anyhow::bail!("it is not known whether it was written"),
+        Write::Pending(_) => anyhow::bail!("the result of writing {FILE} is unknown"),
     }
 }

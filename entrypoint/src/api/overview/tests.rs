@@ -12,12 +12,12 @@ use crate::store::records::StoreRecords;
 use crate::store::{DirectoryStore, StoreHandle};
 
 #[test]
-fn copies_point_at_their_nodes_and_say_what_is_wrong() {
+fn replicas_refer_to_their_nodes_and_show_abnormal_states() {
     let overview = of(&controller(2));
     let nodes = overview["nodes"].as_array().unwrap();
     assert_eq!(
         nodes[0]["peer"], "1",
-        "text: it is longer than JavaScript's numbers"
+        "a string, because JavaScript numbers cannot represent peer IDs"
     );
     let collection = &overview["cluster"]["collections"][0];
     assert_eq!(collection["name"], "a \"name\"");
@@ -30,7 +30,7 @@ fn copies_point_at_their_nodes_and_say_what_is_wrong() {
 }
 
 #[test]
-fn what_is_not_known_is_null() {
+fn unknown_values_are_null() {
     let overview = of(&board().status);
     for unknown in ["cluster", "plan", "generation"] {
         assert_eq!(overview[unknown], Value::Null, "{unknown}");
@@ -40,13 +40,13 @@ fn what_is_not_known_is_null() {
 }
 
 #[test]
-fn a_thousand_shards_are_a_short_answer() {
+fn the_overview_of_a_thousand_shards_stays_small() {
     let text = of(&controller(1000)).to_string();
     assert!(text.len() < 100_000, "{}", text.len());
 }
 
 #[test]
-fn clients_get_addresses_from_members_alone() {
+fn only_members_list_peer_addresses() {
     let ports = Ports {
         http: 6333,
         grpc: 6334,
@@ -76,7 +76,7 @@ fn clients_get_addresses_from_members_alone() {
 }
 
 #[tokio::test]
-async fn addresses_are_written_into_our_own_store_alone() {
+async fn the_peers_file_is_written_only_to_this_clusters_store() {
     let folder = tempfile::tempdir().unwrap();
     let place = Arc::new(DirectoryStore::open(folder.path()).unwrap());
     let store = StoreHandle::new(place, Duration::from_secs(10));
@@ -87,7 +87,10 @@ async fn addresses_are_written_into_our_own_store_alone() {
     let all = peers(&controller(1), ports).unwrap();
     let file = folder.path().join("peers.json");
     let (task, ours) = (TaskId::from("t"), StoreId::from("ours"));
-    assert!(write(&store, &task, &ours, &all).await.is_err(), "nobody's");
+    assert!(
+        write(&store, &task, &ours, &all).await.is_err(),
+        "the store has no identity yet"
+    );
     let mut ledger = StoreRecords::new(store.clone(), task.clone());
     ledger
         .identify("vectors", None, ours.clone())
