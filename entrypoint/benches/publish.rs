@@ -1,9 +1,8 @@
-//! How fast a big file is published by the directory store, against `cp` and `sha256sum` of the
-//! same bytes in the same run: `cargo bench -p entrypoint --bench publish -- [DIRECTORY] [MIB]`.
+//! Measures how fast the directory store writes a large file, compared with `cp` and `sha256sum` on the same data:
+//! `cargo bench -p entrypoint --bench publish -- [DIRECTORY] [MIB]`.
 //!
-//! One pair after the other, each side first in turn, so that a disk that is busy with something
-//! else hits both. Ours is durable when it ends; `cp` is given its own `sync` in a second figure,
-//! because only then have both done the same.
+//! The two methods alternate in going first, so that background disk load affects both. The store's write is durable,
+//! so `cp` is also measured with a `sync` for a fair comparison.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -15,7 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 use entrypoint::store::{DirectoryStore, Key, Store as _};
 
 const PAIRS: usize = 7;
-/// What Qdrant's stream comes in, more or less.
+/// The approximate chunk size of Qdrant's snapshot stream.
 const PIECE: usize = 64 * 1024;
 
 fn main() -> Result<()> {
@@ -24,9 +23,9 @@ fn main() -> Result<()> {
         .filter(|word| !word.starts_with("--"));
     let place = words.next().map_or_else(std::env::temp_dir, PathBuf::from);
     let mib: u64 = words.next().map_or(Ok(1024), |word| word.parse())?;
-    let dir = tempfile::tempdir_in(place).context("make a directory")?;
+    let dir = tempfile::tempdir_in(place).context("cannot create the directory")?;
     let source = dir.path().join("source");
-    fill(&source, mib).context("make the source")?;
+    fill(&source, mib).context("cannot create the source file")?;
     let (mut ours, mut copied, mut synced) = (Vec::new(), Vec::new(), Vec::new());
     let mut pages = 0;
     for pair in 0..PAIRS {
@@ -39,7 +38,7 @@ fn main() -> Result<()> {
         if pair % 2 == 0 {
             by_us(&mut ours, &mut pages)?;
         }
-        let (plain, durable) = by_hand(dir.path(), &source)?;
+        let (plain, durable) = with_coreutils(dir.path(), &source)?;
         copied.push(plain);
         synced.push(durable);
         if pair % 2 == 1 {
@@ -48,7 +47,7 @@ fn main() -> Result<()> {
     }
     let (ours, copied, synced) = (median(ours), median(copied), median(synced));
     let rate = |took: Duration| mib as f64 / took.as_secs_f64();
-    println!("{PAIRS} pairs of {mib} MiB, medians; resident at most {pages} KiB");
+    println!("{PAIRS} pairs of {mib} MiB, medians; peak RSS {pages} KiB");
     println!(
         "ours, hashed and durable:   {ours:8.3?}  {:7.0} MiB/s",
         rate(ours)
@@ -72,7 +71,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Bytes that neither a disk nor a file system can make small.
+/// Writes pseudo-random data, so that neither the disk nor the file system can compress it.
 fn fill(path: &Path, mib: u64) -> Result<()> {
     let mut file = File::create(path)?;
     let mut state = 88_172_645_463_325_252_u64;
@@ -90,7 +89,7 @@ fn fill(path: &Path, mib: u64) -> Result<()> {
     Ok(())
 }
 
-/// Publishes the source and gives how long that took and what this process held at most.
+/// Writes the source file to the store. Returns the duration and this process's peak RSS in KiB.
 fn publish(dir: &Path, source: &Path) -> Result<(Duration, u64)> {
     let store = DirectoryStore::new(dir.join("store"));
     let key = Key::new("sets/1/shard")?;
@@ -110,7 +109,7 @@ fn publish(dir: &Path, source: &Path) -> Result<(Duration, u64)> {
     let took = began.elapsed();
     ensure!(
         stored.size == source.metadata()?.len(),
-        "not all was written"
+        "the stored size differs from the source"
     );
     store.remove_blob(&key)?;
     let status = fs::read_to_string("/proc/self/status")?;
@@ -119,8 +118,8 @@ fn publish(dir: &Path, source: &Path) -> Result<(Duration, u64)> {
     Ok((took, most.unwrap_or_default()))
 }
 
-/// Copies and sums with the system's tools; gives the time without and with making it durable.
-fn by_hand(dir: &Path, source: &Path) -> Result<(Duration, Duration)> {
+/// Copies and hashes the file with `cp` and `sha256sum`. Returns the durations without and with `sync`.
+fn with_coreutils(dir: &Path, source: &Path) -> Result<(Duration, Duration)> {
     let copy = dir.join("copy");
     let timed = |program: &str, words: &[&Path]| -> Result<Duration> {
         let began = Instant::now();

@@ -1,6 +1,6 @@
-//! What a calm round asks: of its own Qdrant the same however many nodes and collections there are,
-//! of every other task one node report, of their Qdrants nothing. Measured at the real program,
-//! with a Qdrant that only answers.
+//! Counts the requests of one reconcile iteration in an idle cluster, using the real binary and a mock Qdrant. The
+//! number of requests to the local Qdrant must not grow with the cluster. Every other task is asked for one node
+//! report, and their Qdrants receive no requests.
 
 #![allow(
     clippy::expect_used,
@@ -27,15 +27,15 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// So many rounds are measured.
+/// The number of iterations that are measured.
 const ROUNDS: usize = 20;
 const COLLECTIONS: usize = 3;
 
-/// A cluster as Qdrant and the other tasks would show it, and what was asked of them.
+/// The state of the mock cluster, and counters of the requests that it has received.
 struct World {
     net: u8,
     nodes: usize,
-    /// The peer that leads; we are peer 1.
+    /// The leader's peer ID. The task under test is peer 1.
     leader: usize,
     commit: u64,
     keys: BTreeMap<String, Value>,
@@ -72,8 +72,8 @@ impl World {
         })
     }
 
-    /// One shard on three nodes. Each collection takes the next three, or the controller would begin to
-    /// balance them.
+    /// One shard with three replicas. Each collection uses the next three nodes, so that the controller has nothing to
+    /// rebalance.
     fn shards(&self, collection: usize) -> Value {
         let holders = (0..self.nodes.min(3)).map(|nth| (collection * 3 + nth) % self.nodes + 1);
         let (local, remote): (Vec<_>, Vec<_>) = holders
@@ -149,13 +149,13 @@ async fn serve(at: SocketAddr, router: Router) {
     tokio::spawn(async move { axum::serve(listener, router).await });
 }
 
-/// The tasks beside ours: they say node report, and their Qdrants count whoever asks them.
+/// Starts mocks of the other tasks, which serve node reports and count any requests to their Qdrants.
 async fn neighbours(world: &Shared, nodes: usize) {
     for node in 2..=nodes {
         let address = world.lock().unwrap().address(node);
-        let says = Arc::clone(world);
+        let shared = Arc::clone(world);
         let report = move || async move {
-            let mut world = says.lock().unwrap();
+            let mut world = shared.lock().unwrap();
             *world.reports.entry(node).or_default() += 1;
             axum::Json(world.report(node))
         };
@@ -172,7 +172,7 @@ struct Program(Child);
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -180,7 +180,7 @@ impl Drop for Program {
 
 fn start(dir: &Path, host: Ipv4Addr) -> Program {
     let sleeper = dir.join("qdrant");
-    // Qdrant keeps a Raft state; a member without one counts as damaged.
+    // A member without a Raft state file is considered corrupt, so the fake Qdrant needs one.
     let raft = json!({"this_peer_id": 1,
         "state": {"hard_state": {"term": 1, "commit": 9}, "conf_state": {"voters": [1]}}});
     fs::write(dir.join("raft_state.json"), raft.to_string()).unwrap();
@@ -231,17 +231,17 @@ async fn until(world: &Shared, what: &str, done: impl Fn(&World) -> bool) {
     }
 }
 
-/// What one calm round asks, on average.
+/// The average number of requests per idle iteration.
 #[derive(Debug, PartialEq)]
-struct Asked {
+struct RequestCounts {
     own_qdrant: BTreeMap<String, usize>,
     reports: usize,
     foreign_qdrants: usize,
 }
 
-/// Lets a task found its cluster of one, shows it so many nodes, and counts what it asks when
-/// nothing changes any more.
-async fn measure(net: u8, nodes: usize, leads: bool) -> Asked {
+/// Lets a task bootstrap a single-node cluster, grows the mock cluster to `nodes`, and counts the task's requests once
+/// the cluster is idle.
+async fn measure(net: u8, nodes: usize, leads: bool) -> RequestCounts {
     let world: Shared = Arc::new(Mutex::new(World {
         net,
         nodes: 1,
@@ -267,21 +267,21 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> Asked {
             .is_some_and(|formed| formed["complete"] == json!(true))
     })
     .await;
-    // Whoever has not been ready asks everybody for permission, and is not calm.
+    // A task that has never been ready polls all others for admission, so wait until it is ready.
     let served = dir.path().join("storage/.entrypoint/served");
     until(&world, "readiness", |_| served.exists()).await;
     {
         let mut world = world.lock().unwrap();
         world.nodes = nodes;
-        // As a controller leaves it when it has taken its permission back.
+        // The record as the controller leaves it after clearing an admission.
         let orders = "entrypoint.orders".to_owned();
         world.keys.insert(orders, json!({"format": 1}));
         world.commit += 1;
         world.leader = if leads { 1 } else { 2 };
     }
-    // The first rounds among others are not calm yet.
+    // Skip the first iterations with the new peers, which make extra requests.
     let rounds = |world: &World| world.reports.get(&2).copied().unwrap_or_default();
-    until(&world, "calm", |world| rounds(world) >= 20).await;
+    until(&world, "an idle cluster", |world| rounds(world) >= 20).await;
     {
         let mut world = world.lock().unwrap();
         (world.own, world.reports, world.foreign) = Default::default();
@@ -294,7 +294,7 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> Asked {
     let reads_only = world.own.keys().all(|asked| asked.starts_with("GET"));
     assert!(reads_only, "{:?}", world.own);
     let rounded = |count: usize| (count + ROUNDS / 2) / ROUNDS;
-    Asked {
+    RequestCounts {
         own_qdrant: (world.own.iter())
             .map(|(asked, count)| (asked.clone(), rounded(*count)))
             .filter(|(_, each)| *each > 0)
@@ -304,7 +304,7 @@ async fn measure(net: u8, nodes: usize, leads: bool) -> Asked {
     }
 }
 
-async fn of_three_and_of_thirty(net: u8, leads: bool) -> Asked {
+async fn of_three_and_of_thirty(net: u8, leads: bool) -> RequestCounts {
     let few = measure(net, 3, leads).await;
     let many = measure(net + 1, 30, leads).await;
     println!("leads: {leads}, {few:#?}");
@@ -319,15 +319,18 @@ async fn of_three_and_of_thirty(net: u8, leads: bool) -> Asked {
 }
 
 #[tokio::test]
-async fn a_calm_member_asks_as_much_among_thirty_as_among_three() {
+async fn an_idle_member_queries_qdrant_equally_often_with_three_and_thirty_nodes() {
     let asked = of_three_and_of_thirty(1, false).await;
     let all: usize = asked.own_qdrant.values().sum();
     assert!(all <= 1, "{asked:?}");
 }
 
 #[tokio::test]
-async fn a_calm_controller_asks_as_much_among_thirty_as_among_three() {
+async fn an_idle_controller_queries_qdrant_equally_often_with_three_and_thirty_nodes() {
     let asked = of_three_and_of_thirty(3, true).await;
     let all: usize = asked.own_qdrant.values().sum();
-    assert!(all <= 2, "as a member, and one: {asked:?}");
+    assert!(
+        all <= 2,
+        "at most one request more than a member: {asked:?}"
+    );
 }

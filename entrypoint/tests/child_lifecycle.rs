@@ -1,16 +1,16 @@
-//! Starting, ending and stopping real processes.
+//! Tests starting and stopping real child processes, and their exit statuses.
 
 #![allow(
     clippy::expect_used,
     clippy::panic,
     clippy::unwrap_in_result,
     clippy::unwrap_used,
-    reason = "tests may fail loudly, and so may what they share"
+    reason = "tests and their helpers may fail loudly"
 )]
 
 mod child_support;
 
-use child_support::{PATIENCE, heard, line, script, start, until_dead};
+use child_support::{PATIENCE, capture_output, line, script, start, until_dead};
 use entrypoint::qdrant::process::{Oom, SpawnError, Stopped, spawn};
 use nix::sys::signal::{SigSet, Signal};
 use std::{
@@ -30,7 +30,7 @@ fn here() -> &'static Path {
 }
 
 #[tokio::test]
-async fn its_exit_code_is_kept_for_everybody_who_asks() {
+async fn every_waiter_gets_the_exit_code() {
     let child = spawn(script("exit 42", here())).await.unwrap();
     let (one, two) = tokio::join!(child.wait(), child.wait());
     assert_eq!(
@@ -41,13 +41,13 @@ async fn its_exit_code_is_kept_for_everybody_who_asks() {
     assert_eq!(child.exited(), Some(one));
     assert!(
         !child.signal(Signal::SIGTERM).unwrap(),
-        "it has ended: no signal is sent"
+        "no signal is sent to a process that has exited"
     );
     assert!(!child.kill());
 }
 
 #[tokio::test]
-async fn a_signal_ends_it_with_128_plus_n() {
+async fn death_by_signal_n_gives_exit_code_128_plus_n() {
     let child = spawn(script("kill -USR1 $$", here())).await.unwrap();
     let exit = child.wait().await;
     assert_eq!(
@@ -58,7 +58,7 @@ async fn a_signal_ends_it_with_128_plus_n() {
 }
 
 #[tokio::test]
-async fn the_memory_counter_tells_out_of_memory_from_a_kill() {
+async fn the_cgroup_counter_distinguishes_an_oom_kill_from_other_kills() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("cgroup"), "0::/\n").unwrap();
     for (script_text, expected) in [
@@ -82,7 +82,7 @@ async fn the_memory_counter_tells_out_of_memory_from_a_kill() {
     }
 }
 
-/// Trap T17: the official script is gone some milliseconds after SIGTERM, Qdrant's flush is cut off.
+/// The official image's script exits milliseconds after SIGTERM and interrupts Qdrant's flush. Ours must wait.
 #[tokio::test]
 async fn a_stop_waits_for_the_flush() {
     let dir = tempfile::tempdir().unwrap();
@@ -99,7 +99,7 @@ async fn a_stop_waits_for_the_flush() {
 }
 
 #[tokio::test]
-async fn who_ignores_term_is_killed_with_his_whole_group_when_the_grace_is_over() {
+async fn a_child_that_ignores_term_is_killed_with_its_group_after_the_grace_period() {
     let text = "trap '' TERM; sleep 600 & echo $!; wait";
     let (child, mut lines) = start(text, here()).await;
     let grandchild: u32 = line(&mut lines).await.parse().unwrap();
@@ -117,7 +117,7 @@ async fn who_ignores_term_is_killed_with_his_whole_group_when_the_grace_is_over(
 }
 
 #[tokio::test]
-async fn what_its_group_leaves_behind_is_killed_when_it_ends_by_itself() {
+async fn the_rest_of_the_process_group_is_killed_when_the_child_exits() {
     let (child, mut lines) = start("sleep 600 >/dev/null 2>&1 & echo $!; exit 3", here()).await;
     let left_behind: u32 = line(&mut lines).await.parse().unwrap();
     assert_eq!(child.wait().await.exit_code(), 3);
@@ -125,34 +125,34 @@ async fn what_its_group_leaves_behind_is_killed_when_it_ends_by_itself() {
 }
 
 #[tokio::test]
-async fn it_leads_its_own_group_and_has_its_environment_only_and_no_signal_blocked() {
+async fn the_child_has_its_own_group_only_the_given_environment_and_no_blocked_signals() {
     SigSet::all().thread_block().unwrap();
     let text = "env | sort; grep ^SigBlk /proc/self/status; cut -d' ' -f5 /proc/$$/stat";
     let (child, mut lines) = start(text, here()).await;
     let exit = child.wait().await;
     assert_eq!(exit.exit_code(), 0);
-    let mut said = Vec::new();
-    // It ends with its last writer.
+    let mut output = Vec::new();
+    // The channel closes when the last writer closes the pipe.
     while let Some(line) = lines.recv().await {
-        said.push(line);
+        output.push(line);
     }
-    assert!(said.contains(&"DIR=/".into()), "{said:?}");
-    assert!(!said.iter().any(|l| l.starts_with("CARGO")), "{said:?}");
+    assert!(output.contains(&"DIR=/".into()), "{output:?}");
+    assert!(!output.iter().any(|l| l.starts_with("CARGO")), "{output:?}");
     assert!(
-        said.contains(&"SigBlk:\t0000000000000000".into()),
-        "{said:?}"
+        output.contains(&"SigBlk:\t0000000000000000".into()),
+        "{output:?}"
     );
     assert_eq!(
-        said.last().unwrap(),
+        output.last().unwrap(),
         &child.pid().to_string(),
-        "the group it is in"
+        "the child leads its process group"
     );
 }
 
-/// The kernel kills a child when the *thread* that forked it ends. Ours must survive the end of the
-/// thread and of the runtime that asked for it.
+/// The kernel sends the parent-death signal when the *thread* that forked a child exits. The child must nevertheless
+/// survive the thread and the runtime that called `spawn`.
 #[tokio::test]
-async fn it_outlives_the_thread_and_the_runtime_that_asked_for_it() {
+async fn the_child_outlives_the_thread_and_the_runtime_that_spawned_it() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_path_buf();
     let (tx, rx) = mpsc::channel();
@@ -176,27 +176,27 @@ async fn it_outlives_the_thread_and_the_runtime_that_asked_for_it() {
 }
 
 #[tokio::test]
-async fn a_caller_who_went_away_leaves_no_child() {
+async fn a_cancelled_spawn_leaves_no_child() {
     let mut spec = script("exec sleep 600", here());
-    let mut lines = heard(&mut spec);
+    let mut lines = capture_output(&mut spec);
     {
-        // Polled once, so that the thread is started, then dropped.
+        // Poll once to start the spawning thread, then drop the future.
         let mut starting = pin!(spawn(spec));
         if let Poll::Ready(child) = poll_fn(|cx| Poll::Ready(starting.as_mut().poll(cx))).await {
             child.unwrap().kill();
         }
     }
-    // Its output ends only when it has.
+    // The output closes only when the child has exited.
     let end = tokio::time::timeout(PATIENCE, lines.recv()).await;
-    assert_eq!(end.expect("the unwanted child lives on"), None);
+    assert_eq!(end.expect("the child is still running"), None);
 }
 
 #[tokio::test]
-async fn what_cannot_be_started_is_one_clear_line() {
+async fn spawn_errors_are_one_actionable_line() {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str, mode| {
         let path = dir.path().join(name);
-        // Written by a child: a fork in another test would inherit our descriptor and make the file busy.
+        // Write from a subprocess: a fork in another test could inherit our descriptor and cause ETXTBSY.
         let mut write = std::process::Command::new("sh");
         write
             .args(["-c", r#"printf %s "$0" > "$1""#, text])
@@ -215,9 +215,12 @@ async fn what_cannot_be_started_is_one_clear_line() {
     let missing = fails(dir.path().join("qdrant"), None).await;
     assert!(matches!(missing, SpawnError::Missing { .. }), "{missing:?}");
     assert_eq!(missing.exit_code(), 127);
-    let shut = fails(file("shut", "#!/bin/sh\n", 0o644), None).await;
-    assert!(matches!(shut, SpawnError::NotExecutable { .. }), "{shut:?}");
-    assert_eq!(shut.exit_code(), 126);
+    let no_exec = fails(file("no_exec", "#!/bin/sh\n", 0o644), None).await;
+    assert!(
+        matches!(no_exec, SpawnError::NotExecutable { .. }),
+        "{no_exec:?}"
+    );
+    assert_eq!(no_exec.exit_code(), 126);
     let folder = fails(dir.path().to_path_buf(), None).await;
     assert!(
         matches!(folder, SpawnError::NotExecutable { .. }),
@@ -235,7 +238,7 @@ async fn what_cannot_be_started_is_one_clear_line() {
 
     for (error, path, advice) in [
         (&missing, "qdrant", "ENTRYPOINT_QDRANT_BIN"),
-        (&shut, "shut", "chmod"),
+        (&no_exec, "no_exec", "chmod"),
         (&loader, "loader", "base image"),
         (&noise, "noise", "architecture"),
         (&cwd, "nowhere", "working directory"),

@@ -1,14 +1,14 @@
-//! What only a supervisor of its own process can show: its sudden death, orphans, signals, exit codes.
+//! Tests that need the supervisor in a separate process: killing it, reaping orphans, signals and exit codes.
 //!
-//! The supervisor is this test binary, started again with the ignored test [`supervisor`], which does
-//! what `ROLE` says. `unshare` makes it PID 1; where that is not permitted, the test says so.
+//! The supervisor is this test binary, re-executed to run the ignored test [`supervisor`] in the role that `ROLE`
+//! selects. `unshare` makes it PID 1; where that is not permitted, the test prints a note and is skipped.
 
 #![allow(
     clippy::expect_used,
     clippy::panic,
     clippy::unwrap_in_result,
     clippy::unwrap_used,
-    reason = "tests may fail loudly, and so may what they share"
+    reason = "tests and their helpers may fail loudly"
 )]
 
 mod child_support;
@@ -40,7 +40,7 @@ const SCRIPT: &str = "SCRIPT_OF_THE_CHILD";
 const PROGRAM: &str = "PROGRAM_OF_THE_CHILD";
 
 #[test]
-#[ignore = "the supervisor that the other tests of this file start; no test by itself"]
+#[ignore = "not a test: the other tests in this file run it as their supervisor process"]
 fn supervisor() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -78,13 +78,13 @@ async fn run(spec: Spec) -> i32 {
     spawn(spec).await.unwrap().wait().await.exit_code()
 }
 
-/// Children end while orphans do; every child's code must reach us, every orphan be reaped.
+/// Children and orphans exit concurrently. Every child's exit code must be delivered, and every orphan reaped.
 async fn orphans(reaper: Reaper) -> i32 {
     const ROUNDS: i32 = 40;
     let mut reaped = reaper.reaped();
     tokio::spawn(reaper.run());
     let children = (0..ROUNDS).map(|n| async move {
-        // The inner shell starts a process and ends before it: an orphan.
+        // The subshell exits before the background process that it starts, which orphans that process.
         let text = format!("(sh -c 'exit 9' &); exit {n}");
         assert_eq!(spawn(sh(&text)).await.unwrap().wait().await.code, Some(n));
     });
@@ -94,9 +94,13 @@ async fn orphans(reaper: Reaper) -> i32 {
         .await
         .expect("orphans reaped in time")
         .unwrap();
-    let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-    assert_eq!(waitid(Id::All, look), Err(Errno::ECHILD), "nobody is left");
-    println!("\nall well");
+    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    assert_eq!(
+        waitid(Id::All, flags),
+        Err(Errno::ECHILD),
+        "no child is left"
+    );
+    println!("\nall reaped");
     0
 }
 
@@ -119,7 +123,7 @@ fn odd_args() -> [OsString; 3] {
     ]
 }
 
-/// A supervisor process, its lines, and nothing of it left behind at the end.
+/// A supervisor process and its output lines. The process is killed on drop.
 struct Supervisor {
     process: Child,
     lines: mpsc::Receiver<Vec<u8>>,
@@ -130,12 +134,12 @@ impl Supervisor {
         Self::start_by(Command::new(std::env::current_exe().unwrap()), role, set_up)
     }
 
-    /// As PID 1 of a new namespace; `None`, said aloud, where that is not permitted.
+    /// Starts the supervisor as PID 1 of a new namespace. Prints a note and returns `None` if that is not permitted.
     fn start_as_pid_one(role: &str, set_up: impl FnOnce(&mut Command)) -> Option<Self> {
         const UNSHARE: [&str; 4] = ["--pid", "--fork", "--kill-child", "--"];
         let possible = Command::new("unshare").args(UNSHARE).arg("true").output();
         if !possible.is_ok_and(|o| o.status.success()) {
-            eprintln!("skipped: no new PID namespace can be made here (unshare --pid --fork)");
+            eprintln!("skipped: cannot create a PID namespace (unshare --pid --fork)");
             return None;
         }
         let mut command = Command::new("unshare");
@@ -170,7 +174,7 @@ impl Supervisor {
         })
     }
 
-    /// The rest of the next line that begins so (the test harness writes lines of its own).
+    /// Returns the rest of the next line with this prefix, skipping other lines such as the test harness's.
     fn line(&self, begins: &str) -> Vec<u8> {
         let mut before = Vec::new();
         loop {
@@ -214,7 +218,7 @@ impl Drop for Supervisor {
 }
 
 #[test]
-fn a_supervisor_that_is_killed_takes_its_child_along() {
+fn killing_the_supervisor_kills_its_child() {
     let held = Supervisor::start("hold", |_| {});
     let child = held.number("child ");
     assert_ne!(child_support::state(child), None);
@@ -222,36 +226,36 @@ fn a_supervisor_that_is_killed_takes_its_child_along() {
     until_dead("child of a killed supervisor", child);
 }
 
-/// A wrapper like `nohup` leaves signals ignored; Qdrant must get them all the same.
+/// A wrapper like `nohup` leaves signals ignored, but Qdrant must still receive them.
 #[test]
-fn signals_ignored_above_us_are_not_ignored_in_the_child() {
+fn signals_ignored_by_the_parent_are_not_ignored_in_the_child() {
     let mut wrapper = Command::new("/bin/sh");
     wrapper.args(["-c", r#"trap '' HUP INT QUIT USR1 TERM; exec "$0" "$@""#]);
     wrapper.arg(std::env::current_exe().unwrap());
     let supervisor = Supervisor::start_by(wrapper, "signals", |_| {});
     let ignored = String::from_utf8(supervisor.line("SigIgn:")).unwrap();
     let ignored = u64::from_str_radix(ignored.trim(), 16).unwrap();
-    // Bits 0 to 30 are the signals with names; the C library keeps the next two to itself.
+    // Bits 0 to 30 are the standard signals. The C library reserves the next two.
     assert_eq!(ignored & 0x7fff_ffff, 0, "{ignored:x}");
 }
 
 #[test]
-fn orphans_are_reaped_and_no_childs_code_is_stolen() {
+fn orphans_are_reaped_without_losing_a_childs_exit_code() {
     let mut reaping = Supervisor::start("orphans", |_| {});
-    reaping.line("all well");
+    reaping.line("all reaped");
     assert_eq!(reaping.exit_code(), Some(0));
 }
 
 #[test]
 fn pid_one_reaps_orphans() {
     if let Some(mut reaping) = Supervisor::start_as_pid_one("orphans of PID 1", |_| {}) {
-        reaping.line("all well");
+        reaping.line("all reaped");
         assert_eq!(reaping.exit_code(), Some(0));
     }
 }
 
 #[test]
-fn passed_through_arguments_environment_and_input_are_untouched() {
+fn passthrough_preserves_arguments_environment_and_input() {
     let script = r#"printf '\n%s|%s|%s|%s|%s\n' args "$#" "$1" "$2" "$3"
         printf 'env %s\n' "$ODD"; read word; printf 'in %s\n' "$word"; exit 17"#;
     let mut passing = Supervisor::start("pass through", |c| {
@@ -271,9 +275,9 @@ fn passed_through_arguments_environment_and_input_are_untouched() {
     assert_eq!(passing.exit_code(), Some(17));
 }
 
-/// As with the official image, whose Qdrant asks for no such word.
+/// This matches the official image, whose Qdrant bootstraps a cluster without `QDRANT_FOUNDER`.
 #[test]
-fn passed_through_the_first_peer_founds_unless_somebody_says_no() {
+fn passthrough_allows_bootstrapping_unless_it_is_disabled() {
     for (set, arrives) in [(None, &b"true"[..]), (Some("false"), b"false")] {
         let script = r#"printf '\nfounder %s\n' "$QDRANT_FOUNDER""#;
         let mut passing = Supervisor::start("pass through", |c| {
@@ -286,7 +290,7 @@ fn passed_through_the_first_peer_founds_unless_somebody_says_no() {
 }
 
 #[test]
-fn passed_through_signals_arrive_and_the_end_is_waited_for() {
+fn passthrough_forwards_signals_and_waits_for_the_exit() {
     let dir = tempfile::tempdir().unwrap();
     let script = "for s in HUP INT QUIT USR1 USR2; do trap \"echo got $s\" $s; done
         trap 'sleep 0.3; echo done > flushed; exit 0' TERM
@@ -311,7 +315,7 @@ fn passed_through_signals_arrive_and_the_end_is_waited_for() {
     );
 }
 
-/// Trap T17 as it happens: the end of PID 1 is the SIGKILL of all others.
+/// When PID 1 exits, the kernel kills all other processes, so PID 1 must wait for Qdrant to flush.
 #[test]
 fn as_pid_one_a_term_lets_the_child_flush() {
     let dir = tempfile::tempdir().unwrap();
@@ -322,7 +326,7 @@ fn as_pid_one_a_term_lets_the_child_flush() {
     });
     let Some(mut passing) = started else { return };
     passing.line("ready");
-    // Its own pid is 1; ours for it is that of unshare's only child.
+    // The supervisor is PID 1 only inside its namespace. From outside, it is the only child of `unshare`.
     let id = passing.process.id();
     let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
     kill(
@@ -338,7 +342,7 @@ fn as_pid_one_a_term_lets_the_child_flush() {
 }
 
 #[test]
-fn passed_through_a_killed_supervisor_takes_its_child_along() {
+fn in_passthrough_killing_the_supervisor_kills_its_child() {
     let passing = Supervisor::running("echo; echo child $$; exec sleep 600", Path::new("/"));
     let child = passing.number("child ");
     passing.signal(Signal::SIGKILL);
@@ -346,7 +350,7 @@ fn passed_through_a_killed_supervisor_takes_its_child_along() {
 }
 
 #[test]
-fn passed_through_codes_are_those_of_a_shell() {
+fn passthrough_exit_codes_match_those_of_a_shell() {
     for (script, program, code) in [
         ("kill -SEGV $$", "/bin/sh", 139),
         ("kill -KILL $$", "/bin/sh", 137),
@@ -361,7 +365,7 @@ fn passed_through_codes_are_those_of_a_shell() {
 }
 
 #[test]
-fn killed_while_loading_it_runs_once_more_in_recovery_mode_if_that_is_allowed() {
+fn an_oom_kill_during_startup_causes_one_retry_in_recovery_mode_if_allowed() {
     let script = r#"echo x >> runs; [ -z "$QDRANT__STORAGE__RECOVERY_MODE" ] && kill -KILL $$
         printf '\nmode %s\n' "$QDRANT__STORAGE__RECOVERY_MODE"; kill -KILL $$"#;
     for (allow, init_file, runs) in [
@@ -379,8 +383,8 @@ fn killed_while_loading_it_runs_once_more_in_recovery_mode_if_that_is_allowed() 
                 .current_dir(dir.path());
         });
         if runs.len() > 2 {
-            let said = String::from_utf8(passing.line("mode ")).unwrap();
-            assert!(said.contains("recovery mode"), "{said}");
+            let mode = String::from_utf8(passing.line("mode ")).unwrap();
+            assert!(mode.contains("recovery mode"), "{mode}");
         }
         assert_eq!(passing.exit_code(), Some(137));
         assert_eq!(fs::read_to_string(dir.path().join("runs")).unwrap(), runs);

@@ -1,4 +1,4 @@
-//! What Qdrant may have open when the engine gives little and allows more.
+//! Tests that the soft limit on open files is raised to the hard limit for Qdrant.
 
 #![allow(clippy::expect_used, reason = "tests may fail loudly")]
 
@@ -9,7 +9,7 @@ use std::process::Command;
 fn qdrant_may_open_as_many_files_as_the_hard_limit_allows() {
     let folder = tempfile::tempdir().expect("a folder");
     let qdrant = folder.path().join("qdrant");
-    std::fs::write(&qdrant, "#!/bin/sh\nulimit -S -n\n").expect("a Qdrant that tells");
+    std::fs::write(&qdrant, "#!/bin/sh\nulimit -S -n\n").expect("write the fake Qdrant");
     std::fs::set_permissions(&qdrant, std::fs::Permissions::from_mode(0o755)).expect("its mode");
     let output = Command::new("sh")
         .args([

@@ -1,4 +1,4 @@
-//! The verifier of archives against a shard stream of a real Qdrant, where `QDRANT_BIN` names one.
+//! Tests the archive verifier on a shard snapshot from a real Qdrant. Skipped unless `QDRANT_BIN` is set.
 
 #[cfg(test)]
 mod tests {
@@ -15,7 +15,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    /// One Qdrant on loopback; it ends with this.
+    /// A Qdrant process on loopback, which is killed on drop.
     struct Qdrant {
         child: Child,
         url: String,
@@ -93,14 +93,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_of_the_real_one_is_accepted_and_no_part_of_it() {
+    async fn a_real_snapshot_is_accepted_and_every_truncation_is_rejected() {
         let Some(program) = env::var("QDRANT_BIN").ok().filter(|bin| !bin.is_empty()) else {
-            println!("skipped: QDRANT_BIN names no Qdrant");
+            println!("skipped: QDRANT_BIN is not set");
             return;
         };
         let dir = tempfile::tempdir().unwrap();
         let qdrant = Qdrant::start(&program, dir.path()).await;
-        // A small write-ahead log, so that every single byte can be tried.
+        // A small write-ahead log keeps the snapshot small enough to try every truncation.
         let config = json!({
             "vectors": {"size": 4, "distance": "Cosine"},
             "wal_config": {"wal_capacity_mb": 1},
@@ -133,9 +133,12 @@ mod tests {
         println!("accepted: {summary:?}");
         assert_eq!(summary.bytes, bytes.len() as u64);
         assert!(summary.segments >= 1 && summary.entries > 10, "{summary:?}");
-        assert_eq!(summary.unknown, 0, "this Qdrant writes something new");
+        assert_eq!(
+            summary.unknown, 0,
+            "the snapshot has entries that the verifier does not know"
+        );
 
-        // Cut at every block and beside it, and at every byte of the end.
+        // Truncate at every block boundary, one byte after it, and at every byte of the last three blocks.
         let mut verifier = Verifier::new();
         let (blocks, _) = bytes.as_chunks::<512>();
         for (n, block) in blocks.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What PID 1 survives, because its end is the end of the task's disk: as real processes.
+//! Failures that PID 1 must survive, because its exit would destroy the task's disk. Uses real processes.
 
 #![allow(
     clippy::expect_used,
@@ -23,20 +23,20 @@ const PATIENCE: Duration = Duration::from_secs(30);
 struct Task {
     process: Child,
     control: SocketAddr,
-    /// Exists once its Qdrant handles signals.
+    /// The fake Qdrant creates this file once it has installed its signal handlers.
     trapped: PathBuf,
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may already have exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
 impl Task {
-    /// A task of one on a loopback address of its own, with a Qdrant that does nothing.
+    /// Starts a single-node task on its own loopback address, with a fake Qdrant that only sleeps.
     fn start(dir: &Path, address: Ipv4Addr, stdout: Stdio) -> Self {
         let sleeper = dir.join("qdrant");
         if !sleeper.exists() {
@@ -79,7 +79,7 @@ impl Task {
         }
     }
 
-    /// Code and body of one question.
+    /// Sends a GET request to the control port, and returns the status code and body.
     fn get(&self, path: &str) -> std::io::Result<(u16, String)> {
         let mut stream = TcpStream::connect_timeout(&self.control, PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;
@@ -101,7 +101,11 @@ impl Task {
             if seen.as_ref().is_ok_and(|(_, body)| done(body)) {
                 return;
             }
-            assert_eq!(self.process.try_wait().unwrap(), None, "it has ended");
+            assert_eq!(
+                self.process.try_wait().unwrap(),
+                None,
+                "the task has exited"
+            );
             assert!(began.elapsed() < PATIENCE, "{what}: last seen {seen:?}");
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -117,14 +121,17 @@ impl Task {
             if let Some(status) = self.process.try_wait().unwrap() {
                 return status.code();
             }
-            assert!(began.elapsed() < PATIENCE, "it does not end on SIGTERM");
+            assert!(
+                began.elapsed() < PATIENCE,
+                "the task did not exit on SIGTERM"
+            );
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 }
 
 #[test]
-fn a_disk_that_cannot_be_read_is_an_alarm_and_not_the_end() {
+fn an_unreadable_disk_raises_an_alarm_but_does_not_stop_the_task() {
     let dir = tempfile::tempdir().unwrap();
     let ours = dir.path().join("storage/.entrypoint");
     fs::create_dir_all(&ours).unwrap();
@@ -136,7 +143,7 @@ fn a_disk_that_cannot_be_read_is_an_alarm_and_not_the_end() {
     });
     assert_eq!(task.get("/livez").unwrap().0, 200);
     assert!(dir.path().join("storage/collections/c").is_dir());
-    // Repaired, here by removing what is broken and what made it somebody's data, it goes on.
+    // The task recovers once the corrupt data label and the collection data are removed.
     fs::remove_dir_all(dir.path().join("storage/collections")).unwrap();
     fs::remove_file(ours.join("stamp.json")).unwrap();
     task.until("its Qdrant", |body| body.contains("\"state\":\"running\""));
@@ -145,10 +152,10 @@ fn a_disk_that_cannot_be_read_is_an_alarm_and_not_the_end() {
 }
 
 #[test]
-fn a_log_that_nobody_takes_stops_nothing() {
+fn a_blocked_log_does_not_block_the_task() {
     let dir = tempfile::tempdir().unwrap();
     let (_reader, mut writer) = std::io::pipe().unwrap();
-    // Full to the last byte, as behind a log driver that blocks.
+    // Fill the pipe completely, to simulate a blocked log driver.
     fcntl(&writer, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
     let full = loop {
         if let Err(error) = writer.write(&[b'x'; 4096]) {

@@ -1,5 +1,5 @@
-//! The directory store among real processes, killed ones included, and on mounts that are full or
-//! read-only. Each test runs this same binary again as its child, told by an environment variable.
+//! Tests the directory store with concurrent and killed processes, and on full or read-only mounts. Each test
+//! re-executes this binary as its child, which an environment variable switches to the child's role.
 
 #[cfg(test)]
 mod tests {
@@ -14,7 +14,7 @@ mod tests {
     const PLACE: &str = "STORE_TEST_PLACE";
     const KEYS: usize = 40;
 
-    /// The directory that this process is to work on, when it is the child of a test.
+    /// The store directory if this process is a test's child, otherwise `None`.
     fn place() -> Option<PathBuf> {
         env::var_os(PLACE).map(PathBuf::from)
     }
@@ -23,7 +23,7 @@ mod tests {
         Key::new(text).unwrap()
     }
 
-    /// Runs `test` of this binary as a child; `through` may put a program in front of it.
+    /// Runs `test` of this binary in a child process, optionally through a wrapper command.
     fn child(through: &[&str], test: &str, place: &Path) -> Child {
         let this = env::current_exe().unwrap();
         let mut words = through
@@ -40,13 +40,13 @@ mod tests {
             .unwrap()
     }
 
-    /// Waits for the starting signal of the parent, so that all children begin together.
+    /// Waits for the parent's start signal, so that all children begin at the same time.
     fn wait_for_start() {
         println!("\nready");
         std::io::stdin().read_line(&mut String::new()).unwrap();
     }
 
-    /// Waits until the child has come to [`wait_for_start`].
+    /// Waits until the child has reached [`wait_for_start`].
     fn until_ready(child: &mut Child) -> BufReader<std::process::ChildStdout> {
         let mut output = BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
@@ -109,13 +109,13 @@ mod tests {
             .iter()
             .map(|child| child.id().to_string())
             .collect();
-        for (n, said) in winners {
-            assert_eq!(said.len(), ids.len(), "key {n}");
+        for (n, reported) in winners {
+            assert_eq!(reported.len(), ids.len(), "key {n}");
             assert!(
-                said.iter().all(|winner| *winner == said[0]),
-                "key {n}: {said:?}"
+                reported.iter().all(|winner| *winner == reported[0]),
+                "key {n}: {reported:?}"
             );
-            assert!(ids.contains(&said[0]), "key {n}: {said:?}");
+            assert!(ids.contains(&reported[0]), "key {n}: {reported:?}");
         }
     }
 
@@ -126,7 +126,7 @@ mod tests {
         if let Some(place) = place() {
             let store = DirectoryStore::new(place);
             wait_for_start();
-            // Until it is killed; bounded in case nobody does.
+            // Write until the parent kills this process. The bound applies only if the parent fails to.
             for n in 0..1_000_000 {
                 let value = value(n % 10);
                 store.put(&key("members/a.json"), value.as_bytes()).unwrap();
@@ -158,7 +158,7 @@ mod tests {
                 let stored = store.read(&key).unwrap().unwrap();
                 assert!(
                     (0..10).any(|n| stored == value(n).as_bytes()),
-                    "{key} is not whole"
+                    "{key} is only partly written"
                 );
             }
             let next = key(&format!("next/{round}"));
@@ -170,12 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn a_full_and_then_read_only_volume_is_named_and_still_read() {
-        const NAME: &str = "tests::a_full_and_then_read_only_volume_is_named_and_still_read";
+    fn a_full_or_read_only_volume_gives_specific_errors_and_stays_readable() {
+        const NAME: &str =
+            "tests::a_full_or_read_only_volume_gives_specific_errors_and_stays_readable";
         if let Some(place) = place() {
             return on_small_volume(&place);
         }
-        // A mount namespace of its own: as root, or as anybody where user namespaces are allowed.
+        // A private mount namespace needs either root or unprivileged user namespaces.
         let ways: [&[&str]; 2] = [&["unshare", "-m"], &["unshare", "-rm"]];
         let works = |way: &&&[&str]| {
             let mut probe = Command::new(way[0]);
@@ -188,7 +189,7 @@ mod tests {
                 .is_ok_and(|status| status.success())
         };
         let Some(way) = ways.iter().find(works) else {
-            println!("skipped: this machine allows no mounts in a namespace of our own");
+            println!("skipped: cannot mount in a private namespace");
             return;
         };
         let dir = tempfile::tempdir().unwrap();
@@ -227,10 +228,10 @@ mod tests {
         );
         let error = store.create(&key("members/x"), &[1; 60_000]).unwrap_err();
         assert!(error.is_full() && !error.is_unclear(), "{error:?}");
-        // Neither a half record nor a temporary file is left, and what was there is there.
-        let there = std::fs::read_dir(root.join("members")).unwrap().count();
+        // No partial record or temporary file is left, and the existing records are intact.
+        let files = std::fs::read_dir(root.join("members")).unwrap().count();
         assert_eq!(
-            (there, store.list(&Prefix::root()).unwrap().len()),
+            (files, store.list(&Prefix::root()).unwrap().len()),
             (count, count + 1)
         );
         let theirs = Created::Exists(b"ours".to_vec());

@@ -1,4 +1,4 @@
-//! What the tests of child supervision share. All children are /bin/sh scripts.
+//! Helpers for the child supervision tests. All children are /bin/sh scripts.
 #![allow(dead_code, reason = "each test binary uses its part")]
 
 use entrypoint::qdrant::process::{Child, Environment, Output, Spec, spawn};
@@ -11,10 +11,10 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// Longer than anything here takes on a loaded machine.
+/// A timeout that is generous even on a loaded machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A shell script with the usual `PATH` and its own directory as `$DIR`.
+/// A shell script whose environment has only `PATH`, and `dir` as `$DIR`.
 pub fn script(text: &str, dir: &Path) -> Spec {
     let env = vec![
         (
@@ -27,15 +27,15 @@ pub fn script(text: &str, dir: &Path) -> Spec {
     Spec::new("/bin/sh".into(), args, Environment::Exactly(env))
 }
 
-/// Starts a script and hands out its lines.
+/// Starts a script and returns its output lines.
 pub async fn start(text: &str, dir: &Path) -> (Child, mpsc::Receiver<String>) {
     let mut spec = script(text, dir);
-    let lines = heard(&mut spec);
+    let lines = capture_output(&mut spec);
     (spawn(spec).await.expect("start"), lines)
 }
 
-/// What will be written by it; ends when nobody can write any more.
-pub fn heard(spec: &mut Spec) -> mpsc::Receiver<String> {
+/// Redirects the child's output to a channel of lines, which closes when the last writer has exited.
+pub fn capture_output(spec: &mut Spec) -> mpsc::Receiver<String> {
     let (from, to) = io::pipe().expect("a pipe");
     spec.output = Output::To(to.into());
     let (tx, rx) = mpsc::channel(1000);
@@ -49,18 +49,18 @@ pub fn heard(spec: &mut Spec) -> mpsc::Receiver<String> {
     rx
 }
 
-/// The next line.
+/// Returns the next line, and panics on timeout or end of output.
 pub async fn line(lines: &mut mpsc::Receiver<String>) -> String {
     let next = tokio::time::timeout(PATIENCE, lines.recv()).await;
     next.expect("a line in time")
         .expect("a line before the end")
 }
 
-/// Looks again and again until `done`, or fails with what was seen last.
-pub fn until<T: Debug>(what: &str, look: impl Fn() -> T, done: impl Fn(&T) -> bool) -> T {
+/// Polls until `done` accepts the value. On timeout, panics with the last value.
+pub fn until<T: Debug>(what: &str, poll: impl Fn() -> T, done: impl Fn(&T) -> bool) -> T {
     let start = Instant::now();
     loop {
-        let seen = look();
+        let seen = poll();
         if done(&seen) {
             return seen;
         }
@@ -72,13 +72,13 @@ pub fn until<T: Debug>(what: &str, look: impl Fn() -> T, done: impl Fn(&T) -> bo
     }
 }
 
-/// The state of a process as in /proc/PID/stat: `R`, `S`, `T`, `Z` …; `None`: there is none.
+/// The process state from /proc/PID/stat (`R`, `S`, `T`, `Z`, …), or `None` if the process does not exist.
 pub fn state(pid: u32) -> Option<char> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()
 }
 
-/// Waits until a process no longer runs (gone, or dead and waiting for a foreign parent).
+/// Waits until the process is gone, or is a zombie that another parent has yet to reap.
 pub fn until_dead(what: &str, pid: u32) {
     until(what, || state(pid), |s| matches!(s, None | Some('Z' | 'X')));
 }
