@@ -131,7 +131,7 @@ mod tests {
         let alarms = standing(&status, None, Timestamp::now());
         assert_eq!(alarms.len(), 1);
         assert!(
-            alarms[0].text.contains("fails to read:"),
+            alarms[0].text.contains("failed to read;"),
             "{}",
             alarms[0].text
         );
