@@ -1,4 +1,4 @@
-//! Backups: the clock, the records, who takes what, retention, the choice for a restore.
+//! Tests for backup decisions: schedule, records, source selection, retention, verification and restore.
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! What manifests and verifications say of a backup, and which collections have ended.
+//! Tests how a backup's state follows from its manifest and verifications, and how deletions are recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ fn of(verifications: &[VerificationRecord]) -> BackupContents {
 const ARTICLES: [(u32, u32, Option<&str>); 2] = [(0, 0, None), (0, 1, None)];
 
 #[test]
-fn a_collection_is_proven_when_each_of_its_files_is() {
+fn collection_is_verified_when_all_its_files_are() {
     let none = of(&[]);
     assert!(none.is_complete() && none.verified().is_none());
     let some = of(&[verification(
@@ -58,13 +58,13 @@ fn a_collection_is_proven_when_each_of_its_files_is() {
         verification(VerificationLevel::L2, "1.19.0", &ARTICLES[..1]),
         verification(VerificationLevel::L0, "1.19.0", &ARTICLES[1..]),
     ];
-    let there = of(&rotating);
+    let summary = of(&rotating);
     assert_eq!(
-        there.collections[&name("articles")].verified,
+        summary.collections[&name("articles")].verified,
         Some(VerificationLevel::L0)
     );
-    assert_eq!(there.collections[&name("notes")].verified, None);
-    assert_eq!(there.verified(), None, "notes are not");
+    assert_eq!(summary.collections[&name("notes")].verified, None);
+    assert_eq!(summary.verified(), None, "notes is not verified");
     let all = of(&[
         verification(VerificationLevel::L2, "1.18.3", &ARTICLES),
         verification(VerificationLevel::L1, "1.19.0", &[(1, 0, None)]),
@@ -73,19 +73,19 @@ fn a_collection_is_proven_when_each_of_its_files_is() {
 }
 
 #[test]
-fn an_archive_that_was_found_bad_once_stays_bad() {
+fn archive_that_failed_verification_stays_failed() {
     let bad = verification(
         VerificationLevel::L0,
         "1.18.3",
         &[(0, 1, Some("another hash"))],
     );
     let good = verification(VerificationLevel::L2, "1.19.0", &ARTICLES);
-    let there = of(&[bad, good]);
-    let articles = there.collections[&name("articles")];
+    let summary = of(&[bad, good]);
+    let articles = summary.collections[&name("articles")];
     assert!(articles.complete && articles.failed && !articles.is_good());
-    assert!(there.collections[&name("notes")].is_good());
-    assert!(!there.is_complete() && there.has_complete());
-    assert_eq!(there.verified(), None);
+    assert!(summary.collections[&name("notes")].is_good());
+    assert!(!summary.is_complete() && summary.has_complete());
+    assert_eq!(summary.verified(), None);
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn in_the_repository_a_later_read_overrules_only_missing_data() {
 }
 
 #[test]
-fn that_another_version_could_not_restore_it_is_no_finding() {
+fn failed_test_restore_by_another_version_does_not_count() {
     let other = verification(
         VerificationLevel::L2,
         "1.21.0",
@@ -160,7 +160,7 @@ fn ended(
 }
 
 #[test]
-fn what_the_restore_of_this_life_brought_back_has_ended_when_it_is_gone() {
+fn collections_restored_in_this_generation_count_as_deleted_once_missing() {
     let ours = generation(2);
     let done = |uuid: &str| CollectionProgress::Done { uuid: uuid.into() };
     let mut record = empty(ours.clone());
@@ -170,14 +170,14 @@ fn what_the_restore_of_this_life_brought_back_has_ended_when_it_is_gone() {
         (name("b"), done("2")),
         (name("c"), CollectionProgress::Failed("of no use".into())),
     ]);
-    // While it is under way nothing has been served.
+    // Nothing is served until the restore has finished.
     assert!(accepted(&ours, Some(&record), None).is_empty());
     record.finished = true;
     assert_eq!(accepted(&ours, Some(&record), None), names(&["a", "b"]));
-    // Of another life it says nothing.
+    // The record does not apply to another generation.
     assert!(accepted(&generation(3), Some(&record), None).is_empty());
 
-    let wish = |what, generation_| RestoreDecision {
+    let decision = |what, generation_| RestoreDecision {
         format: 1,
         generation: generation(generation_),
         by: "ops".into(),
@@ -189,21 +189,21 @@ fn what_the_restore_of_this_life_brought_back_has_ended_when_it_is_gone() {
     for (what, of, expected) in [
         (DecidedRestore::AcceptLoss, 2, &abc),
         (DecidedRestore::Use(backup_id("20260228T090000Z")), 2, &abc),
-        // It came to another one in the end, or was about another life.
+        // The restore used a different backup, or the decision was for another generation.
         (DecidedRestore::Use(backup_id("20260228T091500Z")), 2, &ab),
         (DecidedRestore::AcceptLoss, 1, &ab),
     ] {
-        let found = accepted(&ours, Some(&record), Some(&wish(what, of)));
+        let found = accepted(&ours, Some(&record), Some(&decision(what, of)));
         assert_eq!(found, *expected, "{what:?} of {of}");
     }
     assert_eq!(
-        accepted(&ours, None, Some(&wish(DecidedRestore::AcceptLoss, 2))),
+        accepted(&ours, None, Some(&decision(DecidedRestore::AcceptLoss, 2))),
         names(&["c"])
     );
 }
 
 #[test]
-fn what_a_decision_costs_is_all_that_any_backup_has_and_has_not_ended() {
+fn lost_collections_are_those_in_any_backup_without_a_recorded_deletion() {
     let mut backups = [
         seen("20260228T090000Z", &["a", "b", "c"]),
         seen("20260228T091500Z", &["a", "d"]),
@@ -221,14 +221,14 @@ fn what_a_decision_costs_is_all_that_any_backup_has_and_has_not_ended() {
 }
 
 #[test]
-fn an_end_within_one_life_of_the_cluster_is_on_record() {
+fn deletion_within_one_generation_is_recorded() {
     let backups = [
         seen("20260228T090000Z", &["a", "b"]),
         seen("20260228T091500Z", &["a", "b"]),
     ];
     assert!(ended(&backups, 1, &["a", "b"], &[]).is_empty());
     assert_eq!(ended(&backups, 1, &["a"], &[]), ["b 20260228T120000Z"]);
-    // A new life lacks it: that may be what a disaster took.
+    // In a new generation, a missing collection may have been lost in the disaster.
     assert!(ended(&backups, 2, &["a"], &[]).is_empty());
     assert_eq!(
         ended(&backups, 2, &["a"], &["b", "unheard of"]),
@@ -237,7 +237,7 @@ fn an_end_within_one_life_of_the_cluster_is_on_record() {
 }
 
 #[test]
-fn an_end_stays_on_record_until_it_is_here_again_or_in_no_backup() {
+fn deletion_stays_recorded_until_the_collection_is_recreated_or_in_no_backup() {
     let mut newest = seen("20260228T093000Z", &["a"]);
     contents(&mut newest).deleted = BTreeMap::from([
         (name("b"), backup_id("20260228T093000Z")),
@@ -253,23 +253,23 @@ fn an_end_stays_on_record_until_it_is_here_again_or_in_no_backup() {
     assert_eq!(
         ended(&backups, 2, &["a"], &[]),
         ["b 20260228T093000Z"],
-        "also in the next life"
+        "also in the next generation"
     );
     assert!(ended(&backups, 1, &["a", "b"], &[]).is_empty());
 }
 
 #[test]
-fn the_clock_goes_by_plans_that_are_not_by_hand() {
-    let mut by_hand = planned();
-    by_hand.origin = BackupOrigin::Hand;
-    by_hand.backup = backup_id("20260228T093300Z");
+fn schedule_ignores_manual_backups() {
+    let mut manual = planned();
+    manual.origin = BackupOrigin::Hand;
+    manual.backup = backup_id("20260228T093300Z");
     let scheduled_time = planned();
-    let known = scheduled_backups([(&by_hand, false), (&scheduled_time, false)]);
+    let known = scheduled_backups([(&manual, false), (&scheduled_time, false)]);
     assert_eq!(
         (known.newest, known.given_up.len()),
         (Some(backup_id(SLOT)), 0)
     );
-    let known = scheduled_backups([(&by_hand, true), (&scheduled_time, true)]);
+    let known = scheduled_backups([(&manual, true), (&scheduled_time, true)]);
     assert_eq!(
         (known.newest, known.given_up),
         (None, [backup_id(SLOT)].into())
@@ -278,7 +278,7 @@ fn the_clock_goes_by_plans_that_are_not_by_hand() {
 }
 
 #[test]
-fn a_backup_that_is_being_deleted_counts_for_nothing() {
+fn tombstoned_backup_is_ignored() {
     let mut gone = seen("20260228T093000Z", &["a"]);
     standing(&mut gone, "a").verified = Some(VerificationLevel::L2);
     assert!(gone.contents().is_some());

@@ -1,4 +1,4 @@
-//! What is noted of points under writers, what a comparison finds, and what may be removed afterwards.
+//! Tests point sampling under concurrent writes, the comparison after a test restore, and scratch folder removal.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +39,8 @@ fn search(by: u64, found: &[(u64, f64)]) -> Search {
     }
 }
 
-/// Three points that one search finds.
-fn look() -> SampledPoints {
+/// Three points, and one search that returns them all.
+fn sampled_points() -> SampledPoints {
     SampledPoints {
         points: (1..=3).map(|n| (id(n), point(1, 10 + n))).collect(),
         searches: vec![search(1, &[(1, 1.0), (2, 0.5), (3, 0.25)])],
@@ -69,47 +69,47 @@ fn file(before: u64, after: u64) -> FileEntry {
 }
 
 #[test]
-fn what_nobody_touched_is_noted_and_agrees() {
-    let noted = samples(&look(), &look());
-    assert_eq!((noted.points.len(), noted.searches.len()), (3, 1));
-    assert_eq!(compare(&noted, &look()), []);
+fn unchanged_points_are_sampled_and_match() {
+    let recorded = samples(&sampled_points(), &sampled_points());
+    assert_eq!((recorded.points.len(), recorded.searches.len()), (3, 1));
+    assert_eq!(compare(&recorded, &sampled_points()), []);
     assert_eq!(
-        judge(&file(3, 3), 3, Some((&noted, &look())), true),
+        judge(&file(3, 3), 3, Some((&recorded, &sampled_points())), true),
         Comparison::Good
     );
 }
 
 #[test]
-fn what_a_writer_touched_is_not_noted() {
+fn changed_points_are_not_sampled() {
     let changed: &[fn(&mut SampledPoints)] = &[
-        |after| after.points.retain(|there, _| *there != id(2)),
+        |after| after.points.retain(|point_id, _| *point_id != id(2)),
         |after| after.points.extend([(id(2), point(2, 12))]),
-        // Changed and changed back, or deleted and written again: only the version tells.
+        // Changed and changed back, or deleted and rewritten: only the version shows it.
         |after| after.points.extend([(id(2), point(1, 99))]),
         |after| after.points.get_mut(&id(2)).unwrap().version = None,
     ];
     for change in changed {
-        let mut after = look();
+        let mut after = sampled_points();
         change(&mut after);
-        let noted = samples(&look(), &after);
-        assert_eq!(noted.points.len(), 2);
-        let found: Vec<_> = noted.searches[0]
+        let recorded = samples(&sampled_points(), &after);
+        assert_eq!(recorded.points.len(), 2);
+        let found: Vec<_> = recorded.searches[0]
             .found
             .iter()
             .map(|f| f.id.clone())
             .collect();
-        assert_eq!(found, [id(1), id(3)], "nor found");
-        // So it may be anything in the file.
+        assert_eq!(found, [id(1), id(3)], "also dropped from the search");
+        // The restored shard may therefore hold any value for that point, or none.
         for content in [None, Some(7)] {
-            let mut restored = look();
+            let mut restored = sampled_points();
             match content {
                 None => drop(restored.points.remove(&id(2))),
                 Some(content) => drop(restored.points.insert(id(2), point(content, 1))),
             }
-            assert_eq!(compare(&noted, &restored), []);
+            assert_eq!(compare(&recorded, &restored), []);
         }
     }
-    let mut unversioned = look();
+    let mut unversioned = sampled_points();
     unversioned
         .points
         .values_mut()
@@ -119,17 +119,17 @@ fn what_a_writer_touched_is_not_noted() {
 
 #[test]
 fn every_deviation_is_found() {
-    let noted = samples(&look(), &look());
+    let recorded = samples(&sampled_points(), &sampled_points());
     let deviation = |change: fn(&mut SampledPoints)| {
-        let mut restored = look();
+        let mut restored = sampled_points();
         change(&mut restored);
-        let deviations = compare(&noted, &restored);
-        let judged = judge(&file(3, 3), 3, Some((&noted, &restored)), true);
+        let deviations = compare(&recorded, &restored);
+        let judged = judge(&file(3, 3), 3, Some((&recorded, &restored)), true);
         assert!(matches!(judged, Comparison::Bad(_)), "{judged:?}");
         deviations
     };
     assert_eq!(
-        deviation(|restored| restored.points.retain(|there, _| *there != id(1))),
+        deviation(|restored| restored.points.retain(|point_id, _| *point_id != id(1))),
         [Deviation::Absent(id(1))]
     );
     assert_eq!(
@@ -151,33 +151,33 @@ fn every_deviation_is_found() {
 }
 
 #[test]
-fn another_processor_may_round_otherwise() {
-    let noted = samples(&look(), &look());
-    let mut restored = look();
+fn scores_may_differ_by_rounding() {
+    let recorded = samples(&sampled_points(), &sampled_points());
+    let mut restored = sampled_points();
     restored.searches = vec![search(1, &[(1, 0.9999), (2, 0.5003), (3, 0.2501)])];
-    assert_eq!(compare(&noted, &restored), []);
-    // A search that could not be done says nothing.
+    assert_eq!(compare(&recorded, &restored), []);
+    // A search that could not be repeated is not a deviation.
     restored.searches.clear();
-    assert_eq!(compare(&noted, &restored), []);
+    assert_eq!(compare(&recorded, &restored), []);
 }
 
 #[test]
-fn another_version_may_print_otherwise_but_not_lose_a_point() {
-    let noted = samples(&look(), &look());
-    let mut printed = look();
+fn another_version_may_serialise_differently_but_not_lose_a_point() {
+    let recorded = samples(&sampled_points(), &sampled_points());
+    let mut printed = sampled_points();
     printed.points.get_mut(&id(1)).unwrap().payload = Sha256([9; 32]);
-    let judged = judge(&file(3, 3), 3, Some((&noted, &printed)), false);
+    let judged = judge(&file(3, 3), 3, Some((&recorded, &printed)), false);
     assert!(matches!(judged, Comparison::Unclear(_)), "{judged:?}");
     printed.points.remove(&id(2));
-    let judged = judge(&file(3, 3), 3, Some((&noted, &printed)), false);
+    let judged = judge(&file(3, 3), 3, Some((&recorded, &printed)), false);
     assert!(matches!(judged, Comparison::Bad(_)), "{judged:?}");
 }
 
 #[test]
-fn a_count_alone_condemns_nothing() {
-    let noted = samples(&look(), &look());
-    let compared = Some((&noted, &look()));
-    // Somebody added and deleted meanwhile.
+fn count_alone_never_fails_a_file() {
+    let recorded = samples(&sampled_points(), &sampled_points());
+    let compared = Some((&recorded, &sampled_points()));
+    // A client added and deleted points during the backup.
     assert_eq!(judge(&file(10, 10), 7, compared, true), Comparison::Good);
     let alone = |points| judge(&file(10, 12), points, None, true);
     assert_eq!(alone(11), Comparison::Good);
@@ -186,7 +186,7 @@ fn a_count_alone_condemns_nothing() {
     assert_eq!(judge(&file(0, 0), 0, None, true), Comparison::Good);
 }
 
-/// What a writer does to one point.
+/// A client's write to one point.
 #[derive(Clone, Copy, Debug)]
 enum Write {
     Put(u64, u8),
@@ -202,10 +202,10 @@ fn apply(points: &mut BTreeMap<SampleId, Point>, version: &mut u64, write: Write
 }
 
 proptest! {
-    /// Whatever writers do between the two looks, and whenever in between the file was made: nothing that
-    /// was noted is otherwise in the file.
+    /// For any writes between the two reads, and any moment of the snapshot between them, the samples match the
+    /// snapshot.
     #[test]
-    fn writers_condemn_nothing(
+    fn concurrent_writes_never_cause_a_deviation(
         first in prop::collection::vec((0_u64..6, 0_u8..3), 0..12),
         writes in prop::collection::vec(
             prop_oneof![
@@ -232,8 +232,8 @@ proptest! {
                 made = seen(&points);
             }
         }
-        let noted = samples(&before, &seen(&points));
-        prop_assert_eq!(compare(&noted, &made), vec![]);
+        let recorded = samples(&before, &seen(&points));
+        prop_assert_eq!(compare(&recorded, &made), vec![]);
     }
 }
 
@@ -267,7 +267,7 @@ fn only_our_own_folder_is_removed() {
         let mut seen = OURS;
         change(&mut seen);
         assert_eq!(may_remove(seen), Err(why));
-        // An empty one is refused for the same reasons, but for the mark.
+        // An empty folder is refused for the same reasons, except that it needs no marker.
         seen.empty = true;
         assert_eq!(may_remove(seen).is_ok(), why == NotScratch::Unmarked);
     }

@@ -1,4 +1,4 @@
-//! From what was read of a folder to what is known of the backup.
+//! Tests how the state of a backup is derived from the records in its folder.
 
 use std::time::Duration;
 
@@ -56,15 +56,18 @@ fn unread<R>() -> RecordRead<R> {
     RecordRead::Unread("no answer".to_owned())
 }
 
-fn verdict(seen: KnownBackup) -> RetentionDecision {
+fn decision(seen: KnownBackup) -> RetentionDecision {
     decide_retention(&RetentionSettings::default(), &[seen], false)[&backup_id(SLOT)].clone()
 }
 
 #[test]
-fn a_manifest_makes_the_backup() {
+fn backup_is_finished_once_it_has_a_manifest() {
     let made = of(|_| {});
-    assert!(made.contents().is_some_and(|there| there.is_complete()));
-    // Also where the plan is gone: the manifest says everything that the plan said.
+    assert!(
+        made.contents()
+            .is_some_and(|contents| contents.is_complete())
+    );
+    // The plan is not needed: the manifest contains all its information.
     assert!(
         of(|folder| folder.plan = RecordRead::Absent)
             .contents()
@@ -81,17 +84,16 @@ fn a_manifest_makes_the_backup() {
     );
 }
 
-/// A controller that died before its plan was there leaves a folder: nothing of it counts, and
-/// nothing can be lost with it. Where anything lies in it, or that is not known, it is somebody
-/// else's.
+/// A controller that dies before it writes the plan leaves an empty folder. A folder without records that is not known
+/// to be empty is treated as foreign or unreadable.
 #[test]
-fn a_folder_with_nothing_in_it_is_bare() {
+fn empty_folder_is_bare() {
     let without = |empty: Observed<bool>| {
         let seen = of(|folder| {
             (folder.plan, folder.manifest) = (RecordRead::Absent, RecordRead::Absent);
             folder.empty = empty;
         });
-        assert!(verdict(seen.clone()).keeps());
+        assert!(decision(seen.clone()).keeps());
         seen.state
     };
     assert_eq!(without(Observed::Known(true)), BackupState::Bare);
@@ -99,7 +101,7 @@ fn a_folder_with_nothing_in_it_is_bare() {
     assert!(matches!(foreign, BackupState::Foreign(_)), "{foreign:?}");
     let unknown = without(Observed::Unknown("no answer".to_owned()));
     assert_eq!(unknown, BackupState::Unread("no answer".to_owned()));
-    // What has a record is never bare, whatever a list says.
+    // A folder with a record is never bare, whatever the listing shows.
     for state in [
         of(|folder| folder.empty = Observed::Known(true)).state,
         of(|folder| {
@@ -113,7 +115,7 @@ fn a_folder_with_nothing_in_it_is_bare() {
 }
 
 #[test]
-fn what_is_not_believed_is_neither_used_nor_deleted() {
+fn invalid_or_unreadable_backup_is_neither_used_nor_deleted() {
     let foreign: [&dyn Fn(&mut BackupFolder); 7] = [
         &|folder| folder.manifest = refused(),
         &|folder| folder.plan = refused(),
@@ -145,7 +147,7 @@ fn what_is_not_believed_is_neither_used_nor_deleted() {
             "{at}: {seen:?}"
         );
         assert!(seen.contents().is_none());
-        assert!(verdict(seen).keeps());
+        assert!(decision(seen).keeps());
     }
     let unread: [&dyn Fn(&mut BackupFolder); 4] = [
         &|folder| folder.manifest = unread(),
@@ -156,12 +158,12 @@ fn what_is_not_believed_is_neither_used_nor_deleted() {
     for change in unread {
         let seen = of(change);
         assert_eq!(seen.state, BackupState::Unread("no answer".to_owned()));
-        assert!(verdict(seen).keeps());
+        assert!(decision(seen).keeps());
     }
 }
 
 #[test]
-fn a_deletion_can_be_ended_wherever_it_was_interrupted() {
+fn interrupted_deletion_can_be_finished_from_any_step() {
     let mut interrupted = folder();
     interrupted.tombstone = RecordRead::Good(tombstone());
     let steps: [&dyn Fn(&mut BackupFolder); 3] = [
@@ -174,7 +176,7 @@ fn a_deletion_can_be_ended_wherever_it_was_interrupted() {
         let seen = known_backup(&interrupted, &"store".into(), "1.19.0");
         assert!(seen.tombstoned && seen.contents().is_none());
         assert_eq!(
-            verdict(seen),
+            decision(seen),
             RetentionDecision::Delete {
                 why: DeleteReason::Tombstoned,
                 now: true

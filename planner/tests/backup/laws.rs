@@ -1,4 +1,4 @@
-//! What holds for every store, however strange.
+//! Property tests of retention that must hold for any set of backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::sample::{generation, name};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// One backup, before it has a date.
+/// A generated backup, before it is assigned a date.
 #[derive(Clone, Debug)]
 struct Draft {
     /// Seconds since the backup before it.
@@ -64,8 +64,7 @@ fn draft() -> impl Strategy<Value = Draft> {
         )
 }
 
-/// A store: backups with growing dates. From `ends` on a collection is not there any more, and its
-/// end is on record.
+/// Builds backups with increasing dates. Each collection is recorded as deleted from its index in `ends` onwards.
 fn store(drafts: &[Draft], ends: [Option<usize>; 3]) -> Vec<KnownBackup> {
     let mut time = Utc::from_unix(1_800_000_000).unwrap();
     let mut deleted = BTreeMap::new();
@@ -166,39 +165,41 @@ fn kept(
     backups: &[KnownBackup],
     failing: bool,
 ) -> BTreeSet<BackupId> {
-    let verdicts = decide_retention(settings, backups, failing);
-    assert_eq!(verdicts.len(), backups.len(), "a verdict for each");
-    let kept = verdicts.into_iter().filter(|(_, verdict)| verdict.keeps());
+    let decisions = decide_retention(settings, backups, failing);
+    assert_eq!(decisions.len(), backups.len(), "one decision per backup");
+    let kept = decisions
+        .into_iter()
+        .filter(|(_, decision)| decision.keeps());
     kept.map(|(id, _)| id).collect()
 }
 
-/// The store after the deletions of one round.
+/// The backups that remain after one retention pass.
 fn round(settings: &RetentionSettings, backups: &[KnownBackup], failing: bool) -> Vec<KnownBackup> {
-    let verdicts = decide_retention(settings, backups, failing);
-    let goes = |backup: &&KnownBackup| {
+    let decisions = decide_retention(settings, backups, failing);
+    let remains = |backup: &&KnownBackup| {
         !matches!(
-            verdicts[&backup.id],
+            decisions[&backup.id],
             RetentionDecision::Delete { now: true, .. }
         )
     };
-    backups.iter().filter(goes).cloned().collect()
+    backups.iter().filter(remains).cloned().collect()
 }
 
 fn of<'a>(backup: &'a KnownBackup, name_: &str) -> Option<&'a BackedUpCollection> {
     let contents = backup
         .contents()
-        .filter(|there| there.origin != BackupOrigin::Hand)?;
+        .filter(|entry| entry.origin != BackupOrigin::Hand)?;
     contents
         .collections
         .get(&name(name_))
-        .filter(|there| there.is_good())
+        .filter(|entry| entry.is_good())
 }
 
-/// The newest backup of all collections has no record of the end of this one.
+/// Whether the newest backup of all collections has no record of this collection's deletion.
 fn lives(backups: &[KnownBackup], name_: &str) -> bool {
     let newest = backups
         .iter()
-        .filter(|backup| backup.contents().is_some_and(|there| there.all));
+        .filter(|backup| backup.contents().is_some_and(|entry| entry.all));
     let newest = newest.max_by_key(|backup| backup.id);
     newest.is_none_or(|backup| {
         !backup
@@ -212,14 +213,14 @@ fn lives(backups: &[KnownBackup], name_: &str) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-    /// What is kept needs nothing of what goes, in whichever order and however slowly it goes.
+    /// Deleting expired backups, in any number of passes, never changes which backups are kept.
     #[test]
-    fn it_is_idempotent(settings in settings(), backups in stores(), failing in any::<bool>()) {
+    fn retention_is_idempotent(settings in settings(), backups in stores(), failing in any::<bool>()) {
         let wanted = kept(&settings, &backups, failing);
         let mut left = backups;
         for _ in 0..200 {
             prop_assert_eq!(&kept(&settings, &left, failing), &wanted);
-            // What has its tombstone takes no place from what has not.
+            // Backups with a tombstone do not count towards the limit per pass.
             let begun = |backups: &[KnownBackup]| backups.iter().filter(|backup| !backup.tombstoned).count();
             let (before, unmarked) = (left.len(), begun(&left));
             left = round(&settings, &left, failing);
@@ -229,12 +230,12 @@ proptest! {
             }
         }
         let rest: BTreeSet<_> = left.iter().map(|backup| backup.id).collect();
-        prop_assert_eq!(rest, wanted, "it comes to an end");
+        prop_assert_eq!(rest, wanted, "retention converges");
     }
 
-    /// The order in which a store lists its folders means nothing.
+    /// The order in which the store lists its folders does not affect the result.
     #[test]
-    fn order_means_nothing(settings in settings(), backups in stores(), turn in 0_usize..90) {
+    fn listing_order_does_not_matter(settings in settings(), backups in stores(), turn in 0_usize..90) {
         let mut other = backups.clone();
         other.reverse();
         if !other.is_empty() {
@@ -244,10 +245,9 @@ proptest! {
         prop_assert_eq!(decide_retention(&settings, &backups, false), decide_retention(&settings, &other, false));
     }
 
-    /// As backups are made, nothing is wanted that was not wanted before: what was deleted is not
-    /// missed.
+    /// Adding backups never makes an expired backup needed again.
     #[test]
-    fn it_is_monotone(settings in settings(), backups in stores(), cut in 0_usize..90) {
+    fn retention_is_monotonic(settings in settings(), backups in stores(), cut in 0_usize..90) {
         let mut now = backups;
         let later = now.split_off(cut.min(now.len()));
         let first = kept(&settings, &now, false);
@@ -257,29 +257,29 @@ proptest! {
             .filter(|id| second.contains(id) && !first.contains(id))
             .collect();
         prop_assert!(again.is_empty(), "{again:?}");
-        // And it is the same when what was not wanted has gone meanwhile.
+        // The result is the same if the expired backups were deleted in between.
         let rest = all.iter().filter(|backup| first.contains(&backup.id) || later.contains(backup));
         let rest: Vec<_> = rest.cloned().collect();
         prop_assert_eq!(kept(&settings, &rest, false), second);
     }
 
-    /// What must never go does not, whatever the settings.
+    /// Protected backups are kept under any settings.
     #[test]
-    fn what_must_stay_stays(settings in settings(), backups in stores(), failing in any::<bool>()) {
+    fn protected_backups_are_always_kept(settings in settings(), backups in stores(), failing in any::<bool>()) {
         let wanted = kept(&settings, &backups, failing);
         for backup in &backups {
             let held = backup.pinned || backup.restoring
                 || matches!(backup.state, BackupState::Foreign(_) | BackupState::Unread(_));
-            let by_hand = backup.contents().is_some_and(|there| there.origin == BackupOrigin::Hand);
-            prop_assert!(!(held || by_hand) || wanted.contains(&backup.id));
+            let manual = backup.contents().is_some_and(|entry| entry.origin == BackupOrigin::Hand);
+            prop_assert!(!(held || manual) || wanted.contains(&backup.id));
         }
         for level in VerificationLevel::ALL {
             let verified = backups.iter().filter(|backup| {
-                let contents = backup.contents().filter(|there| there.origin != BackupOrigin::Hand);
-                contents.is_some_and(|there| there.verified() >= Some(level))
+                let contents = backup.contents().filter(|entry| entry.origin != BackupOrigin::Hand);
+                contents.is_some_and(|entry| entry.verified() >= Some(level))
             });
             if let Some(newest) = verified.map(|backup| backup.id).max() {
-                prop_assert!(wanted.contains(&newest), "the newest proven: {level}");
+                prop_assert!(wanted.contains(&newest), "the newest verified: {level}");
             }
         }
         for name_ in NAMES {
@@ -295,9 +295,9 @@ proptest! {
         }
     }
 
-    /// A date a year ahead, or any other, takes one place of each tier and collection.
+    /// A backup dated far in the future takes only one place per tier and collection.
     #[test]
-    fn a_date_from_the_future_pushes_out_little(
+    fn future_date_displaces_one_backup_per_tier(
         settings in settings(), backups in stores(), ahead in 1_u64..100 * 366 * 86_400,
     ) {
         let last = backups.iter().map(|backup| backup.id.time()).max();
@@ -306,19 +306,19 @@ proptest! {
         future.push(crate::sample::seen_at(BackupId::at(last.plus(Duration::from_secs(ahead))), &NAMES));
         let before = decide_retention(&settings, &backups, false);
         let after = kept(&settings, &future, false);
-        // The last whole one and the verified ones are others then, which is no loss.
-        let tiers = |verdict: &RetentionDecision| match verdict {
+        // Count only tier reasons: the newest complete and newest verified backups are expected to change.
+        let tiers = |decision: &RetentionDecision| match decision {
             RetentionDecision::Keep(reasons) => reasons.iter().any(|why| matches!(why, KeepReason::Tier(..))),
             RetentionDecision::Delete { .. } => false,
         };
-        let lost = before.iter().filter(|(id, verdict)| tiers(verdict) && !after.contains(id)).count();
+        let lost = before.iter().filter(|(id, decision)| tiers(decision) && !after.contains(id)).count();
         prop_assert!(lost <= 4 * NAMES.len(), "{lost}");
     }
 
-    /// Time alone does nothing: moving all of a store by whole 400 years of the calendar changes no
-    /// verdict, and no clock is asked.
+    /// Retention does not depend on the current time: shifting all backups by a full 400-year calendar cycle changes no
+    /// decision.
     #[test]
-    fn only_the_sets_count(settings in settings(), backups in stores()) {
+    fn retention_does_not_depend_on_absolute_time(settings in settings(), backups in stores()) {
         let cycle = Duration::from_secs(146_097 * 86_400);
         let mut moved = backups.clone();
         for backup in &mut moved {

@@ -1,4 +1,4 @@
-//! Of which sets the rest of broken-off writes may go.
+//! Tests which backup folders may be cleaned of the leftovers of interrupted writes.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn may(seen: &KnownBackup, since: Duration, newest: Option<&str>) -> bool {
 }
 
 #[test]
-fn what_is_over_for_an_hour_is_tidied_up() {
+fn backup_that_ended_an_hour_ago_is_cleaned_up() {
     for state in [BackupState::Bare, unfinished(false)] {
         assert!(may(&seen(state), HOUR, Some(NEW)));
     }
@@ -44,7 +44,7 @@ fn what_is_over_for_an_hour_is_tidied_up() {
 }
 
 #[test]
-fn what_may_still_be_written_or_is_not_ours_is_left_alone() {
+fn active_or_foreign_backup_is_not_cleaned_up() {
     let bare = seen(BackupState::Bare);
     assert!(!may(&bare, HOUR - Duration::from_secs(1), Some(NEW)));
     assert!(!may(&bare, HOUR, None), "it may be the next backup");
@@ -64,7 +64,7 @@ fn what_may_still_be_written_or_is_not_ours_is_left_alone() {
 }
 
 #[test]
-fn it_is_four_intervals_and_an_hour_at_most() {
+fn settling_time_is_four_intervals_capped_at_an_hour() {
     let of = |seconds| {
         let interval = Interval::new(Duration::from_secs(seconds)).unwrap();
         settles_after(interval).as_secs()

@@ -1,4 +1,4 @@
-//! From a plan and its parts to the manifest.
+//! Tests how a manifest is created from a plan and its parts.
 
 use planner::backup::create::manifest::{ClusterAtEnd, NoManifest, create_manifest, outstanding};
 use planner::backup::create::plan::CollectionDescriptions;
@@ -42,14 +42,14 @@ impl Scene {
             now: at("2026-02-28T09:15:20Z"),
         };
         let manifest = create_manifest(&self.plan, &self.parts, end)?;
-        // Whatever comes out can be read back.
+        // Every manifest that is created must pass validation when it is read back.
         let bytes = serde_json::to_vec(&manifest).unwrap();
         let again: BackupManifest = read(SLOT, "manifest.json", &bytes).unwrap();
         assert_eq!(again, manifest);
         Ok(manifest)
     }
 
-    /// Why `articles` is not complete; `notes` is.
+    /// Why `articles` is incomplete. Also asserts that `notes` is complete.
     fn lack(&self) -> Vec<Missing> {
         let manifest = self.assemble().unwrap();
         let [articles, notes] = &manifest.collections[..] else {
@@ -81,12 +81,12 @@ const PEER: PeerId = PeerId(2);
 #[test]
 fn all_parts_make_every_collection_complete() {
     let manifest = manifest();
-    assert!(manifest.collections.iter().all(|there| there.complete));
+    assert!(manifest.collections.iter().all(|entry| entry.complete));
     assert_eq!(manifest.check(), Ok(()));
     let files: Vec<_> = manifest
         .collections
         .iter()
-        .flat_map(|there| &there.files)
+        .flat_map(|entry| &entry.files)
         .map(|file| file.path.as_str())
         .collect();
     assert_eq!(
@@ -97,7 +97,7 @@ fn all_parts_make_every_collection_complete() {
 }
 
 #[test]
-fn what_has_not_come_is_missing() {
+fn undelivered_shard_is_missing() {
     let mut scene = Scene::new();
     assert!(outstanding(&scene.plan, &scene.parts).is_empty());
     scene.parts.remove(0);
@@ -111,7 +111,7 @@ fn what_has_not_come_is_missing() {
 }
 
 #[test]
-fn a_failure_concerns_its_own_collection_alone() {
+fn failed_shard_affects_only_its_collection() {
     let mut scene = Scene::new();
     let why = "the archive ends in the middle".to_owned();
     scene.parts[0].outcome = PartOutcome::Failed(why.clone());
@@ -128,7 +128,7 @@ fn a_failure_concerns_its_own_collection_alone() {
 }
 
 #[test]
-fn a_copy_must_be_active_all_the_time() {
+fn replica_must_be_active_throughout() {
     let not_active = |when, state: Option<&str>| {
         of_shard(MissingReason::NotActive {
             peer: PEER,
@@ -161,14 +161,14 @@ fn a_copy_must_be_active_all_the_time() {
     shards.get_mut(&ShardId(0)).unwrap().copies.remove(&PEER);
     assert_eq!(scene.lack(), not_active(CheckedWhen::AtTheEnd, None));
 
-    // Its task may end: the copy was taken.
+    // After the upload, the source task may stop.
     let mut scene = Scene::new();
     scene.view.peers.get_mut(&PEER).unwrap().details.ending = true;
     assert!(scene.assemble().unwrap().collections[0].complete);
 }
 
 #[test]
-fn parts_of_something_else_do_not_count() {
+fn parts_that_do_not_match_the_plan_are_rejected() {
     let stray = |change: &dyn Fn(&mut PartRecord)| {
         let mut scene = Scene::new();
         change(&mut scene.parts[0]);
@@ -181,7 +181,7 @@ fn parts_of_something_else_do_not_count() {
     stray(&|part| part.backup = backup_id("20260228T090000Z"));
     stray(&|part| part.generation = generation(2));
     stray(&|part| part.collection = name("notes"));
-    // The peer's id is the plan's, its task is not: whoever that is was not asked.
+    // A part from the planned peer id but a different task is ignored.
     let mut scene = Scene::new();
     scene.parts[0].holder.task = "task-9".into();
     assert_eq!(
@@ -194,22 +194,22 @@ fn parts_of_something_else_do_not_count() {
 fn a_collection_that_changed_is_not_complete() {
     let change = |change: &dyn Fn(&mut planner::records::backup::CollectionDescription)| {
         let mut scene = Scene::new();
-        let Some(Observed::Known(there)) = scene.described.get_mut(&name("articles")) else {
+        let Some(Observed::Known(entry)) = scene.described.get_mut(&name("articles")) else {
             panic!("known");
         };
-        change(there);
+        change(entry);
         scene
     };
-    let changed = change(&|there| there.config["params"]["vectors"]["size"] = json!(8));
+    let changed = change(&|entry| entry.config["params"]["vectors"]["size"] = json!(8));
     assert_eq!(changed.lack(), of_all(MissingReason::Changed));
     assert!(changed.assemble().unwrap().collections[0].files.is_empty());
     assert_eq!(
-        change(&|there| there.shards = 3).lack(),
+        change(&|entry| entry.shards = 3).lack(),
         of_all(MissingReason::Changed)
     );
-    let harmless = change(&|there| {
-        there.aliases.clear();
-        there.config["optimizer_config"] = json!({"flush_interval_sec": 1});
+    let harmless = change(&|entry| {
+        entry.aliases.clear();
+        entry.config["optimizer_config"] = json!({"flush_interval_sec": 1});
     });
     assert_eq!(harmless.assemble().unwrap(), manifest());
 
@@ -222,7 +222,7 @@ fn a_collection_that_changed_is_not_complete() {
 }
 
 #[test]
-fn a_collection_that_was_deleted_meanwhile_is_on_record_as_deleted() {
+fn collection_deleted_during_the_backup_is_recorded_as_deleted() {
     let mut scene = Scene::new();
     let Observed::Known(all) = &mut scene.view.collections else {
         panic!("known");
@@ -239,7 +239,7 @@ fn a_collection_that_was_deleted_meanwhile_is_on_record_as_deleted() {
 }
 
 #[test]
-fn a_backup_in_which_nothing_is_complete_is_none() {
+fn backup_without_a_complete_collection_gets_no_manifest() {
     let mut scene = Scene::new();
     scene.parts.clear();
     let refused = scene.assemble().expect_err("nothing");
@@ -283,7 +283,7 @@ fn a_deleted_collection_is_kept_while_the_backup_lacks_its_successor() {
 }
 
 #[test]
-fn a_name_that_becomes_an_alias_during_a_backup_still_leads_somewhere() {
+fn name_that_becomes_an_alias_during_a_backup_still_resolves() {
     let leads_to = |target| {
         switched_to("articles", target)
             .named("articles")

@@ -1,4 +1,4 @@
-//! Moments, names and paths: one spelling each.
+//! Tests that times, IDs, hashes and paths each have exactly one valid spelling.
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use crate::sample::{at, backup_id};
 
 #[test]
-fn only_real_dates_in_one_spelling_are_backups() {
+fn backup_id_must_be_a_real_date_in_canonical_form() {
     for text in [
         "20260228T091500Z",
         "20280229T000000Z",
@@ -127,7 +127,7 @@ fn every_path_of_a_backup_is_read_back() {
 
 proptest! {
     #[test]
-    fn dates_are_those_of_a_crate_for_dates(seconds in 0..=Utc::LAST.unix()) {
+    fn date_arithmetic_agrees_with_jiff(seconds in 0..=Utc::LAST.unix()) {
         let ours = Utc::from_unix(seconds).unwrap();
         let theirs = jiff::Timestamp::from_second(i64::try_from(seconds).unwrap()).unwrap();
         let theirs: DateTime = TimeZone::UTC.to_datetime(theirs);
@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn no_path_is_read_in_two_ways(path in "[c./s0-9-]{1,14}(\\.shard|\\.json)?") {
+    fn parsed_paths_round_trip(path in "[c./s0-9-]{1,14}(\\.shard|\\.json)?") {
         if let Some(entry) = BackupEntry::of(&path) {
             prop_assert_eq!(entry.path(), path);
         }

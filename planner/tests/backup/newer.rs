@@ -1,5 +1,5 @@
-//! Backups that a newer Qdrant made: restored where the one that is here has done so for a test, or
-//! a person wants it.
+//! Tests that a backup from a newer Qdrant version is restored only after a successful test restore with the running
+//! version, or on an operator's request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::sample::{
     SLOT, at, backup_id, cluster, contents, manifest, names, seen, standing, task,
 };
 
-/// The manifest of the sample is of Qdrant 1.19.0.
+/// Older than Qdrant 1.19.0, which created the sample manifest.
 const OLDER: &str = "1.18.3";
 const BEFORE: &str = "20260228T090000Z";
 
@@ -40,7 +40,7 @@ fn test(running: &str, index: u32, shard: u32, wrong: Option<&str>) -> Verificat
     }
 }
 
-/// Both shards of `articles` and the one of `notes`.
+/// Successful test restores of both shards of `articles` and the single shard of `notes`.
 fn all_tests(running: &str) -> Vec<VerificationRecord> {
     let files = [(0, 0), (0, 1), (1, 0)].into_iter();
     files
@@ -57,7 +57,7 @@ fn opens(contents: &BackupContents) -> Result<(), SkipReason> {
 }
 
 #[test]
-fn a_backup_of_a_newer_qdrant_opens_when_this_one_has_restored_every_file() {
+fn backup_of_a_newer_qdrant_is_usable_once_every_file_passed_a_test_restore() {
     for running in ["1.19.0", "1.19.1", "1.20.0"] {
         assert_eq!(opens(&of(&[], running)), Ok(()), "{running}");
     }
@@ -65,7 +65,7 @@ fn a_backup_of_a_newer_qdrant_opens_when_this_one_has_restored_every_file() {
     let both = || names(&["articles", "notes"]);
     assert_eq!(opens(&of(&[], OLDER)), untested(both()));
     assert_eq!(opens(&of(&all_tests(OLDER), OLDER)), Ok(()));
-    // One file is missing; another Qdrant did it; it was read and not restored.
+    // Not enough: one file is untested, another version ran the tests, or the files were only read.
     let tests = all_tests(OLDER);
     assert_eq!(
         opens(&of(&tests[1..], OLDER)),
@@ -79,7 +79,7 @@ fn a_backup_of_a_newer_qdrant_opens_when_this_one_has_restored_every_file() {
 }
 
 #[test]
-fn what_is_unknown_opens_nothing() {
+fn unknown_version_makes_no_backup_usable() {
     assert!(opens(&of(&[], UNKNOWN)).is_err());
     assert!(opens(&of(&all_tests(OLDER), UNKNOWN)).is_err());
     assert_eq!(is_older(Some(OLDER), Some("1.19.0")), Some(true));
@@ -91,7 +91,7 @@ fn what_is_unknown_opens_nothing() {
 }
 
 #[test]
-fn the_oldest_is_known_when_everybody_says_what_it_runs() {
+fn oldest_version_is_known_only_if_every_task_reports_its_own() {
     let tasks: Vec<TaskId> = (1..=3).map(task).collect();
     let of = |runs: [Option<&'static str>; 3]| oldest(tasks.iter().zip(runs));
     assert_eq!(
@@ -113,7 +113,7 @@ fn chosen(backups: &[KnownBackup]) -> ChosenBackup {
     choose_backup_to_restore(backups, &WantedCollections::All, &BTreeSet::new())
 }
 
-/// An older backup of our own Qdrant, and a later one of a newer Qdrant.
+/// An older backup from the running Qdrant version, and a later one from a newer version.
 fn two() -> [KnownBackup; 2] {
     let mut newer = seen(SLOT, &["a"]);
     contents(&mut newer).newer = Some("1.19.0".to_owned());
@@ -121,7 +121,7 @@ fn two() -> [KnownBackup; 2] {
 }
 
 #[test]
-fn the_newer_one_is_neither_taken_nor_forgotten() {
+fn untested_newer_backup_is_skipped_but_not_ruled_out() {
     let backups = two();
     let choice = chosen(&backups);
     assert_eq!(choice.backup, Some(backup_id(BEFORE)));
@@ -129,17 +129,17 @@ fn the_newer_one_is_neither_taken_nor_forgotten() {
         panic!("{choice:?}");
     };
     assert_eq!(*skipped, backup_id(SLOT));
-    // A restore of everything waits: the older one would take all back in time.
+    // Disaster recovery waits, because restoring the older backup would lose recent writes.
     assert!(!why.is_settled());
-    let words = why.to_string();
+    let message = why.to_string();
     assert!(
-        words.contains("1.19.0") && words.contains("--newer-qdrant"),
-        "{words}"
+        message.contains("1.19.0") && message.contains("--newer-qdrant"),
+        "{message}"
     );
 }
 
 #[test]
-fn the_test_decides() {
+fn test_restore_result_decides_which_backup_is_used() {
     let mut backups = two();
     standing(&mut backups[1], "a").restored = true;
     assert_eq!(chosen(&backups).backup, Some(backup_id(SLOT)));
@@ -174,7 +174,7 @@ fn every_file_is_tested_once() {
     );
     assert_eq!(due(all[..1].to_vec(), u64::MAX, &[]), Some((0, 1)));
     assert_eq!(due(all.clone(), u64::MAX, &[]), None);
-    // What failed is a finding as well.
+    // A failed test restore also counts as tested.
     let failed = test(OLDER, 0, 0, Some("unknown segment"));
     assert_eq!(due(vec![failed], u64::MAX, &[]), Some((0, 1)));
     assert_eq!(due(Vec::new(), 999, &[]), None, "it fits nowhere");
@@ -187,13 +187,13 @@ fn every_file_is_tested_once() {
 }
 
 #[test]
-fn it_is_tested_by_a_task_that_runs_the_qdrant_in_question() {
+fn test_restore_is_assigned_to_a_task_with_the_required_version() {
     let with = |two: Option<&str>, three: Option<&str>| -> ClusterView {
         let mut view = cluster();
         for (peer, runs) in [(2, two), (3, three)] {
-            let said = &mut view.peers.get_mut(&PeerId(peer)).unwrap().details;
-            said.qdrant = runs.map(str::to_owned);
-            said.verification.room = u64::MAX;
+            let details = &mut view.peers.get_mut(&PeerId(peer)).unwrap().details;
+            details.qdrant = runs.map(str::to_owned);
+            details.verification.room = u64::MAX;
         }
         view
     };

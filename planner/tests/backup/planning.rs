@@ -1,4 +1,4 @@
-//! Who takes what.
+//! Tests how the source replica of each shard is chosen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,13 @@ use crate::sample::{
     backup_id, cluster, collection, copy, described, description, name, order, planned, task,
 };
 
-/// Who takes which shard, as `collection/shard`.
+/// The source peer of each shard, keyed by `collection/shard`.
 fn sources(plan: &BackupPlan) -> BTreeMap<String, u64> {
     let mut sources = BTreeMap::new();
-    for there in &plan.collections {
-        for (shard, holder) in &there.shards {
+    for entry in &plan.collections {
+        for (shard, holder) in &entry.shards {
             assert_eq!(holder.task, task(holder.peer.0));
-            sources.insert(format!("{}/{shard}", there.name), holder.peer.0);
+            sources.insert(format!("{}/{shard}", entry.name), holder.peer.0);
         }
     }
     sources
@@ -40,14 +40,14 @@ fn shown(plan: &BackupPlan) -> String {
 }
 
 #[test]
-fn the_work_is_shared_and_the_leader_is_spared() {
-    // The largest to the lowest that is not the leader, and so on; the last to the leader.
+fn work_is_balanced_and_the_leader_is_chosen_last() {
+    // The largest shard goes to the lowest non-leader peer, and the smallest to the leader.
     assert_eq!(shown(&planned()), "articles/0=2 articles/1=3 notes/0=1");
     assert_eq!(planned(), planned());
 }
 
 #[test]
-fn a_copy_that_lacks_writes_is_passed_over() {
+fn replica_that_missed_writes_is_avoided() {
     assert_eq!(sources(&planned())["articles/0"], 2);
     for lack in [MissingData::Writes, MissingData::Unclear] {
         let mut view = cluster();
@@ -60,7 +60,7 @@ fn a_copy_that_lacks_writes_is_passed_over() {
 }
 
 #[test]
-fn a_final_backup_does_not_wait_for_a_shard_that_nobody_has() {
+fn final_backup_does_not_wait_for_a_shard_without_an_active_replica() {
     let mut view = cluster();
     let missing = Missing {
         shard: Some(ShardId(0)),
@@ -101,7 +101,7 @@ fn many_shards_are_spread_evenly() {
 }
 
 #[test]
-fn only_active_copies_on_tasks_that_answer_and_stay_are_taken() {
+fn only_active_replicas_on_reachable_running_tasks_are_sources() {
     let all: [&dyn Fn(&mut planner::repair::cluster_view::ClusterView); 5] = [
         &|view| {
             let shards = &mut collection(view, "articles").shards;
@@ -127,7 +127,7 @@ fn only_active_copies_on_tasks_that_answer_and_stay_are_taken() {
 }
 
 #[test]
-fn who_failed_leaves_or_gives_away_is_passed_over_while_another_can() {
+fn failed_draining_or_transferring_replica_is_avoided_if_possible() {
     let of = ShardRef {
         collection: name("articles"),
         shard: ShardId(0),
@@ -137,7 +137,7 @@ fn who_failed_leaves_or_gives_away_is_passed_over_while_another_can() {
     let plan_ = plan_backup(&failed, &cluster(), &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
 
-    // Whom clients reached last has what they were told is written.
+    // The node that clients could reach last has all acknowledged writes.
     let mut shut = order();
     let since = |peer, ms| (PeerId(peer), Duration::from_millis(ms));
     shut.shut = BTreeMap::from([since(1, 950), since(2, 900), since(3, 899), since(4, 950)]);
@@ -164,7 +164,7 @@ fn who_failed_leaves_or_gives_away_is_passed_over_while_another_can() {
     let plan_ = plan_backup(&order(), &view, &described()).unwrap();
     assert_eq!(sources(&plan_)["articles/0"], 3);
 
-    // When nobody else has it, it is better than nothing.
+    // An avoided replica is still used if it is the only one.
     let mut view = cluster();
     let shards = &mut collection(&mut view, "articles").shards;
     shards
@@ -193,7 +193,7 @@ fn one_shard_without_a_source_does_not_stop_the_others() {
 }
 
 #[test]
-fn a_collection_that_is_not_clear_is_left_out_and_said() {
+fn collection_in_an_unknown_state_is_omitted_with_a_reason() {
     let lack = |change: &dyn Fn(
         &mut planner::repair::cluster_view::ClusterView,
         &mut planner::backup::create::plan::CollectionDescriptions,
@@ -260,7 +260,7 @@ fn shard_keys_are_kept() {
 }
 
 #[test]
-fn nothing_to_take_is_no_plan() {
+fn no_plan_is_made_if_nothing_can_be_backed_up() {
     let refused = |change: &dyn Fn(&mut planner::repair::cluster_view::ClusterView)| {
         let mut view = cluster();
         change(&mut view);
@@ -274,25 +274,25 @@ fn nothing_to_take_is_no_plan() {
         refused(&|view| view.collections = Observed::Unknown("late".to_owned())),
         NoPlan::Unread("late".to_owned())
     );
-    let nobody = refused(&|view| {
+    let all_stopping = refused(&|view| {
         view.peers
             .values_mut()
             .for_each(|peer| peer.details.ending = true)
     });
-    assert!(matches!(nobody, NoPlan::NothingWhole(all) if all.len() == 2));
+    assert!(matches!(all_stopping, NoPlan::NothingWhole(all) if all.len() == 2));
 }
 
 #[test]
-fn one_collection_by_hand() {
-    let mut by_hand = order();
-    by_hand.backup = backup_id("20260228T091733Z");
-    by_hand.origin = BackupOrigin::Hand;
-    by_hand.scope = BackupScope::One(name("notes"));
-    let plan_ = plan_backup(&by_hand, &cluster(), &described()).unwrap();
+fn manual_backup_of_one_collection() {
+    let mut manual = order();
+    manual.backup = backup_id("20260228T091733Z");
+    manual.origin = BackupOrigin::Hand;
+    manual.scope = BackupScope::One(name("notes"));
+    let plan_ = plan_backup(&manual, &cluster(), &described()).unwrap();
     assert_eq!(plan_.collections.len(), 1);
     assert_eq!(plan_.collections[0].name, name("notes"));
-    by_hand.scope = BackupScope::One(name("gone"));
-    let refused = plan_backup(&by_hand, &cluster(), &described());
+    manual.scope = BackupScope::One(name("gone"));
+    let refused = plan_backup(&manual, &cluster(), &described());
     assert_eq!(refused, Err(NoPlan::NoSuchCollection(name("gone"))));
 }
 

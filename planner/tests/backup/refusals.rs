@@ -1,4 +1,4 @@
-//! What is not believed: every bad record is refused with the reason, and nothing panics.
+//! Tests that every invalid record is rejected with a reason, and never causes a panic.
 
 use planner::names::ShardId;
 use planner::records::backup::ids::CollectionIndex;
@@ -18,7 +18,7 @@ fn read_manifest(bytes: &[u8]) -> Result<BackupManifest, RecordRefusal> {
     read(SLOT, "manifest.json", bytes)
 }
 
-/// The fault of the sample once it was changed like this.
+/// The validation error for the sample manifest after `change`.
 fn changed(change: impl FnOnce(&mut BackupManifest)) -> RecordFault {
     let mut manifest = manifest();
     change(&mut manifest);
@@ -26,7 +26,7 @@ fn changed(change: impl FnOnce(&mut BackupManifest)) -> RecordFault {
     read_manifest(&bytes).expect_err("refused").fault
 }
 
-/// The fault of the sample once its JSON was changed like this.
+/// The validation error for the sample manifest after `change` is applied to its JSON.
 fn rewritten(change: impl FnOnce(&mut Value)) -> RecordFault {
     let mut value = serde_json::to_value(manifest()).unwrap();
     change(&mut value);
@@ -81,7 +81,7 @@ fn good_records_are_read_back_as_they_were_written() {
 }
 
 #[test]
-fn a_cut_off_manifest_is_called_cut_off() {
+fn truncated_manifest_is_reported_as_truncated() {
     let bytes = serde_json::to_vec(&manifest()).unwrap();
     for end in 0..bytes.len() {
         let refused = read_manifest(&bytes[..end]).expect_err("cut off");
@@ -91,7 +91,7 @@ fn a_cut_off_manifest_is_called_cut_off() {
 }
 
 #[test]
-fn a_newer_format_is_called_newer_whatever_else_is_in_it() {
+fn newer_format_is_reported_whatever_the_other_fields_are() {
     let bytes = serde_json::to_vec(&json!({"format": 3, "novelty": [1, 2]})).unwrap();
     let refused = read_manifest(&bytes).expect_err("newer");
     assert_eq!(refused.fault, RecordFault::Newer(3));
@@ -131,7 +131,7 @@ fn a_newer_format_is_called_newer_whatever_else_is_in_it() {
 }
 
 #[test]
-fn what_is_not_known_or_misspelled_is_refused() {
+fn unknown_or_malformed_fields_are_refused() {
     let changes: [&dyn Fn(&mut Value); 11] = [
         &|all| all["novelty"] = json!(1),
         &|all| all["collections"][0]["novelty"] = json!(1),
@@ -151,7 +151,7 @@ fn what_is_not_known_or_misspelled_is_refused() {
             "change {at}"
         );
     }
-    // A key that stands there twice could be read in two ways.
+    // A duplicate key is ambiguous.
     let text = serde_json::to_string(&manifest()).unwrap();
     let twice = text.replacen("\"origin\":", "\"origin\":\"hand\",\"origin\":", 1);
     assert!(matches!(
@@ -161,7 +161,7 @@ fn what_is_not_known_or_misspelled_is_refused() {
 }
 
 #[test]
-fn a_record_must_lie_where_it_belongs() {
+fn record_must_be_stored_at_its_own_path() {
     let bytes = serde_json::to_vec(&manifest()).unwrap();
     let other = read::<BackupManifest>("20260228T093000Z", "manifest.json", &bytes);
     assert_eq!(
@@ -188,7 +188,7 @@ fn a_record_must_lie_where_it_belongs() {
 }
 
 #[test]
-fn a_file_is_where_the_layout_puts_it() {
+fn file_paths_must_match_the_layout() {
     for found in [
         "../20260228T090000Z/c000/s0-2.shard",
         "/etc/passwd",
@@ -203,7 +203,7 @@ fn a_file_is_where_the_layout_puts_it() {
     ] {
         let fault = changed(|all| all.collections[0].files[0].path = found.to_owned());
         assert!(
-            matches!(fault, RecordFault::Path { found: said, .. } if said == found),
+            matches!(fault, RecordFault::Path { found: reported, .. } if reported == found),
             "{found}"
         );
     }
@@ -291,7 +291,7 @@ fn every_shard_is_accounted_for() {
 }
 
 #[test]
-fn numbers_and_keys_of_shards_must_make_sense() {
+fn shard_counts_and_keys_must_be_consistent() {
     for shards in [0, u32::MAX] {
         let fault = changed(|all| {
             let description = all.collections[0].description.as_mut().unwrap();
@@ -307,7 +307,7 @@ fn numbers_and_keys_of_shards_must_make_sense() {
 }
 
 #[test]
-fn collections_are_each_there_once() {
+fn collections_must_be_unique() {
     let index = changed(|all| {
         all.collections[1].index = CollectionIndex(0);
     });
@@ -363,7 +363,7 @@ fn plans_and_parts_are_checked_as_well() {
 }
 
 proptest! {
-    /// Whatever is changed in the bytes: it is refused, or still accounts for every shard. No panic.
+    /// After any change of one byte, the manifest is either rejected or still consistent. The reader never panics.
     #[test]
     fn flipped_bytes_never_break_the_reader(at in any::<prop::sample::Index>(), to in any::<u8>()) {
         let mut bytes = serde_json::to_vec(&manifest()).unwrap();

@@ -1,4 +1,4 @@
-//! Backups whose shards lie in the backup repository.
+//! Tests backups whose shards are stored in the restic repository.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,8 +20,8 @@ const EARLIER: &str = "20260228T090000Z";
 
 fn planned(old: &[u64]) -> BackupPlan {
     let mut view = cluster();
-    for (peer, there) in &mut view.peers {
-        there.details.repository = !old.contains(&peer.0);
+    for (peer, entry) in &mut view.peers {
+        entry.details.repository = !old.contains(&peer.0);
     }
     let order = BackupOrder {
         repository: true,
@@ -42,9 +42,9 @@ fn taken(plan: &BackupPlan) -> Vec<PartRecord> {
 }
 
 #[test]
-fn it_is_used_when_everybody_who_takes_a_shard_knows_it() {
+fn repository_is_used_only_if_every_task_supports_it() {
     assert_eq!(planned(&[]).format, 2);
-    // All three hold one; the tasks of the first release would take nothing.
+    // All three peers are sources, and a task of the first release would reject a repository plan.
     for old in [&[1][..], &[2], &[1, 2, 3]] {
         assert_eq!(planned(old).format, 1, "{old:?}");
     }
@@ -53,18 +53,18 @@ fn it_is_used_when_everybody_who_takes_a_shard_knows_it() {
 }
 
 #[test]
-fn a_manifest_says_where_its_shards_are_and_is_read_again() {
+fn repository_manifest_round_trips() {
     let plan = planned(&[]);
     let manifest = made(&plan, &taken(&plan));
     assert_eq!(manifest.format, 2);
-    assert!(manifest.collections.iter().all(|there| there.complete));
+    assert!(manifest.collections.iter().all(|entry| entry.complete));
     let bytes = serde_json::to_vec(&manifest).unwrap();
     assert_eq!(
         read::<BackupManifest>(SLOT, "manifest.json", &bytes),
         Ok(manifest.clone())
     );
     assert!(BackupContents::of(&manifest, &[], "1.19.0").repository);
-    // One that lies elsewhere than its format says is looked for in vain.
+    // A file stored differently than the manifest's format declares could not be found.
     let mut odd = manifest.clone();
     odd.collections[0].files[0].tree = None;
     let bytes = serde_json::to_vec(&odd).unwrap();
@@ -77,7 +77,7 @@ fn a_manifest_says_where_its_shards_are_and_is_read_again() {
 }
 
 #[test]
-fn a_shard_that_was_taken_in_another_way_does_not_count() {
+fn part_in_another_format_is_rejected() {
     let plan = planned(&[]);
     let mut mixed = taken(&plan);
     mixed[0] = parts(&plan).remove(0);
@@ -86,7 +86,7 @@ fn a_shard_that_was_taken_in_another_way_does_not_count() {
     assert!(matches!(lacks, MissingReason::Stray { .. }), "{lacks:?}");
 }
 
-/// With a snapshot of each of these. Folders that are missing have been so for two days.
+/// The next step, given restic snapshots of the backups in `kept`. Missing folders have been missing for two days.
 fn after(backups: &[KnownBackup], kept: &[&str]) -> RepositoryStep {
     after_hours(48, backups, kept)
 }
@@ -105,7 +105,7 @@ fn in_repository(id: &str) -> KnownBackup {
 }
 
 #[test]
-fn nothing_is_pruned_while_a_backup_that_counts_has_no_snapshot() {
+fn nothing_is_pruned_while_a_valid_backup_has_no_snapshot() {
     let backups = [in_repository(EARLIER), in_repository(SLOT)];
     assert_eq!(after(&backups, &[EARLIER, SLOT]), RepositoryStep::Prune);
     assert_eq!(
@@ -116,7 +116,7 @@ fn nothing_is_pruned_while_a_backup_that_counts_has_no_snapshot() {
         after(&backups, &[]),
         RepositoryStep::Keep(backup_id(EARLIER))
     );
-    // Files need none, and what is being deleted needs nothing.
+    // Archive backups and tombstoned backups need no restic snapshot.
     assert_eq!(after(&[seen(SLOT, &["a"])], &[]), RepositoryStep::Prune);
     let mut given_up = in_repository(SLOT);
     given_up.tombstoned = true;
@@ -124,7 +124,7 @@ fn nothing_is_pruned_while_a_backup_that_counts_has_no_snapshot() {
 }
 
 #[test]
-fn nothing_is_pruned_beside_what_is_not_known_or_not_finished() {
+fn nothing_is_pruned_while_a_backup_is_unreadable_or_unfinished() {
     let state = |state| {
         let mut odd = seen(SLOT, &["a"]);
         odd.state = state;
@@ -144,7 +144,7 @@ fn nothing_is_pruned_beside_what_is_not_known_or_not_finished() {
 }
 
 #[test]
-fn the_snapshot_of_a_backup_that_was_removed_by_hand_goes_after_a_day() {
+fn snapshot_of_a_manually_deleted_backup_is_removed_after_a_day() {
     const OLDEST: &str = "20260101T000000Z";
     let backups = [in_repository(OLDEST), in_repository(SLOT)];
     let kept = |id| after(&backups, &[OLDEST, id, SLOT]);
@@ -152,9 +152,9 @@ fn the_snapshot_of_a_backup_that_was_removed_by_hand_goes_after_a_day() {
         kept("20260227T090000Z"),
         RepositoryStep::Forget(backup_id("20260227T090000Z"))
     );
-    // Perhaps it is only not shown now.
+    // A recent folder may only be missing from the listing temporarily.
     assert_eq!(kept("20260227T093000Z"), RepositoryStep::Prune);
-    // Where no backup is seen nothing is known.
+    // An empty listing is not evidence that any backup was deleted.
     assert_eq!(after(&[], &["20250101T000000Z"]), RepositoryStep::Prune);
 }
 
@@ -175,7 +175,7 @@ fn backups_whose_folders_were_all_moved_away_keep_their_snapshots() {
 }
 
 #[test]
-fn a_prune_is_put_off_for_a_backup_that_is_about_to_begin_but_not_for_ever() {
+fn prune_is_postponed_for_an_imminent_backup_but_not_forever() {
     for (now, requested, hours, near) in [
         ("20260228T091600Z", false, 0, false),
         ("20260228T091600Z", true, 0, true),

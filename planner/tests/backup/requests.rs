@@ -1,4 +1,4 @@
-//! What becomes of a request for a requested backup.
+//! Tests how requests for a manual backup are handled.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ fn asked(token: &str) -> Requester {
     }
 }
 
-/// The clock's backup of this scheduled time is there.
+/// An input in which the current interval already has its scheduled backup.
 fn quiet(now: &str) -> RequestInput {
     RequestInput {
         now: at(now),
@@ -63,11 +63,11 @@ fn waits(why: RequestWaits) -> RequestDecision {
 }
 
 #[test]
-fn a_request_becomes_the_backup_of_its_second_whoever_looks_and_when() {
+fn backup_id_is_the_request_time_whenever_it_is_decided() {
     for now in ["2026-02-28T09:20:07Z", "2026-02-28T09:29:59Z"] {
-        let verdict = decide_request(&request(), &quiet(now));
+        let decision = decide_request(&request(), &quiet(now));
         assert_eq!(
-            verdict,
+            decision,
             RequestDecision::Due(backup_id("20260228T092007Z")),
             "{now}"
         );
@@ -75,82 +75,82 @@ fn a_request_becomes_the_backup_of_its_second_whoever_looks_and_when() {
 }
 
 #[test]
-fn its_name_is_later_than_every_other_and_never_a_scheduled_one() {
-    let verdict = |asked_at: &str, latest: &str| {
+fn backup_id_is_later_than_all_others_and_never_a_scheduled_time() {
+    let decision = |asked_at: &str, latest: &str| {
         let mut request = request();
         request.at = at(asked_at);
-        let mut sight = quiet("2026-02-28T09:40:00Z");
-        sight.backups = known(Some(latest), &[]);
-        decide_request(&request, &sight)
+        let mut input = quiet("2026-02-28T09:40:00Z");
+        input.backups = known(Some(latest), &[]);
+        decide_request(&request, &input)
     };
     let due = |id: &str| RequestDecision::Due(backup_id(id));
     let (asked, scheduled_time) = ("2026-02-28T09:20:07Z", "2026-02-28T09:30:00Z");
-    assert_eq!(verdict(asked, "20260228T092006Z"), due("20260228T092007Z"));
-    assert_eq!(verdict(asked, "20260228T092007Z"), due("20260228T092008Z"));
-    assert_eq!(verdict(asked, "20260228T092959Z"), due("20260228T093001Z"));
-    assert_eq!(verdict(asked, "20260228T093000Z"), due("20260228T093001Z"));
-    assert_eq!(verdict(scheduled_time, SLOT), due("20260228T093001Z"));
+    assert_eq!(decision(asked, "20260228T092006Z"), due("20260228T092007Z"));
+    assert_eq!(decision(asked, "20260228T092007Z"), due("20260228T092008Z"));
+    assert_eq!(decision(asked, "20260228T092959Z"), due("20260228T093001Z"));
+    assert_eq!(decision(asked, "20260228T093000Z"), due("20260228T093001Z"));
+    assert_eq!(decision(scheduled_time, SLOT), due("20260228T093001Z"));
     let far = backup_id("20260228T094000Z");
     let early = waits(RequestWaits::Early(backup_id("20260228T094001Z")));
-    assert_eq!(verdict(asked, &far.to_string()), early);
+    assert_eq!(decision(asked, &far.to_string()), early);
 }
 
 #[test]
 fn a_request_that_has_its_backup_never_gets_another() {
-    let mut sight = quiet("2026-02-28T09:20:09Z");
+    let mut input = quiet("2026-02-28T09:20:09Z");
     let taken = RequestDecision::Taken(backup_id("20260228T092007Z"));
-    sight.backups = known(
+    input.backups = known(
         Some("20260228T092007Z"),
         &[("other", SLOT), ("word", "20260228T092007Z")],
     );
-    assert_eq!(decide_request(&request(), &sight), taken);
-    // Not when it is old either, nor while nothing else is known.
-    sight.now = at("2026-02-28T11:20:09Z");
-    assert_eq!(decide_request(&request(), &sight), taken);
-    sight.backups = Observed::Unknown("the volume".to_owned());
-    sight.under_way = Some((backup_id("20260228T092007Z"), Some("word".into())));
-    assert_eq!(decide_request(&request(), &sight), taken);
+    assert_eq!(decide_request(&request(), &input), taken);
+    // This holds even if the request has expired or the store is unreadable.
+    input.now = at("2026-02-28T11:20:09Z");
+    assert_eq!(decide_request(&request(), &input), taken);
+    input.backups = Observed::Unknown("the volume".to_owned());
+    input.under_way = Some((backup_id("20260228T092007Z"), Some("word".into())));
+    assert_eq!(decide_request(&request(), &input), taken);
 }
 
 #[test]
-fn a_backup_under_way_the_clocks_backup_a_hold_and_what_is_not_known_come_first() {
+fn request_waits_for_other_backups_a_hold_or_an_unreadable_store() {
     let base = quiet("2026-02-28T09:20:09Z");
-    let look = |change: &dyn Fn(&mut RequestInput)| {
-        let mut sight = base.clone();
-        change(&mut sight);
-        decide_request(&request(), &sight)
+    let decide_with = |change: &dyn Fn(&mut RequestInput)| {
+        let mut input = base.clone();
+        change(&mut input);
+        decide_request(&request(), &input)
     };
     let other = backup_id("20260228T092001Z");
     for token in [None, Some("other".into())] {
-        let verdict = look(&|sight| sight.under_way = Some((other, token.clone())));
-        assert_eq!(verdict, waits(RequestWaits::UnderWay(other)));
+        let decision = decide_with(&|input| input.under_way = Some((other, token.clone())));
+        assert_eq!(decision, waits(RequestWaits::UnderWay(other)));
     }
     for hold in [HoldReason::Off, HoldReason::Restoring, HoldReason::Empty] {
-        let verdict = look(&|sight| sight.hold = Some(hold));
-        assert_eq!(verdict, waits(RequestWaits::Hold(hold)));
+        let decision = decide_with(&|input| input.hold = Some(hold));
+        assert_eq!(decision, waits(RequestWaits::Hold(hold)));
     }
-    let verdict = look(&|sight| sight.backups = Observed::Unknown("hangs".to_owned()));
-    assert_eq!(verdict, waits(RequestWaits::Unread("hangs".to_owned())));
+    let decision = decide_with(&|input| input.backups = Observed::Unknown("hangs".to_owned()));
+    assert_eq!(decision, waits(RequestWaits::Unread("hangs".to_owned())));
     for clock in [None, Some(schedule::DueBackup::Due(backup_id(SLOT)))] {
-        let verdict = look(&|sight| sight.clock = clock.clone());
-        assert_eq!(verdict, waits(RequestWaits::Clock));
+        let decision = decide_with(&|input| input.clock = clock.clone());
+        assert_eq!(decision, waits(RequestWaits::Clock));
     }
 }
 
 #[test]
-fn after_an_hour_a_request_is_dropped_and_so_is_one_from_far_ahead() {
+fn request_more_than_an_hour_old_or_ahead_is_dropped() {
     let hour = "2026-02-28T10:20:07Z";
     assert!(matches!(
         decide_request(&request(), &quiet(hour)),
         RequestDecision::Due(_)
     ));
-    let verdict = decide_request(&request(), &quiet("2026-02-28T10:20:08Z"));
+    let decision = decide_request(&request(), &quiet("2026-02-28T10:20:08Z"));
     let age = Duration::from_secs(3601);
     assert_eq!(
-        verdict,
+        decision,
         RequestDecision::Dropped(RequestDropped::TooOld { age })
     );
-    // Also while everything else would have it wait.
+    // It is dropped even if other conditions would make it wait.
     let mut busy = quiet("2026-02-28T10:20:08Z");
     busy.under_way = Some((backup_id(SLOT), None));
     busy.backups = Observed::Unknown("hangs".to_owned());
@@ -160,12 +160,12 @@ fn after_an_hour_a_request_is_dropped_and_so_is_one_from_far_ahead() {
         RequestDecision::Dropped(RequestDropped::TooOld { age })
     );
     let name = backup_id("20260228T092007Z");
-    let verdict = decide_request(&request(), &quiet("2026-02-28T09:20:06Z"));
-    assert_eq!(verdict, waits(RequestWaits::Early(name)));
-    let verdict = decide_request(&request(), &quiet("2026-02-28T08:20:06Z"));
+    let decision = decide_request(&request(), &quiet("2026-02-28T09:20:06Z"));
+    assert_eq!(decision, waits(RequestWaits::Early(name)));
+    let decision = decide_request(&request(), &quiet("2026-02-28T08:20:06Z"));
     let by = Duration::from_secs(3601);
     assert_eq!(
-        verdict,
+        decision,
         RequestDecision::Dropped(RequestDropped::Ahead { by })
     );
 }
@@ -178,11 +178,11 @@ fn the_age_of_a_request_is_the_difference_of_two_clocks() {
 }
 
 #[test]
-fn the_clock_neither_counts_a_requested_backup_nor_misses_a_scheduled_time_for_a_short_one() {
-    let sight = |now: &str| schedule::ScheduleInput {
+fn short_manual_backup_neither_replaces_nor_skips_a_scheduled_one() {
+    let input = |now: &str| schedule::ScheduleInput {
         now: at(now),
         synchronised: Synchronised::Unknown,
-        // The plan that is by hand is not in it.
+        // The manual backup is not part of this input.
         taken: Observed::Known(ScheduledBackups {
             newest: Some(backup_id(SLOT)),
             ..ScheduledBackups::default()
@@ -191,9 +191,9 @@ fn the_clock_neither_counts_a_requested_backup_nor_misses_a_scheduled_time_for_a
         hold: None,
     };
     let mut clock = BackupSchedule::new(Interval::default(), at("2026-02-28T09:15:00Z"));
-    assert_eq!(clock.tick(&sight("2026-02-28T09:29:50Z")).missed, 0);
-    // One was made from 09:29:51 to 09:30:40: nobody asked the clock meanwhile.
-    let tick = clock.tick(&sight("2026-02-28T09:30:40Z"));
+    assert_eq!(clock.tick(&input("2026-02-28T09:29:50Z")).missed, 0);
+    // A manual backup ran from 09:29:51 to 09:30:40, and the schedule was not checked during that time.
+    let tick = clock.tick(&input("2026-02-28T09:30:40Z"));
     let due = schedule::DueBackup::Due(backup_id("20260228T093000Z"));
     assert_eq!((tick.verdict, tick.missed), (due, 0));
 }
@@ -212,7 +212,7 @@ fn records() -> (BackupPlan, BackupManifest) {
 }
 
 #[test]
-fn who_asked_stands_in_plan_and_manifest_and_only_of_a_requested_backup() {
+fn requester_is_recorded_only_for_a_manual_backup() {
     let (mut plan, mut manifest) = records();
     assert_eq!(plan.asked, Some(asked("word")));
     let of = |plan: &BackupPlan| serde_json::to_vec(plan).unwrap();
@@ -229,7 +229,7 @@ fn who_asked_stands_in_plan_and_manifest_and_only_of_a_requested_backup() {
             read::<BackupManifest>(SLOT, "manifest.json", &of_all(&manifest)).unwrap_err();
         assert_eq!(refused.fault, RecordFault::Asked);
     }
-    // The clock's own say nothing of it.
+    // The plan of a scheduled backup omits the field.
     let value = serde_json::to_value(planned()).unwrap();
     assert!(value.get("asked").is_none());
 }

@@ -1,4 +1,4 @@
-//! What becomes of a backup that another controller began.
+//! Tests whether an unfinished backup is finished or aborted.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// Planned a minute ago, and nothing has come.
+    /// A backup that was planned a minute ago and has no parts yet.
     fn new() -> Self {
         Self {
             plan: planned(),
@@ -62,7 +62,7 @@ fn shard(of: &str, shard: u32) -> ShardRef {
 }
 
 #[test]
-fn a_recent_plan_whose_sources_hold_is_finished() {
+fn recent_plan_with_healthy_sources_is_finished() {
     let mut scene = Scene::new();
     assert_eq!(scene.resume(), ResumeDecision::Finish);
     scene.parts = parts(&scene.plan);
@@ -72,7 +72,7 @@ fn a_recent_plan_whose_sources_hold_is_finished() {
 }
 
 #[test]
-fn what_is_old_overtaken_or_of_another_life_is_given_up() {
+fn expired_superseded_or_other_generation_backup_is_aborted() {
     let mut scene = Scene::new();
     scene.age = FINISH_WITHIN + Duration::from_secs(1);
     assert_eq!(
@@ -94,13 +94,13 @@ fn what_is_old_overtaken_or_of_another_life_is_given_up() {
 }
 
 #[test]
-fn it_goes_on_while_one_collection_can_become_complete() {
+fn backup_continues_while_one_collection_can_be_completed() {
     let mut scene = Scene::new();
     scene.gone(2);
     assert_eq!(
         scene.resume(),
         ResumeDecision::Finish,
-        "notes are with peer 1"
+        "the source of notes is peer 1"
     );
     scene.gone(1);
     let lost = vec![
@@ -116,17 +116,17 @@ fn it_goes_on_while_one_collection_can_become_complete() {
         ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost))
     );
     let ResumeDecision::GiveUp(why) = given_up else {
-        panic!("given up");
+        panic!("expected an abort");
     };
     assert!(
         why.to_string()
-            .contains("notes: the source of shard 0 is lost"),
+            .contains("notes: the source replica of shard 0 is no longer available"),
         "{why}"
     );
 }
 
 #[test]
-fn what_was_taken_needs_its_copy_and_not_its_task() {
+fn uploaded_shard_needs_its_replica_but_not_its_task() {
     let mut scene = Scene::new();
     scene.parts = parts(&scene.plan);
     for peer in scene.view.peers.values_mut() {
@@ -141,7 +141,7 @@ fn what_was_taken_needs_its_copy_and_not_its_task() {
 }
 
 #[test]
-fn a_failed_part_ends_its_collection() {
+fn failed_part_makes_its_collection_incomplete() {
     let mut scene = Scene::new();
     scene.parts = parts(&scene.plan);
     for part in &mut scene.parts {
@@ -149,13 +149,13 @@ fn a_failed_part_ends_its_collection() {
     }
     scene.parts.remove(1);
     let ResumeDecision::GiveUp(GiveUpReason::NothingLeft(lost)) = scene.resume() else {
-        panic!("given up");
+        panic!("expected an abort");
     };
     assert_eq!(lost[0].1, CollectionLoss::Failed(shard("articles", 0)));
 }
 
 #[test]
-fn what_is_not_known_ends_nothing() {
+fn unknown_cluster_state_does_not_abort_a_backup() {
     let mut scene = Scene::new();
     scene.gone(1);
     scene.view.collections = Observed::Unknown("late".to_owned());
@@ -167,7 +167,7 @@ fn what_is_not_known_ends_nothing() {
     };
     all.insert(name("articles"), Observed::Unknown("late".to_owned()));
     assert_eq!(scene.resume(), ResumeDecision::Finish);
-    // That a collection is gone is known.
+    // A collection that is absent from the listing is known to be deleted.
     let Observed::Known(all) = &mut scene.view.collections else {
         panic!("known");
     };

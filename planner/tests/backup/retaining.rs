@@ -1,4 +1,4 @@
-//! Retention, case by case. What holds for all cases is in `laws.rs`, a whole year in `year.rs`.
+//! Example-based retention tests. `laws.rs` has the property tests, and `year.rs` simulates a whole year.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use planner::records::backup::{BackupOrigin, VerificationLevel};
 
 use crate::sample::{at, backup_id, contents, name, seen, seen_at, standing};
 
-/// Nothing but what is always kept.
+/// Settings with all tiers disabled, so that only the unconditional rules keep backups.
 fn nothing() -> RetentionSettings {
     RetentionSettings {
         all_for: Duration::ZERO,
@@ -28,16 +28,16 @@ fn nothing() -> RetentionSettings {
 }
 
 fn kept(settings: &RetentionSettings, backups: &[KnownBackup], failing: bool) -> Vec<String> {
-    let verdicts = decide_retention(settings, backups, failing);
-    let kept = verdicts.iter().filter(|(_, verdict)| verdict.keeps());
+    let decisions = decide_retention(settings, backups, failing);
+    let kept = decisions.iter().filter(|(_, decision)| decision.keeps());
     kept.map(|(id, _)| id.to_string()).collect()
 }
 
-fn verdict(settings: &RetentionSettings, backups: &[KnownBackup], of: &str) -> RetentionDecision {
+fn decision(settings: &RetentionSettings, backups: &[KnownBackup], of: &str) -> RetentionDecision {
     decide_retention(settings, backups, false)[&backup_id(of)].clone()
 }
 
-/// One backup each quarter hour.
+/// `count` backups at 15-minute intervals.
 fn scheduled_times(first: &str, count: u64) -> Vec<KnownBackup> {
     let interval = Interval::default();
     let mut time = at(first);
@@ -67,7 +67,7 @@ fn no_backup_is_deleted_while_suspects_are_unread_for_up_to_two_days() {
 }
 
 #[test]
-fn the_tiers_of_some_days() {
+fn tiers_keep_the_expected_backups_over_several_days() {
     let settings = RetentionSettings {
         all_for: Duration::from_secs(3600),
         hourly: 3,
@@ -82,21 +82,21 @@ fn the_tiers_of_some_days() {
         [
             "20280229T234500Z", // also the newest of February
             "20280301T234500Z",
-            "20280302T004500Z", // a slot, and the newest of its hour
+            "20280302T004500Z", // a recent interval, and the newest of its hour
             "20280302T010000Z",
             "20280302T011500Z",
             "20280302T013000Z",
         ]
     );
-    let RetentionDecision::Keep(reasons) = verdict(&settings, &backups, "20280229T234500Z") else {
+    let RetentionDecision::Keep(reasons) = decision(&settings, &backups, "20280229T234500Z") else {
         panic!("kept");
     };
     let shown: Vec<_> = reasons.iter().map(KeepReason::to_string).collect();
     assert_eq!(
         shown,
         [
-            "a: newest of the day 2028-02-29T00:00:00Z",
-            "a: newest of the month 2028-02-01T00:00:00Z"
+            "a: newest in the day from 2028-02-29T00:00:00Z",
+            "a: newest in the month from 2028-02-01T00:00:00Z"
         ]
     );
 }
@@ -118,18 +118,21 @@ fn a_default_history_has_a_bound() {
 }
 
 #[test]
-fn a_year_off_deletes_nothing_by_itself() {
+fn year_of_downtime_does_not_expire_the_history() {
     let settings = RetentionSettings::default();
     let mut backups = scheduled_times("2026-02-01T00:00:00Z", 4 * 24 * 40);
     let before = kept(&settings, &backups, false);
     backups.push(seen("20270301T120000Z", &["a"]));
     let after = kept(&settings, &backups, false);
     let lost = before.iter().filter(|id| !after.contains(id)).count();
-    assert!(lost <= 3, "one slot, one hour and one day went on: {lost}");
+    assert!(
+        lost <= 3,
+        "only one interval, one hour and one day are displaced: {lost}"
+    );
 }
 
 #[test]
-fn a_backup_with_a_date_a_century_ahead_pushes_out_one_place_of_each_tier() {
+fn backup_dated_a_century_ahead_displaces_one_backup_per_tier() {
     let settings = RetentionSettings::default();
     let mut backups = scheduled_times("2026-02-01T00:00:00Z", 4 * 24 * 40);
     let before = kept(&settings, &backups, false);
@@ -140,11 +143,11 @@ fn a_backup_with_a_date_a_century_ahead_pushes_out_one_place_of_each_tier() {
 }
 
 #[test]
-fn what_people_want_stays() {
+fn pinned_manual_foreign_and_in_use_backups_are_kept() {
     let stays = |change: &dyn Fn(&mut KnownBackup)| {
         let mut backups = scheduled_times("2026-02-28T09:00:00Z", 2);
         change(&mut backups[0]);
-        verdict(&nothing(), &backups, "20260228T090000Z")
+        decision(&nothing(), &backups, "20260228T090000Z")
     };
     assert_eq!(
         stays(&|_| {}),
@@ -171,7 +174,7 @@ fn what_people_want_stays() {
         stays(&|backup| backup.state = BackupState::Foreign(foreign())),
         only(KeepReason::Foreign(foreign()))
     );
-    // What we cannot read may be anybody's, also with a tombstone beside it.
+    // A backup with an invalid record may belong to another cluster, even if it has a tombstone.
     assert_eq!(
         stays(&|backup| {
             backup.state = BackupState::Foreign(foreign());
@@ -186,33 +189,33 @@ fn what_people_want_stays() {
 }
 
 #[test]
-fn a_deletion_that_was_begun_is_ended_unless_somebody_holds_it() {
+fn started_deletion_is_finished_unless_the_backup_is_pinned_or_in_use() {
     let mut backups = scheduled_times("2026-02-28T09:00:00Z", 2);
     backups[1].tombstoned = true;
     let deletes = |why| RetentionDecision::Delete { why, now: true };
     assert_eq!(
-        verdict(&nothing(), &backups, "20260228T091500Z"),
+        decision(&nothing(), &backups, "20260228T091500Z"),
         deletes(DeleteReason::Tombstoned)
     );
     assert!(
-        verdict(&nothing(), &backups, "20260228T090000Z").keeps(),
-        "the last that counts"
+        decision(&nothing(), &backups, "20260228T090000Z").keeps(),
+        "the only remaining backup"
     );
     backups[1].pinned = true;
-    assert!(verdict(&nothing(), &backups, "20260228T091500Z").keeps());
+    assert!(decision(&nothing(), &backups, "20260228T091500Z").keeps());
     backups[1].pinned = false;
     backups[1].restoring = true;
-    assert!(verdict(&nothing(), &backups, "20260228T091500Z").keeps());
+    assert!(decision(&nothing(), &backups, "20260228T091500Z").keeps());
 }
 
 #[test]
-fn unfinished_backups_go_when_they_are_old() {
+fn old_unfinished_backups_are_deleted() {
     let settings = nothing();
     let age = settings.unfinished_after;
     let of = |under_way, age| {
         let mut backups = scheduled_times("2026-02-28T09:00:00Z", 2);
         backups[0].state = BackupState::Unfinished { under_way, age };
-        verdict(&settings, &backups, "20260228T090000Z")
+        decision(&settings, &backups, "20260228T090000Z")
     };
     let why = DeleteReason::Unfinished { age };
     assert_eq!(of(false, age), RetentionDecision::Delete { why, now: true });
@@ -231,12 +234,12 @@ fn each_collection_keeps_its_own_history() {
     contents(&mut backups[0]).collections = seen_names(&["a", "b"]);
     standing(&mut backups[1], "b").complete = false;
     standing(&mut backups[2], "b").complete = false;
-    // Nothing newer has b whole.
+    // No newer backup has all shards of b.
     assert_eq!(
         kept(&settings, &backups, false),
         ["20260228T090000Z", "20260228T093000Z"]
     );
-    // While b fails, its history stands still however many backups the others get.
+    // While b fails, its history does not advance, however many backups the other collections get.
     let tiers = RetentionSettings {
         hourly: 2,
         ..nothing()
@@ -265,12 +268,12 @@ fn seen_names(
 }
 
 #[test]
-fn what_has_ended_goes_with_time_and_not_at_once() {
+fn backups_of_a_deleted_collection_expire_gradually() {
     let settings = RetentionSettings {
         hourly: 3,
         ..nothing()
     };
-    // b ends after the first of four hours.
+    // b is deleted after the first of four hours.
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 16);
     for (at, backup) in backups.iter_mut().enumerate() {
         if at < 4 {
@@ -283,7 +286,7 @@ fn what_has_ended_goes_with_time_and_not_at_once() {
     }
     assert!(kept(&settings, &backups[..12], false).contains(&"20260228T004500Z".to_owned()));
     assert!(!kept(&settings, &backups, false).contains(&"20260228T004500Z".to_owned()));
-    // Without a record of the end it stays for ever.
+    // Without a recorded deletion, its last backup is kept forever.
     for backup in &mut backups {
         contents(backup).deleted.clear();
     }
@@ -292,7 +295,7 @@ fn what_has_ended_goes_with_time_and_not_at_once() {
 
 #[test]
 fn the_backups_of_the_only_collection_stay_when_it_is_deleted() {
-    // No backup is made of nothing, so nothing goes on counting, and a person decides.
+    // An empty cluster is not backed up, so the history does not advance until an operator acts.
     let settings = RetentionSettings::default();
     let backups = scheduled_times("2026-02-01T00:00:00Z", 2000);
     let before = kept(&settings, &backups, false);
@@ -301,7 +304,7 @@ fn the_backups_of_the_only_collection_stay_when_it_is_deleted() {
 }
 
 #[test]
-fn a_bad_backup_takes_no_place_and_is_not_thrown_away_early() {
+fn corrupt_backup_takes_no_tier_place_and_is_not_deleted_early() {
     let settings = RetentionSettings {
         hourly: 2,
         ..nothing()
@@ -316,7 +319,7 @@ fn a_bad_backup_takes_no_place_and_is_not_thrown_away_early() {
         kept(&settings, &backups, false),
         ["20260228T014500Z", "20260228T023000Z", "20260228T024500Z"]
     );
-    // Were all found to be bad, by a mistake of ours: nothing goes that would have stayed.
+    // If a bug made all backups fail verification, no additional backup would be deleted.
     for backup in &mut backups {
         standing(backup, "a").failed = true;
     }
@@ -327,7 +330,7 @@ fn a_bad_backup_takes_no_place_and_is_not_thrown_away_early() {
 }
 
 #[test]
-fn the_newest_proven_of_each_level_stays() {
+fn newest_verified_backup_of_each_level_is_kept() {
     let mut backups = scheduled_times("2026-02-28T00:00:00Z", 6);
     standing(&mut backups[0], "a").verified = Some(VerificationLevel::L2);
     standing(&mut backups[1], "a").verified = Some(VerificationLevel::L2);
@@ -350,15 +353,15 @@ fn while_backups_fail_the_newest_good_ones_stay() {
         kept(&settings, &backups, true),
         ["20260228T004500Z", "20260228T010000Z"]
     );
-    let verdicts = decide_retention(&settings, &backups[..2], true);
+    let decisions = decide_retention(&settings, &backups[..2], true);
     assert!(
-        verdicts.values().all(RetentionDecision::keeps),
-        "no more than the floor: nothing goes"
+        decisions.values().all(RetentionDecision::keeps),
+        "no more than the floor: nothing is deleted"
     );
 }
 
 #[test]
-fn a_few_in_each_round_and_the_useless_first() {
+fn deletions_per_pass_are_limited_and_unusable_backups_go_first() {
     let settings = RetentionSettings {
         per_round: 3,
         ..nothing()
@@ -370,13 +373,13 @@ fn a_few_in_each_round_and_the_useless_first() {
         age: Duration::from_secs(1_000_000),
     };
     backups[6].tombstoned = true;
-    let verdicts = decide_retention(&settings, &backups, false);
-    let now: Vec<_> = verdicts
+    let decisions = decide_retention(&settings, &backups, false);
+    let now: Vec<_> = decisions
         .iter()
-        .filter(|(_, verdict)| matches!(verdict, RetentionDecision::Delete { now: true, .. }))
+        .filter(|(_, decision)| matches!(decision, RetentionDecision::Delete { now: true, .. }))
         .map(|(id, _)| id.to_string())
         .collect();
-    // Three, and the one that has its tombstone already.
+    // Three deletions, plus the backup that already has a tombstone.
     assert_eq!(
         now,
         [
@@ -387,7 +390,10 @@ fn a_few_in_each_round_and_the_useless_first() {
         ]
     );
     assert_eq!(
-        verdicts.values().filter(|verdict| !verdict.keeps()).count(),
+        decisions
+            .values()
+            .filter(|decision| !decision.keeps())
+            .count(),
         7
     );
 }

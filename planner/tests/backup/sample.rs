@@ -26,7 +26,7 @@ pub fn backup_id(text: &str) -> BackupId {
     text.parse().unwrap()
 }
 
-/// `at("2026-02-28T09:15:00Z")`.
+/// Parses a time such as `2026-02-28T09:15:00Z`.
 pub fn at(text: &str) -> Utc {
     let basic = text.replace(['-', ':'], "");
     backup_id(&basic).time()
@@ -115,10 +115,10 @@ pub fn collection<'a>(view: &'a mut ClusterView, of: &str) -> &'a mut Collection
     let Observed::Known(all) = &mut view.collections else {
         panic!("known");
     };
-    let Some(Observed::Known(there)) = all.get_mut(&name(of)) else {
+    let Some(Observed::Known(found)) = all.get_mut(&name(of)) else {
         panic!("known");
     };
-    there
+    found
 }
 
 pub fn description(shards: u32, aliases: &[&str]) -> CollectionDescription {
@@ -163,7 +163,7 @@ pub fn planned() -> BackupPlan {
     plan_backup(&order(), &cluster(), &described()).unwrap()
 }
 
-/// Every file of a plan, taken without trouble.
+/// A successful part record for every shard of a plan.
 pub fn parts(plan: &BackupPlan) -> Vec<PartRecord> {
     let mut parts = Vec::new();
     for collection in &plan.collections {
@@ -205,7 +205,7 @@ pub fn manifest() -> BackupManifest {
     made(&plan, &parts(&plan))
 }
 
-/// What comes of a plan and its parts while nothing else changes.
+/// The manifest for a plan and its parts, with the cluster unchanged since planning.
 pub fn made(plan: &BackupPlan, parts: &[PartRecord]) -> BackupManifest {
     let (view, described, source) = (cluster(), described(), source());
     let end = ClusterAtEnd {
@@ -217,7 +217,7 @@ pub fn made(plan: &BackupPlan, parts: &[PartRecord]) -> BackupManifest {
     create_manifest(plan, parts, end).unwrap()
 }
 
-/// A scheduled backup in which all of these are complete.
+/// A scheduled backup in which all the named collections are complete.
 pub fn seen(id: &str, complete: &[&str]) -> KnownBackup {
     seen_at(backup_id(id), complete)
 }

@@ -1,4 +1,4 @@
-//! When a backup is due, and what was missed.
+//! Tests when a scheduled backup is due, and how missed backups are counted.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::sample::{at, backup_id};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-fn sight(now: &str, newest: Option<&str>) -> ScheduleInput {
+fn input(now: &str, newest: Option<&str>) -> ScheduleInput {
     ScheduleInput {
         now: at(now),
         synchronised: Synchronised::Yes,
@@ -58,7 +58,7 @@ fn an_interval_divides_a_day() {
     }
     for bad in [0, 7, 17 * 60, 86_401, 172_800] {
         let refused = Interval::new(Duration::from_secs(bad)).expect_err("bad");
-        assert!(refused.to_string().contains("15 minutes"), "{refused}");
+        assert!(refused.to_string().contains("such as 15m"), "{refused}");
     }
     assert!(Interval::new(Duration::from_millis(1500)).is_err());
     let hourly = Interval::new(Duration::from_secs(3600)).unwrap();
@@ -76,36 +76,36 @@ fn an_interval_divides_a_day() {
 #[test]
 fn a_scheduled_time_is_due_when_it_begins_and_only_once() {
     let mut clock = clock("2026-02-28T09:03:00Z");
-    let before = clock.tick(&sight("2026-02-28T09:14:59Z", Some("20260228T090000Z")));
+    let before = clock.tick(&input("2026-02-28T09:14:59Z", Some("20260228T090000Z")));
     assert_eq!(why(&before), NotDueReason::Taken);
     let DueBackup::NotYet { until, .. } = before.verdict else {
         panic!("not due");
     };
     assert_eq!(until, at("2026-02-28T09:15:00Z"));
-    let now = clock.tick(&sight("2026-02-28T09:15:00Z", Some("20260228T090000Z")));
+    let now = clock.tick(&input("2026-02-28T09:15:00Z", Some("20260228T090000Z")));
     assert_eq!(due(&now), Some(backup_id("20260228T091500Z")));
-    let again = clock.tick(&sight("2026-02-28T09:15:01Z", Some("20260228T091500Z")));
+    let again = clock.tick(&input("2026-02-28T09:15:01Z", Some("20260228T091500Z")));
     assert_eq!(why(&again), NotDueReason::Taken);
     assert_eq!(before.missed + now.missed + again.missed, 0);
 }
 
 #[test]
 fn a_restart_takes_no_extra_backup() {
-    // Within the tolerance, and the plan is there: taken.
+    // Within the tolerance, and the plan exists: no second backup.
     let mut early = clock("2026-02-28T09:15:20Z");
-    let tick = early.tick(&sight("2026-02-28T09:15:20Z", Some("20260228T091500Z")));
+    let tick = early.tick(&input("2026-02-28T09:15:20Z", Some("20260228T091500Z")));
     assert_eq!(why(&tick), NotDueReason::Taken);
-    // Within the tolerance, and nobody has planned it: it is the scheduled time's own backup.
+    // Within the tolerance, and no plan exists: the scheduled backup is still due.
     let mut early = clock("2026-02-28T09:15:20Z");
-    let tick = early.tick(&sight("2026-02-28T09:15:20Z", Some("20260228T090000Z")));
+    let tick = early.tick(&input("2026-02-28T09:15:20Z", Some("20260228T090000Z")));
     assert_eq!(due(&tick), Some(backup_id("20260228T091500Z")));
-    // Later: it is gone, and it was not this controller's to miss.
+    // After the tolerance the backup is skipped, but this controller does not count it as missed.
     let mut late = clock("2026-02-28T09:17:00Z");
-    let tick = late.tick(&sight("2026-02-28T09:17:00Z", Some("20260228T090000Z")));
+    let tick = late.tick(&input("2026-02-28T09:17:00Z", Some("20260228T090000Z")));
     let scheduled_time = at("2026-02-28T09:15:00Z");
     assert_eq!(why(&tick), NotDueReason::TooLate { scheduled_time });
     assert_eq!(tick.missed, 0);
-    let tick = late.tick(&sight("2026-02-28T09:30:00Z", Some("20260228T090000Z")));
+    let tick = late.tick(&input("2026-02-28T09:30:00Z", Some("20260228T090000Z")));
     assert_eq!(
         (due(&tick), tick.missed),
         (Some(backup_id("20260228T093000Z")), 0)
@@ -113,34 +113,34 @@ fn a_restart_takes_no_extra_backup() {
 }
 
 #[test]
-fn what_passes_is_counted_and_not_made_up_for() {
+fn missed_backups_are_counted_and_not_caught_up() {
     let mut clock = clock("2026-02-28T09:00:00Z");
     let newest = Some("20260228T090000Z");
-    assert_eq!(clock.tick(&sight("2026-02-28T09:00:10Z", newest)).missed, 0);
-    // This process slept for an hour and a bit.
-    let tick = clock.tick(&sight("2026-02-28T10:07:00Z", newest));
+    assert_eq!(clock.tick(&input("2026-02-28T09:00:10Z", newest)).missed, 0);
+    // The process was suspended for a little over an hour.
+    let tick = clock.tick(&input("2026-02-28T10:07:00Z", newest));
     assert_eq!((due(&tick), tick.missed), (None, 4));
-    assert_eq!(clock.tick(&sight("2026-02-28T10:08:00Z", newest)).missed, 0);
-    let tick = clock.tick(&sight("2026-02-28T10:15:01Z", newest));
+    assert_eq!(clock.tick(&input("2026-02-28T10:08:00Z", newest)).missed, 0);
+    let tick = clock.tick(&input("2026-02-28T10:15:01Z", newest));
     assert_eq!(
         (due(&tick), tick.missed),
         (Some(backup_id("20260228T101500Z")), 0)
     );
-    // Another controller has taken them meanwhile.
-    let tick = clock.tick(&sight("2026-02-28T11:20:00Z", Some("20260228T111500Z")));
+    // Another controller took the backups in between.
+    let tick = clock.tick(&input("2026-02-28T11:20:00Z", Some("20260228T111500Z")));
     assert_eq!((why(&tick), tick.missed), (NotDueReason::Taken, 0));
 }
 
 #[test]
-fn a_scheduled_time_that_passes_under_a_backup_is_missed() {
+fn scheduled_time_that_passes_during_a_running_backup_is_missed() {
     let mut clock = clock("2026-02-28T09:00:00Z");
-    let mut busy = sight("2026-02-28T09:15:00Z", Some("20260228T090000Z"));
+    let mut busy = input("2026-02-28T09:15:00Z", Some("20260228T090000Z"));
     busy.under_way = Some(backup_id("20260228T090000Z"));
     assert_eq!(
         why(&clock.tick(&busy)),
         NotDueReason::UnderWay(backup_id("20260228T090000Z"))
     );
-    let done = clock.tick(&sight("2026-02-28T09:15:40Z", Some("20260228T090000Z")));
+    let done = clock.tick(&input("2026-02-28T09:15:40Z", Some("20260228T090000Z")));
     assert_eq!(
         due(&done),
         Some(backup_id("20260228T091500Z")),
@@ -151,9 +151,9 @@ fn a_scheduled_time_that_passes_under_a_backup_is_missed() {
 }
 
 #[test]
-fn what_is_not_known_makes_no_backup_and_settles_nothing() {
+fn unreadable_store_starts_no_backup_and_counts_no_miss() {
     let mut clock = clock("2026-02-28T09:00:00Z");
-    let mut unread = sight("2026-02-28T09:15:00Z", None);
+    let mut unread = input("2026-02-28T09:15:00Z", None);
     unread.taken = Observed::Unknown("no answer".to_owned());
     assert_eq!(
         why(&clock.tick(&unread)),
@@ -161,14 +161,14 @@ fn what_is_not_known_makes_no_backup_and_settles_nothing() {
     );
     unread.now = at("2026-02-28T09:46:00Z");
     assert_eq!(clock.tick(&unread).missed, 0);
-    let tick = clock.tick(&sight("2026-02-28T09:47:00Z", Some("20260228T093000Z")));
+    let tick = clock.tick(&input("2026-02-28T09:47:00Z", Some("20260228T093000Z")));
     assert_eq!(tick.missed, 1, "09:45; another controller took the others");
 }
 
 #[test]
 fn a_clock_that_is_known_to_be_wrong_makes_no_backup() {
     let mut clock = clock("2026-02-28T09:00:00Z");
-    let mut wrong = sight("2026-02-28T09:15:00Z", Some("20260228T090000Z"));
+    let mut wrong = input("2026-02-28T09:15:00Z", Some("20260228T090000Z"));
     wrong.synchronised = Synchronised::No;
     assert_eq!(why(&clock.tick(&wrong)), NotDueReason::Unsynchronised);
     wrong.now = at("2026-02-28T09:16:01Z");
@@ -182,14 +182,14 @@ fn a_clock_that_is_known_to_be_wrong_makes_no_backup() {
 }
 
 #[test]
-fn scheduled_times_in_which_no_backup_is_wanted_are_not_missed() {
+fn scheduled_times_during_a_hold_are_not_missed() {
     for hold in [HoldReason::Empty, HoldReason::Restoring, HoldReason::Off] {
         let mut clock = clock("2026-02-28T09:00:00Z");
-        let mut held = sight("2026-02-28T11:02:00Z", None);
+        let mut held = input("2026-02-28T11:02:00Z", None);
         held.hold = Some(hold);
         let tick = clock.tick(&held);
         assert_eq!((why(&tick), tick.missed), (NotDueReason::Hold(hold), 0));
-        let tick = clock.tick(&sight("2026-02-28T11:15:00Z", None));
+        let tick = clock.tick(&input("2026-02-28T11:15:00Z", None));
         assert_eq!(
             (due(&tick), tick.missed),
             (Some(backup_id("20260228T111500Z")), 0)
@@ -201,7 +201,7 @@ fn scheduled_times_in_which_no_backup_is_wanted_are_not_missed() {
 fn a_clock_that_went_back_makes_no_backup_until_it_has_caught_up() {
     let mut clock = clock("2026-02-28T09:00:00Z");
     let newest = "20260228T090000Z";
-    let tick = clock.tick(&sight("2026-02-28T08:20:00Z", Some(newest)));
+    let tick = clock.tick(&input("2026-02-28T08:20:00Z", Some(newest)));
     assert_eq!(
         why(&tick),
         NotDueReason::Backwards {
@@ -217,8 +217,8 @@ fn a_clock_that_went_back_makes_no_backup_until_it_has_caught_up() {
         now: at("2026-02-28T08:20:00Z"),
     };
     assert_eq!(tick.alarm, Some(alarm));
-    // A second or a scheduled time is no alarm.
-    let tick = clock.tick(&sight("2026-02-28T08:59:59Z", Some(newest)));
+    // A clock that is behind by up to two intervals raises no alarm.
+    let tick = clock.tick(&input("2026-02-28T08:59:59Z", Some(newest)));
     assert_eq!(
         (why(&tick), tick.alarm),
         (
@@ -228,7 +228,7 @@ fn a_clock_that_went_back_makes_no_backup_until_it_has_caught_up() {
             None
         )
     );
-    let tick = clock.tick(&sight("2026-02-28T09:15:00Z", Some(newest)));
+    let tick = clock.tick(&input("2026-02-28T09:15:00Z", Some(newest)));
     assert_eq!(
         (due(&tick), tick.missed),
         (Some(backup_id("20260228T091500Z")), 0)
@@ -236,9 +236,9 @@ fn a_clock_that_went_back_makes_no_backup_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_year_ahead_is_an_alarm_on_both_sides() {
+fn clock_that_is_off_by_a_year_raises_an_alarm_in_both_directions() {
     let mut clock = clock("2026-02-28T09:00:00Z");
-    let ahead = clock.tick(&sight("2027-02-28T09:00:00Z", Some("20260228T090000Z")));
+    let ahead = clock.tick(&input("2027-02-28T09:00:00Z", Some("20260228T090000Z")));
     assert_eq!(
         due(&ahead),
         Some(backup_id("20270228T090000Z")),
@@ -246,7 +246,7 @@ fn a_year_ahead_is_an_alarm_on_both_sides() {
     );
     assert!(matches!(ahead.alarm, Some(ClockError::Ahead { .. })));
     assert_eq!(ahead.missed, 96, "a day of them at most");
-    let behind = clock.tick(&sight("2026-02-28T09:15:00Z", Some("20270228T090000Z")));
+    let behind = clock.tick(&input("2026-02-28T09:15:00Z", Some("20270228T090000Z")));
     assert!(matches!(why(&behind), NotDueReason::Backwards { .. }));
     assert!(matches!(behind.alarm, Some(ClockError::Behind { .. })));
     assert!(
@@ -254,17 +254,17 @@ fn a_year_ahead_is_an_alarm_on_both_sides() {
             .alarm
             .unwrap()
             .to_string()
-            .contains("delete it by hand")
+            .contains("delete its folder")
     );
-    // It was deleted by hand.
-    let tick = clock.tick(&sight("2026-02-28T09:30:00Z", Some("20260228T090000Z")));
+    // An operator has deleted the backup with the wrong date.
+    let tick = clock.tick(&input("2026-02-28T09:30:00Z", Some("20260228T090000Z")));
     assert_eq!(due(&tick), Some(backup_id("20260228T093000Z")));
 }
 
 #[test]
-fn a_scheduled_time_whose_backup_was_given_up_is_not_taken_again() {
+fn aborted_scheduled_backup_is_not_retried() {
     let mut clock = clock("2026-02-28T09:00:00Z");
-    let mut given_up = sight("2026-02-28T09:15:10Z", Some("20260228T090000Z"));
+    let mut given_up = input("2026-02-28T09:15:10Z", Some("20260228T090000Z"));
     given_up.taken = Observed::Known(ScheduledBackups {
         newest: Some(backup_id("20260228T090000Z")),
         given_up: [backup_id("20260228T091500Z"), backup_id("20990101T000000Z")].into(),
@@ -280,7 +280,7 @@ fn a_scheduled_time_whose_backup_was_given_up_is_not_taken_again() {
 }
 
 #[test]
-fn a_requested_backup_leaves_the_name_of_a_scheduled_one() {
+fn manual_backup_never_takes_a_scheduled_id() {
     let interval = Interval::default();
     let by_hand = |text| interval.by_hand(at(text));
     assert_eq!(
@@ -294,9 +294,8 @@ fn a_requested_backup_leaves_the_name_of_a_scheduled_one() {
 }
 
 proptest! {
-    /// Whatever the clock does: every backup is later than all before, sits on a scheduled time
-    /// near to when it was planned, and after the first no scheduled time that a steady controller
-    /// saw is both taken and missed.
+    /// However the clock jumps, every backup is later than all earlier ones, and its ID is a scheduled time within the
+    /// tolerance of when it was planned.
     #[test]
     fn backups_are_made_in_the_order_of_their_names(
         steps in prop::collection::vec((-4000_i64..4000, any::<bool>()), 1..60),
@@ -311,14 +310,14 @@ proptest! {
             if restart {
                 clock = BackupSchedule::new(interval, moment);
             }
-            let sight = ScheduleInput {
+            let input = ScheduleInput {
                 now: moment,
                 synchronised: Synchronised::Unknown,
                 taken: known(newest),
                 under_way: None,
                 hold: None,
             };
-            match clock.tick(&sight).verdict {
+            match clock.tick(&input).verdict {
                 DueBackup::Due(backup) => {
                     prop_assert!(newest.is_none_or(|newest| newest < backup));
                     prop_assert_eq!(interval.scheduled_time(backup.time()), backup.time());
@@ -331,46 +330,45 @@ proptest! {
         }
     }
 
-    /// A controller that looks often, for some days: each scheduled time is taken or missed, never
-    /// both.
+    /// Over several days of checks, each scheduled time is either taken or counted as missed, never both.
     #[test]
     fn every_scheduled_time_is_taken_or_missed(
         began in 0_u64..900,
-        looks in prop::collection::vec((1_u64..1500, prop::bool::weighted(0.8)), 10..200),
+        checks in prop::collection::vec((1_u64..1500, prop::bool::weighted(0.8)), 10..200),
     ) {
         let interval = Interval::default();
         let first = at("2026-02-28T00:00:00Z").unix() + began;
         let mut now = first;
         let mut clock = BackupSchedule::new(interval, Utc::from_unix(now).unwrap());
         let (mut newest, mut taken, mut missed) = (None, 0, 0);
-        for (step, works) in looks {
+        for (step, works) in checks {
             now += step;
             let moment = Utc::from_unix(now).unwrap();
-            let sight = ScheduleInput {
+            let input = ScheduleInput {
                 now: moment,
                 synchronised: Synchronised::Yes,
                 taken: known(newest),
                 under_way: None,
                 hold: None,
             };
-            let tick = clock.tick(&sight);
+            let tick = clock.tick(&input);
             missed += tick.missed;
             if let (DueBackup::Due(backup), true) = (tick.verdict, works) {
                 newest = Some(backup);
                 taken += 1;
             }
         }
-        // Long after, everything is settled.
+        // After the tolerance has passed, every scheduled time is accounted for.
         let last = Utc::from_unix(now).unwrap();
         let settled = interval.next(last).plus(Duration::from_secs(200));
-        let sight = ScheduleInput {
+        let input = ScheduleInput {
             now: settled,
             synchronised: Synchronised::Yes,
             taken: known(newest),
             under_way: None,
             hold: None,
         };
-        missed += clock.tick(&sight).missed;
+        missed += clock.tick(&input).missed;
         let own = Utc::from_unix(first - 60).unwrap();
         let scheduled_times = (interval.scheduled_time(settled).unix() - interval.scheduled_time(own).unix()) / 900;
         let on_slot = u64::from(interval.scheduled_time(own) == own);

@@ -1,5 +1,5 @@
-//! `docs/manifest.schema.json` says what the Rust types say: what they write is valid, every field and
-//! every reason is in it, and what it does not allow they refuse.
+//! Tests that `docs/manifest.schema.json` matches the Rust types: what they write is valid, the schema covers every
+//! field and reason, and the types reject what the schema rejects.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ fn schema() -> Value {
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
-/// The words of JSON Schema that ours uses; a word that is not known here fails.
+/// A minimal JSON Schema validator for the keywords that the manifest schema uses. An unknown keyword fails the test.
 struct Check {
     root: Value,
 }
@@ -28,8 +28,8 @@ struct Check {
 impl Check {
     fn valid(&self, schema: &Value, value: &Value) -> Result<(), Obstacle> {
         let rules = schema.as_object().unwrap();
-        for (word, rule) in rules {
-            let holds = match word.as_str() {
+        for (keyword, rule) in rules {
+            let holds = match keyword.as_str() {
                 "$schema" | "title" | "description" | "$defs" => true,
                 "$ref" => {
                     let name = rule.as_str().unwrap().strip_prefix("#/$defs/").unwrap();
@@ -74,7 +74,7 @@ impl Check {
                     for (key, schema) in rule.as_object().unwrap() {
                         value
                             .get(key)
-                            .map_or(Ok(()), |there| self.valid(schema, there))?;
+                            .map_or(Ok(()), |actual| self.valid(schema, actual))?;
                     }
                     true
                 }
@@ -85,13 +85,13 @@ impl Check {
                 other => panic!("`{other}` is not checked"),
             };
             if !holds {
-                return Err(format!("{word} {rule} does not hold for {value}").into());
+                return Err(format!("{keyword} {rule} does not hold for {value}").into());
             }
         }
         Ok(())
     }
 
-    /// The fields that the schema does not name.
+    /// Validates the fields that are not listed in `properties`.
     fn others(
         &self,
         rules: &Map<String, Value>,
@@ -103,18 +103,18 @@ impl Check {
                 .get("properties")
                 .is_some_and(|all| all.get(key).is_some())
         };
-        for (key, there) in value.as_object().into_iter().flatten() {
+        for (key, actual) in value.as_object().into_iter().flatten() {
             match rule {
                 _ if named(key) => {}
                 Value::Bool(false) => return Err(format!("{key} is not known").into()),
-                schema => self.valid(schema, there)?,
+                schema => self.valid(schema, actual)?,
             }
         }
         Ok(())
     }
 }
 
-/// The little of regular expressions that the schema uses: classes, and how often.
+/// A minimal regular expression matcher for the schema's patterns: character classes and repetition counts.
 fn matches(pattern: &str, text: &str) -> bool {
     let mut pattern = pattern
         .strip_prefix('^')
@@ -162,7 +162,7 @@ fn is_valid(value: &Value) -> Result<(), Obstacle> {
     check.valid(&root, value)
 }
 
-/// A manifest in which every field is there.
+/// A manifest with every optional field set.
 fn full() -> BackupManifest {
     let mut manifest = manifest();
     manifest.deleted.insert(name("old"), backup_id(SLOT));
@@ -180,12 +180,12 @@ fn full() -> BackupManifest {
     manifest.collections[1].complete = false;
     manifest.collections[1].missing = all_lacks();
     manifest.collections[1].files.clear();
-    // Those of the backup repository have a folder for a hash.
+    // Files in the restic repository have a tree id instead of a SHA-256 hash.
     manifest.format = 2;
     for file in manifest
         .collections
         .iter_mut()
-        .flat_map(|there| &mut there.files)
+        .flat_map(|entry| &mut entry.files)
     {
         file.tree = file.sha256.take();
     }
@@ -193,7 +193,7 @@ fn full() -> BackupManifest {
 }
 
 fn all_lacks() -> Vec<Missing> {
-    let (peer, why) = (PeerId(7), "for people".to_owned());
+    let (peer, why) = (PeerId(7), "a reason".to_owned());
     let states = [Some("Dead".to_owned()), None];
     let mut lacks = vec![
         MissingReason::Unread(why.clone()),
@@ -220,7 +220,7 @@ fn all_lacks() -> Vec<Missing> {
         );
     }
     for lack in &lacks {
-        // A new reason does not compile until it is here, and so in the schema.
+        // This exhaustive match breaks the build when a reason is added, so that it is added to the schema too.
         match lack {
             MissingReason::Unread(_)
             | MissingReason::Resharding
@@ -242,7 +242,7 @@ fn all_lacks() -> Vec<Missing> {
 }
 
 #[test]
-fn what_is_written_is_valid() {
+fn written_manifests_match_the_schema() {
     for manifest in [manifest(), full()] {
         let value = serde_json::to_value(&manifest).unwrap();
         is_valid(&value).unwrap();
@@ -270,18 +270,18 @@ fn every_field_of_the_schema_is_written() {
             .unwrap()
             .keys()
             .collect();
-        let there: Vec<_> = value.as_object().unwrap().keys().collect();
+        let actual: Vec<_> = value.as_object().unwrap().keys().collect();
         let sorted = |mut all: Vec<&String>| {
             all.sort();
             all.into_iter().cloned().collect::<Vec<_>>()
         };
-        assert_eq!(sorted(known), sorted(there), "{def}");
+        assert_eq!(sorted(known), sorted(actual), "{def}");
     };
     same("Manifest", &written);
     same("Asked", &written["asked"]);
     same("Source", &written["source"]);
     same("Description", &written["collections"][0]["description"]);
-    // One format has the hash where the other has the folder.
+    // A file has either `sha256` or `tree`, depending on the format, so add the other one.
     let mut file = written["collections"][0]["files"][0].clone();
     file["sha256"] = json!(manifest().collections[0].files[0].sha256);
     same("File", &file);
@@ -291,7 +291,7 @@ fn every_field_of_the_schema_is_written() {
 }
 
 #[test]
-fn what_the_schema_refuses_is_refused() {
+fn reader_rejects_what_the_schema_rejects() {
     let changes: [&dyn Fn(&mut Value); 14] = [
         &|all| all["novelty"] = json!(1),
         &|all| all["format"] = json!(3),

@@ -1,4 +1,4 @@
-//! Which verification is due, who does it, and when nobody does.
+//! Tests which verification is due, which task runs it, and when none can.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -128,7 +128,7 @@ fn unread_backups_are_read_newest_first_before_test_restores() {
 }
 
 #[test]
-fn shards_take_turns_and_the_one_proven_longest_ago_comes_first() {
+fn least_recently_restored_shard_is_tested_first() {
     let (mut old, mut new) = (of(OLD), of(NEW));
     read(&mut old, "2026-02-28T05:00:00Z");
     read(&mut new, "2026-02-28T09:31:00Z");
@@ -142,14 +142,14 @@ fn shards_take_turns_and_the_one_proven_longest_ago_comes_first() {
         "2026-02-28T05:01:00Z",
         &[(1, true)],
     ));
-    // Both are older than six hours, and the newest backup has them.
+    // Both test restores are more than six hours old, so the shards are restored from the newest backup.
     assert_eq!(next(&[old.clone(), new.clone()]), restoring(NEW, 1));
     // Within six hours a shard is not restored again, whichever backup it was from.
     for verification in &mut old.verifications {
         verification.at = at("2026-02-28T11:00:00Z");
     }
     assert_eq!(next(&[old.clone(), new.clone()]), None);
-    // What another Qdrant restored says nothing about this one.
+    // A test restore by another Qdrant version does not count for this one.
     for verification in &mut old.verifications {
         verification.qdrant = "1.18.3".to_owned();
     }
@@ -157,14 +157,14 @@ fn shards_take_turns_and_the_one_proven_longest_ago_comes_first() {
 }
 
 #[test]
-fn after_a_file_that_failed_the_next_one_is_not_trusted_on_its_word() {
+fn after_a_failure_the_previous_backup_is_test_restored() {
     let (mut old, mut new) = (of(OLD), of(NEW));
     new.verifications.push(verification(
         VerificationLevel::L0,
         "2026-02-28T11:00:00Z",
         &[(0, false), (1, true)],
     ));
-    // It is not restored for that shard, and an older one must be read before it is.
+    // The failed shard is not test-restored, and an older backup must be read before it can be.
     assert_eq!(next(&[new.clone()]), restoring(NEW, 1));
     new.verifications.push(verification(
         VerificationLevel::L2,
@@ -174,7 +174,7 @@ fn after_a_file_that_failed_the_next_one_is_not_trusted_on_its_word() {
     assert_eq!(next(&[old.clone(), new.clone()]), reading(OLD));
     read(&mut old, "2026-02-28T11:02:00Z");
     assert_eq!(next(&[old.clone(), new.clone()]), restoring(OLD, 0));
-    // Also when that shard was restored a moment ago from a third one.
+    // This holds even if the shard was just test-restored from a third backup.
     let mut oldest = of("20260228T090000Z");
     read(&mut oldest, "2026-02-28T11:30:00Z");
     oldest.verifications.push(verification(
@@ -195,7 +195,7 @@ fn after_a_file_that_failed_the_next_one_is_not_trusted_on_its_word() {
 }
 
 #[test]
-fn nor_is_one_that_was_made_since() {
+fn after_a_failure_the_next_backup_is_test_restored() {
     let (mut oldest, mut old, mut new) = (of("20260228T090000Z"), of(OLD), of(NEW));
     read(&mut oldest, "2026-02-28T11:30:00Z");
     for shard in [0, 1] {
@@ -212,7 +212,11 @@ fn nor_is_one_that_was_made_since() {
     ));
     read(&mut new, "2026-02-28T11:33:00Z");
     let all = |new: &VerifiableBackup| next(&[oldest.clone(), old.clone(), new.clone()]);
-    assert_eq!(all(&new), restoring(NEW, 0), "though it was a moment ago");
+    assert_eq!(
+        all(&new),
+        restoring(NEW, 0),
+        "despite a recent test restore"
+    );
     new.verifications.push(verification(
         VerificationLevel::L2,
         "2026-02-28T11:34:00Z",
@@ -222,7 +226,7 @@ fn nor_is_one_that_was_made_since() {
 }
 
 #[test]
-fn what_does_not_fit_or_was_tried_is_passed_over() {
+fn oversized_or_recently_tried_files_are_skipped() {
     let mut new = of(NEW);
     read(&mut new, "2026-02-28T09:31:00Z");
     new.files[0].bytes = 5000;
@@ -246,7 +250,7 @@ fn what_does_not_fit_or_was_tried_is_passed_over() {
 }
 
 #[test]
-fn what_is_kept_for_long_is_read_again() {
+fn old_backups_are_read_again() {
     let (mut old, mut new) = (of(OLD), of(NEW));
     read(&mut old, "2026-01-20T00:00:00Z");
     read(&mut new, "2026-02-28T11:31:00Z");
@@ -262,7 +266,7 @@ fn what_is_kept_for_long_is_read_again() {
     assert_eq!(next(&[old, new]), None);
 }
 
-/// Peers 2 and 3, beside the leader 1, have room for anything.
+/// A cluster led by peer 1, in which every peer can test-restore a file of any size.
 fn view() -> ClusterView {
     let mut view = cluster();
     for peer in view.peers.values_mut() {
@@ -283,7 +287,7 @@ fn chosen(view: &ClusterView) -> Option<u64> {
 }
 
 #[test]
-fn a_task_that_is_not_busy_does_it_and_they_take_turns() {
+fn test_restores_rotate_between_idle_tasks() {
     assert_eq!(chosen(&view()), Some(2));
     let last = |two: &str, three: &str| BTreeMap::from([(task(2), at(two)), (task(3), at(three))]);
     let turn = |last| choose_verifier(&view(), Some(1000), "1.19.0", &last, None).unwrap();
@@ -325,7 +329,7 @@ fn reads_stay_with_the_task_that_read_last() {
 }
 
 #[test]
-fn who_is_busy_does_nothing() {
+fn busy_task_is_not_chosen() {
     let busy: &[fn(&mut ClusterView)] = &[
         |view| view.peers.get_mut(&PeerId(2)).unwrap().details.ending = true,
         |view| view.peers.get_mut(&PeerId(2)).unwrap().leaving = true,
@@ -375,14 +379,18 @@ fn who_is_busy_does_nothing() {
     for peer in [2, 3] {
         all.peers.get_mut(&PeerId(peer)).unwrap().details.ending = true;
     }
-    assert_eq!(chosen(&all), None, "who leads does it only alone");
+    assert_eq!(
+        chosen(&all),
+        None,
+        "the leader verifies only in a single-node cluster"
+    );
     let mut unread = view();
     unread.collections = Observed::Unknown("late".to_owned());
     assert_eq!(chosen(&unread), None);
 }
 
 #[test]
-fn one_at_a_time_in_the_cluster() {
+fn only_one_verification_runs_at_a_time() {
     let mut view = view();
     view.peers
         .get_mut(&PeerId(3))
@@ -399,11 +407,15 @@ fn one_at_a_time_in_the_cluster() {
     });
     assert_eq!(chosen(&view), None);
     view.peers.get_mut(&PeerId(3)).unwrap().liveness = HUNG;
-    assert_eq!(chosen(&view), Some(2), "nobody waits for ever");
+    assert_eq!(
+        chosen(&view),
+        Some(2),
+        "a hung peer does not block verification"
+    );
 }
 
 #[test]
-fn a_cluster_of_one_has_nobody_else() {
+fn leader_verifies_in_a_single_node_cluster() {
     let mut view = view();
     view.peers.retain(|peer, _| *peer == view.us);
     for of in ["articles", "notes"] {
@@ -430,7 +442,7 @@ fn minutes(count: u64) -> Utc {
     at(NOW).plus(Duration::from_secs(60 * count))
 }
 
-/// A backup that was read, and of which these shards were restored at `NOW`.
+/// A backup that was read, and whose listed shards were test-restored, at `NOW`.
 fn restored(id: &str, shards: &[u32]) -> VerifiableBackup {
     let mut backup = of(id);
     read(&mut backup, NOW);
@@ -440,7 +452,7 @@ fn restored(id: &str, shards: &[u32]) -> VerifiableBackup {
     backup
 }
 
-/// What is due so many minutes after `NOW`.
+/// The verification that is due this many minutes after `NOW`.
 fn due_at(
     tests: &mut TestRestores,
     backups: &[VerifiableBackup],
@@ -503,7 +515,7 @@ fn the_interval_grows_with_the_data_and_outlasts_the_record() {
     assert_eq!(due_at(tests, &backups, 47 * 60), None);
     assert_eq!(due_at(tests, &backups[1..], 47 * 60), None);
     assert_eq!(due_at(tests, &backups[1..], 48 * 60), restoring(NEW, 0));
-    // A failure ends the wait.
+    // A failed read makes the next test restore due immediately.
     backups[0] = restored("20260228T094500Z", &[]);
     backups[0].files[0].bytes = 199 * GIB;
     fail_read(&mut backups[0], "2026-02-28T13:00:00Z");
@@ -521,7 +533,7 @@ fn an_alarm_names_a_shard_that_fits_nowhere_after_a_day() {
     assert!(text.contains("for shard 1 of articles, so"), "{text}");
     assert!(text.contains("61 GiB of free disk"), "{text}");
     assert_eq!(alarm_at(tests, &backups, 10 * GIB, 22 * 60 + 1), None);
-    // A new leader needs an hour.
+    // A new leader must observe this for an hour first.
     let tests = &mut TestRestores::default();
     assert_eq!(alarm_at(tests, &backups, GIB, 2000), None);
     assert!(alarm_at(tests, &backups, GIB, 2060).is_some());
@@ -597,7 +609,7 @@ fn a_new_leader_checks_old_doubted_packs_without_an_alarm() {
     assert!(suspects.checked_packs(&backups).is_empty());
 }
 
-/// Two backups in the repository of which nothing is due.
+/// Two backups in the repository for which no verification is due.
 fn verified_in_repository() -> [VerifiableBackup; 2] {
     [OLD, NEW].map(|id| {
         let mut backup = of(id);
@@ -617,7 +629,7 @@ fn fail_read(backup: &mut VerifiableBackup, time: &str) {
     ]);
 }
 
-/// What is due once the leader has listed these doubted packs.
+/// The verification that is due after the leader has listed these doubted packs.
 fn next_with(
     suspects: &mut Suspects,
     doubted: &[&str],
@@ -639,7 +651,7 @@ fn a_lost_pack_makes_backups_suspect_and_a_repair_makes_them_good() {
 
     assert_eq!(next_with(suspects, &["a"], &backups), reading(NEW));
     assert!(suspects.alarm(&backups).unwrap().contains("read again"));
-    // By a task whose clock is behind.
+    // Read by a task whose clock is behind.
     read(&mut backups[1], "2026-02-28T09:59:00Z");
     assert_eq!(next_with(suspects, &["a"], &backups), reading(OLD));
     fail_read(&mut backups[0], "2026-02-28T11:58:00Z");
@@ -716,7 +728,7 @@ fn a_read_overrules_the_record_of_a_clock_that_is_ahead() {
 }
 
 #[test]
-fn ages_say_what_is_good_how_far_and_since_when() {
+fn ages_report_the_newest_good_backup_and_time_per_level() {
     let (mut old, mut new) = (of(OLD), of(NEW));
     read(&mut old, "2026-02-28T09:20:00Z");
     for shard in [0, 1] {
@@ -736,26 +748,26 @@ fn ages_say_what_is_good_how_far_and_since_when() {
         "2026-02-28T09:36:00Z",
         &[(0, true)],
     ));
-    let said = verification_ages(&[old.clone(), new.clone()], RUNNING);
-    assert_eq!(said.newest[&VerificationLevel::L1], backup_id(NEW));
-    assert_eq!(said.newest[&VerificationLevel::L2], backup_id(OLD));
+    let ages = verification_ages(&[old.clone(), new.clone()], RUNNING);
+    assert_eq!(ages.newest[&VerificationLevel::L1], backup_id(NEW));
+    assert_eq!(ages.newest[&VerificationLevel::L2], backup_id(OLD));
     assert_eq!(
-        said.last[&VerificationLevel::L2],
+        ages.last[&VerificationLevel::L2],
         at("2026-02-28T09:36:00Z")
     );
-    assert!(said.bad.is_empty());
+    assert!(ages.bad.is_empty());
     new.verifications.push(verification(
         VerificationLevel::L2,
         "2026-02-28T09:37:00Z",
         &[(1, false)],
     ));
-    let said = verification_ages(&[old.clone(), new.clone()], RUNNING);
-    assert_eq!(said.newest[&VerificationLevel::L1], backup_id(OLD));
-    assert_eq!(said.bad, BTreeSet::from([backup_id(NEW)]));
-    // That a Qdrant could not restore it says nothing about another version.
-    let said = verification_ages(&[old, new], "1.20.0");
-    assert!(said.bad.is_empty());
-    assert_eq!(said.newest.get(&VerificationLevel::L2), None);
+    let ages = verification_ages(&[old.clone(), new.clone()], RUNNING);
+    assert_eq!(ages.newest[&VerificationLevel::L1], backup_id(OLD));
+    assert_eq!(ages.bad, BTreeSet::from([backup_id(NEW)]));
+    // A failed test restore does not apply to another Qdrant version.
+    let ages = verification_ages(&[old, new], "1.20.0");
+    assert!(ages.bad.is_empty());
+    assert_eq!(ages.newest.get(&VerificationLevel::L2), None);
 }
 
 #[derive(Clone, Debug)]
@@ -803,7 +815,7 @@ fn stores() -> impl Strategy<Value = Vec<VerifiableBackup>> {
     })
 }
 
-/// The store after a verification that found everything good.
+/// The backups after `work` has run and found no defect.
 fn after(backups: &[VerifiableBackup], work: &Verification, now: Utc) -> Vec<VerifiableBackup> {
     let mut backups = backups.to_vec();
     let verified = backups
@@ -829,9 +841,9 @@ fn after(backups: &[VerifiableBackup], work: &Verification, now: Utc) -> Vec<Ver
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// What is restored was read, fits, and nothing speaks against it; what was tried is not due.
+    /// A file is test-restored only if it was read, fits and has not failed. Recently tried work is never due.
     #[test]
-    fn a_proof_makes_sense(backups in stores(), room in 0_u64..2000, skip in any::<bool>()) {
+    fn due_verifications_meet_their_preconditions(backups in stores(), room in 0_u64..2000, skip in any::<bool>()) {
         let mut tried = BTreeSet::new();
         for _ in 0..40 {
             let Some(work) = due_verification(&pace(), &backups, &BTreeSet::new(), RUNNING, at(NOW), room, &tried) else { break };
@@ -852,9 +864,9 @@ proptest! {
         }
     }
 
-    /// While all that is looked at is good, proving comes to an end.
+    /// If every verification passes, eventually none is due.
     #[test]
-    fn it_comes_to_rest(backups in stores()) {
+    fn verification_converges(backups in stores()) {
         let mut backups = backups;
         let mut now = at(NOW);
         for round in 0.. {
@@ -866,9 +878,9 @@ proptest! {
         }
     }
 
-    /// The order in which a store lists its backups means nothing.
+    /// The order in which the store lists its backups does not affect the result.
     #[test]
-    fn order_means_nothing(backups in stores(), turn in 0_usize..8) {
+    fn listing_order_does_not_matter(backups in stores(), turn in 0_usize..8) {
         let mut other = backups.clone();
         other.reverse();
         if !other.is_empty() {

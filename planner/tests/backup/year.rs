@@ -1,5 +1,5 @@
-//! A year of quarter hours, with what is there at each moment compared with what the rule says in
-//! plain words: by the spelling of dates, without any of the code that is tested.
+//! Simulates a year of 15-minute backups, and compares the retained backups with an independent model of the policy
+//! that works only on date strings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::sample::{at, seen_at};
 
 const SLOTS: usize = 35_040;
 
-/// Makes one backup after the other, and after each deletes what retention says.
+/// A simulated store that applies retention after each new backup.
 struct Store {
     settings: RetentionSettings,
     backups: BTreeMap<BackupId, KnownBackup>,
@@ -34,20 +34,21 @@ impl Store {
         self.backups.insert(id, seen_at(id, &["articles"]));
         self.made.push(id.to_string());
         let backups: Vec<_> = self.backups.values().cloned().collect();
-        for (id, verdict) in decide_retention(&self.settings, &backups, false) {
-            if matches!(verdict, RetentionDecision::Delete { now: true, .. }) {
+        for (id, decision) in decide_retention(&self.settings, &backups, false) {
+            if matches!(decision, RetentionDecision::Delete { now: true, .. }) {
                 self.backups.remove(&id);
             }
         }
         self.most = self.most.max(self.backups.len());
     }
 
-    fn there(&self) -> Vec<String> {
+    fn retained(&self) -> Vec<String> {
         self.backups.keys().map(BackupId::to_string).collect()
     }
 
-    /// The last 16; and the newest of each of the last 24 hours, 30 days, 12 months that have one.
-    fn in_plain_words(&self) -> Vec<String> {
+    /// The reference model: the last 16 backups, and the newest of each of the last 24 hours, 30 days and 12 months
+    /// that have one.
+    fn expected(&self) -> Vec<String> {
         let mut wanted: BTreeSet<&String> = self.made.iter().rev().take(16).collect();
         for (digits, count) in [(11, 24), (8, 30), (6, 12)] {
             let mut begun = BTreeSet::new();
@@ -69,7 +70,7 @@ fn retention_year() {
     let interval = Interval::default();
     let mut store = Store::new();
     let mut time = at("2027-06-01T00:00:00Z");
-    // Month ends, a leap day, a new year, and some that are nothing special.
+    // Month ends, a leap day, a new year, and some ordinary dates.
     let dates = [
         "20270601T000000Z",
         "20270601T040000Z",
@@ -90,13 +91,13 @@ fn retention_year() {
     for scheduled_time in 0..SLOTS {
         let id = BackupId::at(time);
         store.make(id);
-        // And every fourth day, at all times of the day.
+        // Also compare about every fourth day, at varying times of day.
         if dates.contains(&id.to_string().as_str()) || scheduled_time % 397 == 0 {
-            assert_eq!(store.there(), store.in_plain_words(), "at {id}");
+            assert_eq!(store.retained(), store.expected(), "at {id}");
             compared += 1;
         }
         if id.to_string() == "20280331T121500Z" {
-            assert_eq!(store.there(), leap_spring());
+            assert_eq!(store.retained(), leap_spring());
         }
         time = interval.next(time);
     }
@@ -105,19 +106,19 @@ fn retention_year() {
     assert!(store.most <= 16 + 24 + 30 + 12 + 1, "{}", store.most);
 }
 
-/// What is there on 31 March 2028 at a quarter past twelve, written out by hand.
+/// The backups expected on 31 March 2028 at 12:15, listed explicitly.
 fn leap_spring() -> Vec<String> {
     let months = [
         "20270630", "20270731", "20270831", "20270930", "20271031", "20271130", "20271231",
         "20280131", "20280229",
     ];
     let mut all: Vec<String> = months.iter().map(|day| format!("{day}T234500Z")).collect();
-    // 30 days with the 31st: from the 2nd. The last day of February is kept for its month.
+    // 30 days including the 31st start on the 2nd. The last day of February is kept as a monthly backup.
     all.extend((2..=29).map(|day| format!("202803{day:02}T234500Z")));
-    // 24 hours with the 12th of today: from the 13th of yesterday.
+    // 24 hours including today's hour 12 start at 13:00 yesterday.
     all.extend((13..=23).map(|hour| format!("20280330T{hour:02}4500Z")));
     all.extend((0..=7).map(|hour| format!("20280331T{hour:02}4500Z")));
-    // 16 quarter hours: from half past eight.
+    // 16 intervals start at 08:30.
     all.extend(["083000", "084500"].map(|time| format!("20280331T{time}Z")));
     for hour in 9..=11 {
         all.extend([0, 15, 30, 45].map(|minute| format!("20280331T{hour:02}{minute:02}00Z")));
@@ -127,19 +128,19 @@ fn leap_spring() -> Vec<String> {
 }
 
 #[test]
-fn a_service_that_runs_on_workdays_keeps_as_much() {
+fn service_that_runs_only_on_workdays_keeps_as_many_backups() {
     let interval = Interval::default();
     let mut store = Store::new();
     let mut time = at("2027-12-06T00:00:00Z");
     for scheduled_time in 0..96 * 80 {
-        // Monday to Friday, from eight to six.
+        // Monday to Friday, 08:00 to 18:00.
         let (day, hour) = (scheduled_time / 96 % 7, scheduled_time % 96 / 4);
         if day < 5 && (8..18).contains(&hour) {
             store.make(BackupId::at(time));
         }
         time = interval.next(time);
     }
-    assert_eq!(store.there(), store.in_plain_words());
+    assert_eq!(store.retained(), store.expected());
     let days: BTreeSet<_> = store
         .backups
         .keys()

@@ -1,5 +1,4 @@
-//! Complete backups: which there are, what one says of itself, what became of its parts, what lies
-//! in it.
+//! Tests listing backups, reading their records and parts, and removing their files.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -19,7 +18,7 @@ use crate::store::testing::{Fault, Gate};
 use crate::store::{Created, Op};
 
 #[tokio::test]
-async fn only_folders_that_are_named_like_a_backup_are_backups() {
+async fn only_folders_named_like_a_backup_id_are_listed() {
     let bench = bench(LONG);
     assert!(bench.backup_store.backups().await.unwrap().is_empty());
     bench.lay("plan.json", b"{}");
@@ -42,7 +41,7 @@ async fn only_folders_that_are_named_like_a_backup_are_backups() {
     assert_eq!(found, ["20260228T090000Z", SET]);
 }
 
-async fn made(bench: &Bench) {
+async fn create_backup(bench: &Bench) {
     for created in [
         bench.backup_store.create(&sample::plan(1)).await,
         bench.backup_store.create(&sample::manifest()).await,
@@ -60,13 +59,13 @@ fn state(records: BackupFolder) -> BackupState {
 }
 
 #[tokio::test]
-async fn a_backup_says_what_it_is() {
+async fn folder_returns_all_records_of_a_backup() {
     let bench = bench(LONG);
     let nothing = folder(&bench).await;
     assert!(!nothing.pinned);
     assert_eq!(nothing.verifications, Observed::Known(Vec::new()));
     assert_eq!(state(nothing), BackupState::Bare);
-    made(&bench).await;
+    create_backup(&bench).await;
     let (first, second) = (at("20260301T000007Z"), at("20260302T000007Z"));
     let verifications = [
         sample::verification(VerificationLevel::L0, first),
@@ -78,7 +77,7 @@ async fn a_backup_says_what_it_is() {
             Created::Ours
         );
     }
-    // A newer version's, and what is not ours.
+    // A record from a newer version, and an unrelated file.
     bench.lay("proofs/l2-20260303T000007Z.json", b"{\"format\": 2}");
     bench.lay("proofs/notes.txt", b"theirs");
     let records = folder(&bench).await;
@@ -111,16 +110,16 @@ async fn a_backup_says_what_it_is() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_of_a_backup_keeps_it() {
+async fn read_error_marks_a_backup_as_unreadable_or_pinned() {
     let bench = bench(LONG);
-    made(&bench).await;
-    // In the order in which they are read.
+    create_backup(&bench).await;
+    // The operations, in the order in which `folder` performs them.
     for (step, op) in [Op::Read, Op::Read, Op::Read, Op::List, Op::Read]
         .into_iter()
         .enumerate()
     {
         (0..step).filter(|_| op == Op::Read).for_each(|n| {
-            // The list is no read.
+            // Step 3 is the listing, not a read.
             if n != 3 {
                 bench.store.inject(Op::Read, Fault::Pass);
             }
@@ -141,9 +140,9 @@ async fn what_cannot_be_read_of_a_backup_keeps_it() {
 }
 
 #[tokio::test]
-async fn a_verification_that_cannot_be_read_is_not_left_out() {
+async fn unreadable_verification_record_is_not_ignored() {
     let bench = bench(LONG);
-    made(&bench).await;
+    create_backup(&bench).await;
     let verification = sample::verification(VerificationLevel::L0, sample::now());
     assert_eq!(
         bench.backup_store.create(&verification).await.unwrap(),
@@ -165,13 +164,13 @@ async fn parts_are_read_by_their_names() {
     let mut parts = Vec::new();
     assert!(bench.backup_store.parts(&plan, &mut parts).await.is_empty());
     assert!(parts.is_empty());
-    let there = sample::part(0, 1000);
+    let part = sample::part(0, 1000);
     assert_eq!(
-        bench.backup_store.create(&there).await.unwrap(),
+        bench.backup_store.create(&part).await.unwrap(),
         Created::Ours
     );
     bench.lay("parts/c000-s1-1.json", b"broken");
-    // Of nobody who is in the plan.
+    // A record from a peer that is not in the plan.
     bench.lay("parts/c000-s0-2.json", b"broken");
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     let unread = bench.backup_store.parts(&plan, &mut parts).await;
@@ -182,14 +181,14 @@ async fn parts_are_read_by_their_names() {
         PartOutcome::Taken(_) => None,
     });
     assert_eq!(refused.collect::<Vec<_>>(), [(ShardId(1), true)]);
-    assert!(parts.contains(&there), "{parts:?}");
+    assert!(parts.contains(&part), "{parts:?}");
     let before = parts.clone();
     assert!(bench.backup_store.parts(&plan, &mut parts).await.is_empty());
     assert_eq!(parts, before, "each is read once");
 }
 
 #[tokio::test]
-async fn a_store_that_hangs_is_not_asked_for_every_part() {
+async fn reading_parts_stops_when_the_store_hangs() {
     let bench = bench(SHORT);
     let gate = Gate::default();
     bench.store.inject(Op::Read, Fault::Hang(gate.clone()));
@@ -204,9 +203,9 @@ async fn a_store_that_hangs_is_not_asked_for_every_part() {
 }
 
 #[tokio::test]
-async fn what_is_ours_in_a_backup_can_be_removed_and_the_rest_stays() {
+async fn only_recognised_files_of_a_backup_are_removed() {
     let bench = bench(LONG);
-    made(&bench).await;
+    create_backup(&bench).await;
     bench.lay("c000/s0-1.shard", b"12345");
     bench.lay("c000/s00-1.shard", b"theirs");
     bench.lay("notes.txt", b"theirs");
@@ -233,7 +232,7 @@ async fn what_is_ours_in_a_backup_can_be_removed_and_the_rest_stays() {
     for theirs in ["c000/s00-1.shard", "notes.txt"] {
         fs::remove_file(bench.path(theirs)).unwrap();
     }
-    // A backup whose last file goes is none.
+    // Removing the last file removes the backup from the listing.
     bench.lay("pin.json", b"{}");
     fs::remove_dir(bench.path("c000")).unwrap();
     assert!(
@@ -247,7 +246,7 @@ async fn what_is_ours_in_a_backup_can_be_removed_and_the_rest_stays() {
 }
 
 #[tokio::test]
-async fn a_removal_that_hangs_is_unclear() {
+async fn hung_removal_has_an_unknown_outcome() {
     let bench = bench(SHORT);
     bench.lay("pin.json", b"{}");
     let gate = Gate::default();

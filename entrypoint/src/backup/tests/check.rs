@@ -1,4 +1,4 @@
-//! Files that are read again: what is wrong with them, and what says nothing about them.
+//! Tests that the file check detects corruption, and does not mistake read errors for it.
 
 use planner::records::backup::BackupManifest;
 
@@ -20,7 +20,7 @@ fn of(bytes: &[u8]) -> BackupManifest {
 }
 
 #[track_caller]
-fn wrong(checked: &Checked, says: &str) {
+fn wrong(checked: &Checked, expected: &str) {
     let Checked {
         good,
         bytes,
@@ -28,15 +28,21 @@ fn wrong(checked: &Checked, says: &str) {
         unread,
     } = checked;
     assert_eq!((*good, *bytes, unread.len()), (0, 0, 0), "{checked:?}");
-    assert!(wrong.len() == 1 && wrong[0].contains(says), "{checked:?}");
+    assert!(
+        wrong.len() == 1 && wrong[0].contains(expected),
+        "{checked:?}"
+    );
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_file_is_found() {
+async fn missing_or_corrupt_file_is_detected() {
     let bench = bench(LONG);
     let bytes = small(700_000);
     let manifest = of(&bytes);
-    wrong(&check(&bench.backup_store, &manifest).await, "is not there");
+    wrong(
+        &check(&bench.backup_store, &manifest).await,
+        "the file is missing",
+    );
     bench.lay(FILE, &bytes);
     let checked = check(&bench.backup_store, &manifest).await;
     assert_eq!((checked.good, checked.bytes), (1, bytes.len() as u64));
@@ -52,22 +58,25 @@ async fn what_is_wrong_with_a_file_is_found() {
         bench.lay(FILE, changed);
         wrong(
             &check(&bench.backup_store, &manifest).await,
-            "the manifest says",
+            "the manifest lists",
         );
     }
-    // The very bytes of the manifest, and no archive.
+    // The bytes match the manifest, but are not a complete archive.
     let cut = &bytes[..bytes.len() - 512];
     bench.lay(FILE, cut);
     wrong(
         &check(&bench.backup_store, &of(cut)).await,
-        "no complete shard snapshot",
+        "not a complete shard snapshot",
     );
 }
 
-fn unread(checked: &Checked, says: &str) {
+fn unread(checked: &Checked, expected: &str) {
     assert_eq!((checked.good, checked.wrong.len()), (0, 0), "{checked:?}");
     let unread = &checked.unread;
-    assert!(unread.len() == 1 && unread[0].contains(says), "{checked:?}");
+    assert!(
+        unread.len() == 1 && unread[0].contains(expected),
+        "{checked:?}"
+    );
 }
 
 async fn with(bench: &Bench, manifest: &BackupManifest, fault: Fault, first: bool) -> Checked {
@@ -82,7 +91,7 @@ async fn with(bench: &Bench, manifest: &BackupManifest, fault: Fault, first: boo
 }
 
 #[tokio::test]
-async fn what_cannot_be_looked_at_says_nothing_and_does_not_hang() {
+async fn read_error_is_not_corruption_and_does_not_hang() {
     let bench = bench(SHORT);
     let bytes = small(700_000);
     let manifest = of(&bytes);

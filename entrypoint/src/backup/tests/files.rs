@@ -1,4 +1,4 @@
-//! The file of one shard: whole and read back, or not there; and one thread that hangs at most.
+//! Tests that a shard file is either complete and read back, or absent, and that at most one thread can hang.
 
 use std::fs;
 use std::future::Future;
@@ -55,7 +55,7 @@ pub(super) async fn write(
     file.finish().await.map(as_file)
 }
 
-/// Begins a file, however long the thread of the one before needs to end.
+/// Starts a file, retrying until the previous file's thread has finished.
 async fn once_free(backup_store: &BackupStore, shard: u32) -> Result<FileWriter, FileError> {
     let end = Instant::now() + LONG;
     loop {
@@ -68,7 +68,7 @@ async fn once_free(backup_store: &BackupStore, shard: u32) -> Result<FileWriter,
     }
 }
 
-/// Lets a call that a test has waited for at a gate begin while the runtime goes on.
+/// Waits until a store call reaches `gate`, without blocking the async runtime.
 pub(super) async fn arrival(gate: &Gate) {
     let gate = gate.clone();
     tokio::task::spawn_blocking(move || gate.wait_for_arrival())
@@ -86,7 +86,7 @@ fn hangs(error: &FileError, wanted: Op) {
 }
 
 #[tokio::test]
-async fn a_whole_archive_becomes_a_file() {
+async fn complete_archive_is_published() {
     let bench = bench(LONG);
     let bytes = small(3_000_000);
     for (shard, length) in [(0, 512), (1, 70_001), (2, bytes.len())] {
@@ -94,7 +94,7 @@ async fn a_whole_archive_becomes_a_file() {
         assert_eq!(file.path(), name(shard));
         push_all(&mut file, &bytes, length).await.unwrap();
         file.push(Bytes::new()).await.unwrap();
-        // Nothing is to be seen before its end.
+        // The file is not visible before it is finished.
         let inside = bench.other().entries(backup(SET)).await.unwrap();
         assert_eq!(inside.ours.len(), shard as usize);
         let stored = as_file(file.finish().await.unwrap());
@@ -103,8 +103,8 @@ async fn a_whole_archive_becomes_a_file() {
             sha256: sha256(&bytes),
         };
         assert_eq!(stored, complete);
-        let there = fs::read(bench.dir.path().join(name(shard))).unwrap();
-        assert!(there == bytes, "other bytes");
+        let stored_file = fs::read(bench.dir.path().join(name(shard))).unwrap();
+        assert!(stored_file == bytes, "other bytes");
     }
     let inside = bench.backup_store.entries(backup(SET)).await.unwrap();
     let last = BackupEntry::Payload(INDEX, ShardId(2), PEER);
@@ -113,7 +113,7 @@ async fn a_whole_archive_becomes_a_file() {
 }
 
 #[tokio::test]
-async fn an_archive_that_broke_off_never_becomes_visible() {
+async fn truncated_archive_never_becomes_visible() {
     let bench = bench(LONG);
     let bytes = small(0);
     for cut in [1, 512, 1024, 5000, bytes.len()] {
@@ -133,7 +133,7 @@ async fn an_archive_that_broke_off_never_becomes_visible() {
 }
 
 #[tokio::test]
-async fn what_is_no_archive_is_refused_before_its_end() {
+async fn invalid_archive_is_refused_before_its_end() {
     let bench = bench(LONG);
     let mut file = begin(&bench.backup_store, 0).await.unwrap();
     let error = loop {
@@ -153,7 +153,7 @@ async fn what_is_no_archive_is_refused_before_its_end() {
 }
 
 #[tokio::test]
-async fn a_source_that_breaks_off_leaves_nothing() {
+async fn dropped_writer_leaves_no_file() {
     let bench = bench(LONG);
     let bytes = small(0);
     for _ in 0..3 {
@@ -161,7 +161,7 @@ async fn a_source_that_breaks_off_leaves_nothing() {
         push_all(&mut file, &bytes, 4096).await.unwrap();
         drop(file);
     }
-    // The next one waits until the thread before it has cleared up.
+    // The next file waits until the previous thread has cleaned up.
     let file = begin(&bench.backup_store, 1).await.unwrap();
     let files = bench.files();
     assert!(
@@ -175,7 +175,7 @@ async fn a_source_that_breaks_off_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_there_is_left_alone() {
+async fn existing_file_is_not_overwritten() {
     let bench = bench(LONG);
     let bytes = small(0);
     write(&bench.backup_store, 0, &bytes).await.unwrap();
@@ -184,15 +184,15 @@ async fn a_file_that_is_there_is_left_alone() {
         panic!("{error:?}");
     };
     assert!(path.ends_with(&name(0)), "{path}");
-    // Somebody is quicker.
+    // Another task finishes the same file first.
     let mut late = begin(&bench.backup_store, 1).await.unwrap();
     push_all(&mut late, &bytes, 4096).await.unwrap();
     let theirs = small(1);
     write(&bench.other(), 1, &theirs).await.unwrap();
     let error = late.finish().await.unwrap_err();
     assert!(matches!(error, FileError::AlreadyThere { .. }), "{error:?}");
-    let there = fs::read(bench.dir.path().join(name(1))).unwrap();
-    assert!(there == theirs, "other bytes");
+    let stored_file = fs::read(bench.dir.path().join(name(1))).unwrap();
+    assert!(stored_file == theirs, "other bytes");
     assert_eq!(bench.files(), [".reserve".to_owned(), name(0), name(1)]);
 }
 
@@ -205,7 +205,7 @@ async fn one_file_is_written_at_a_time() {
         panic!("{error:?}");
     };
     assert_eq!((path, by), (&name(1), &name(0)));
-    // One that waits for a slow source does not hang.
+    // A writer that is waiting for a slow source does not count as hung.
     assert_eq!(file.stalled(), std::time::Duration::ZERO);
     assert_eq!(bench.backup_store.stuck(), []);
     drop(file);
@@ -213,7 +213,7 @@ async fn one_file_is_written_at_a_time() {
 }
 
 #[tokio::test]
-async fn refusals_of_the_store_end_the_file() {
+async fn store_errors_abort_the_file() {
     let bench = bench(LONG);
     let bytes = small(0);
     bench.store.inject(Op::Write, Fault::Full);
@@ -248,7 +248,7 @@ async fn refusals_of_the_store_end_the_file() {
 }
 
 #[tokio::test]
-async fn an_unclear_end_is_an_error_though_the_file_may_be_there() {
+async fn ambiguous_publish_is_an_error_even_if_the_file_exists() {
     let bench = bench(LONG);
     bench.store.inject(Op::Publish, Fault::ErrorAfter);
     let error = write(&bench.backup_store, 0, &small(0)).await.unwrap_err();
@@ -257,7 +257,7 @@ async fn an_unclear_end_is_an_error_though_the_file_may_be_there() {
         "{error:?}"
     );
     assert_eq!(bench.files(), [name(0)]);
-    // Read back in vain.
+    // The read-back fails.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     let error = write(&bench.backup_store, 1, &small(0)).await.unwrap_err();
     assert!(
@@ -266,7 +266,7 @@ async fn an_unclear_end_is_an_error_though_the_file_may_be_there() {
     );
 }
 
-/// Something happens to the file before it is read back.
+/// Writes a file, and runs `change` just before it is read back.
 async fn read_back_after(
     bench: &Bench,
     bytes: &[u8],
@@ -283,11 +283,11 @@ async fn read_back_after(
 }
 
 #[tokio::test]
-async fn a_store_that_gives_other_bytes_is_found_out() {
+async fn read_back_detects_changed_bytes() {
     let bench = bench(LONG);
     let path = bench.dir.path().join(name(0));
     let bytes = small(5000);
-    // A bit of content, which no archive would miss.
+    // Flip a bit in a file's contents, where the archive check cannot notice it.
     let mut other = bytes.clone();
     let blank = bytes.windows(900).position(|part| part == [b' '; 900]);
     other[blank.unwrap() + 450] ^= 1;
@@ -314,7 +314,7 @@ async fn a_store_that_gives_other_bytes_is_found_out() {
 }
 
 #[tokio::test]
-async fn a_hung_write_ends_the_file_and_holds_up_only_other_files() {
+async fn hung_write_aborts_the_file_and_blocks_only_other_files() {
     let bench = bench(SHORT);
     let bytes = small(100_000);
     let gate = Gate::default();
@@ -340,7 +340,7 @@ async fn a_hung_write_ends_the_file_and_holds_up_only_other_files() {
         assert!(*since >= SHORT);
     }
     assert_eq!(bench.backup_store.stuck().len(), 1);
-    // Records go on; so far two threads were in the store.
+    // Record operations still work, and at most two threads have been in the store at once.
     bench.backup_store.backups().await.unwrap();
     assert!(bench.store.most_inside() <= 2);
     gate.open();
@@ -351,9 +351,9 @@ async fn a_hung_write_ends_the_file_and_holds_up_only_other_files() {
 }
 
 #[tokio::test]
-async fn hangs_are_bounded_at_every_step() {
+async fn every_step_has_a_timeout() {
     let bytes = small(0);
-    // Beginning, publishing, reading back.
+    // Starting the file, publishing it, and reading it back.
     for (op, visible) in [(Op::Write, false), (Op::Publish, true), (Op::Read, true)] {
         let bench = bench(SHORT);
         let gate = Gate::default();
@@ -361,15 +361,15 @@ async fn hangs_are_bounded_at_every_step() {
         let error = write(&bench.backup_store, 0, &bytes).await.unwrap_err();
         hangs(&error, op);
         gate.open();
-        // When the thread is back its file is there, or it has cleared up.
+        // Once the thread has returned, the file is either published or cleaned up.
         drop(once_free(&bench.backup_store, 1).await.unwrap());
-        let there = bench.store.blob(&key(&name(0))).unwrap().is_some();
-        assert_eq!(there, visible, "{op}");
+        let stored_file = bench.store.blob(&key(&name(0))).unwrap().is_some();
+        assert_eq!(stored_file, visible, "{op}");
     }
 }
 
 #[tokio::test]
-async fn a_push_that_was_not_awaited_to_its_end_ends_the_file() {
+async fn cancelled_push_aborts_the_file() {
     let bench = bench(LONG);
     let gate = Gate::default();
     bench.store.inject(Op::Write, Fault::Pass);
@@ -377,7 +377,7 @@ async fn a_push_that_was_not_awaited_to_its_end_ends_the_file() {
     let mut file = begin(&bench.backup_store, 0).await.unwrap();
     let bytes = small(100_000);
     let pushing = push_all(&mut file, &bytes, 4096);
-    assert!(given_up(pushing, &gate).await);
+    assert!(cancel_at_gate(pushing, &gate).await);
     let error = file.push(Bytes::from_static(b"x")).await.unwrap_err();
     assert!(matches!(error, FileError::Over { .. }), "{error:?}");
     gate.open();
@@ -385,8 +385,8 @@ async fn a_push_that_was_not_awaited_to_its_end_ends_the_file() {
     assert_eq!(bench.store.blob(&key(&name(0))).unwrap().map(|_| ()), None);
 }
 
-/// Polls until a call waits at the gate and then once more, and gives up.
-async fn given_up(work: impl Future<Output = Result<(), FileError>>, gate: &Gate) -> bool {
+/// Polls `work` until a store call reaches the gate, polls once more, and drops it. Returns whether it was pending.
+async fn cancel_at_gate(work: impl Future<Output = Result<(), FileError>>, gate: &Gate) -> bool {
     tokio::pin!(work);
     tokio::select! {
         biased;
@@ -397,7 +397,7 @@ async fn given_up(work: impl Future<Output = Result<(), FileError>>, gate: &Gate
 }
 
 #[tokio::test]
-async fn a_panic_in_the_store_is_an_error_and_the_next_file_goes_on() {
+async fn panic_in_the_store_is_an_error_and_the_next_file_succeeds() {
     let bench = bench(LONG);
     for passes in 0..3 {
         (0..passes).for_each(|_| bench.store.inject(Op::Write, Fault::Pass));

@@ -1,4 +1,4 @@
-//! Partial snapshots become full ones.
+//! Tests that partial snapshots are assembled into full ones.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,7 +21,7 @@ use crate::log::chain;
 const SEGMENT: &str = "00000000-0000-4000-8000-000000000001";
 const SIZE: u64 = 100_001;
 
-/// A shard of one segment, as Qdrant has it.
+/// A simulated Qdrant shard with one segment.
 struct Shard {
     folder: TempDir,
     files: BTreeMap<String, (u64, Vec<u8>)>,
@@ -79,7 +79,7 @@ impl Shard {
         file.await.unwrap()
     }
 
-    /// Backs it up, and sees that another task reads a full snapshot of it.
+    /// Backs up the shard, and checks that another task can read a full snapshot of it.
     async fn back_up(&self, bench: &Bench) -> Kept {
         let file = self.begin(bench).await;
         let entries = self.entries(file.known().unwrap());
@@ -127,7 +127,7 @@ async fn a_file_of_the_manifest_that_is_neither_sent_nor_reused_fails_the_backup
 }
 
 #[tokio::test]
-async fn a_replica_that_is_replaced_as_the_stream_begins_is_not_mixed_with_the_old_one() {
+async fn replica_replaced_as_the_stream_begins_is_not_mixed_with_the_old_one() {
     let (bench, mut shard) = (bench(LONG), Shard::of(&["b"]));
     shard.put("a", 5, SIZE);
     shard.back_up(&bench).await;
@@ -162,7 +162,7 @@ async fn a_file_with_an_equal_version_may_change_or_vanish_but_not_be_replaced()
 }
 
 #[tokio::test]
-async fn only_what_has_changed_is_read() {
+async fn only_changed_files_are_read() {
     let (bench, long) = (
         bench(LONG),
         "a-name-for-which-tar-needs-a-header-of-its-own".repeat(2),
@@ -174,7 +174,7 @@ async fn only_what_has_changed_is_read() {
     let same = shard.back_up(&bench).await;
     assert_eq!((same.read / SIZE, same.tree), (0, first.tree));
     assert_eq!(bench.files(), files);
-    // A write through a mapping need not show in the times of the file.
+    // A write through mmap may not update the file's timestamps.
     shard
         .files
         .insert("a".to_owned(), (2, vec![7; SIZE as usize]));
@@ -188,7 +188,7 @@ async fn only_what_has_changed_is_read() {
 }
 
 #[tokio::test]
-async fn a_replaced_file_is_read_though_it_has_the_same_version() {
+async fn replaced_file_is_read_even_with_the_same_version() {
     let (bench, mut shard) = (bench(LONG), Shard::of(&["a", "b"]));
     shard.back_up(&bench).await;
     shard.put("a", 1, SIZE);
@@ -196,7 +196,7 @@ async fn a_replaced_file_is_read_though_it_has_the_same_version() {
 }
 
 #[tokio::test]
-async fn what_the_repository_has_lost_is_read_again() {
+async fn data_lost_from_the_repository_is_read_again() {
     let (bench, shard) = (bench(LONG), Shard::of(&["a", "b"]));
     shard.back_up(&bench).await;
     for lost in ["restic/data", "restic"] {

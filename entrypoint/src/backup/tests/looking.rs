@@ -1,4 +1,4 @@
-//! For how long a look at the store counts.
+//! Tests how long the backup catalog stays fresh.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +11,11 @@ use crate::backup::catalog::{BackupCatalog, Reader};
 use crate::store::testing::Fault;
 use crate::store::{Created, Op};
 
-/// More than a look with a gap counts for.
+/// Longer than a catalog with an unreadable backup stays fresh.
 const LATER: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn a_look_with_a_gap_is_taken_anew_and_any_other_counts_until_something_changes() {
+async fn catalog_expires_only_after_a_read_error_or_invalidation() {
     let bench = bench(LONG);
     let plan = BackupPlan {
         backup: backup("20260228T090000Z"),
@@ -34,7 +34,7 @@ async fn a_look_with_a_gap_is_taken_anew_and_any_other_counts_until_something_ch
     let mut catalog = BackupCatalog::default();
     assert!(!catalog.is_fresh(begun));
 
-    // One read that fails, and no scheduled time would be taken for ever.
+    // Without expiry, one failed read would block scheduled backups forever.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     catalog.reload(reader).await.unwrap();
     assert!(matches!(catalog.taken(), Observed::Unknown(_)));
@@ -43,7 +43,7 @@ async fn a_look_with_a_gap_is_taken_anew_and_any_other_counts_until_something_ch
     assert!(catalog.is_fresh(first));
     assert!(!catalog.is_fresh(first + LATER));
 
-    // Again: it has been so since the first time.
+    // A second failure keeps the time of the first.
     bench.store.inject(Op::Read, Fault::ErrorBefore);
     catalog.reload(reader).await.unwrap();
     assert_eq!(catalog.unread_since(), Some(first));

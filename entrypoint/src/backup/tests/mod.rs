@@ -1,8 +1,7 @@
-//! The backup store on a real directory, through a store that misbehaves on demand: records in
-//! [`records`], complete backups in [`backups`], their pins in [`pinning`], their end in
-//! [`pruning`], files of shards in [`files`], how they are lent in [`lend`] and read again in
-//! [`check`] and [`proving`], what a look that missed something is worth in [`looking`], shards in
-//! the backup repository in [`repository`], and all of it on S3 in [`s3`].
+//! Tests the backup store on a real directory, through a store wrapper that injects faults. The modules cover single
+//! records ([`records`]), whole backups ([`backups`]), pins ([`pinning`]), deletion ([`pruning`]), shard files
+//! ([`files`]), serving them ([`lend`]), checking them ([`check`], [`verifying`]), catalog freshness ([`looking`]), the
+//! restic repository ([`repository`], [`increments`]) and S3 ([`s3`]).
 
 mod backups;
 mod check;
@@ -29,9 +28,9 @@ use super::BackupStore;
 use crate::store::testing::FaultyStore;
 use crate::store::{DirectoryStore, Store};
 
-/// For calls that hang; long enough for every other one, also where the disk is busy.
+/// The timeout for tests in which a call hangs. Long enough for all other calls, even on a busy disk.
 const SHORT: Duration = Duration::from_secs(1);
-/// For calls that do not.
+/// The timeout for tests in which no call hangs.
 pub(super) const LONG: Duration = Duration::from_secs(20);
 
 pub(super) struct Bench {
@@ -40,12 +39,12 @@ pub(super) struct Bench {
     pub(super) backup_store: BackupStore,
 }
 
-pub(super) fn bench(patience: Duration) -> Bench {
+pub(super) fn bench(timeout: Duration) -> Bench {
     let dir = TempDir::new().unwrap();
     let store = FaultyStore::new(Arc::new(DirectoryStore::new(dir.path())));
     let backup_store = BackupStore::new(
         Arc::clone(&store) as Arc<dyn Store>,
-        patience,
+        timeout,
         crate::backup::OPEN,
     );
     Bench {
@@ -56,7 +55,7 @@ pub(super) fn bench(patience: Duration) -> Bench {
 }
 
 impl Bench {
-    /// Another task's.
+    /// A second backup store on the same directory, as another task would have.
     fn other(&self) -> BackupStore {
         BackupStore::new(
             Arc::new(DirectoryStore::new(self.dir.path())),
@@ -65,20 +64,20 @@ impl Bench {
         )
     }
 
-    /// A path in the sample's backup.
+    /// A path within the sample backup's folder.
     fn path(&self, of: &str) -> PathBuf {
         let backup = self.dir.path().join("sets").join(sample::SET);
         backup.join(of)
     }
 
-    /// Lays something into the sample's backup.
+    /// Writes a file into the sample backup's folder.
     fn lay(&self, at: &str, content: &[u8]) {
         let path = self.path(at);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, content).unwrap();
     }
 
-    /// Every file below, hidden ones included.
+    /// All files in the store, including hidden ones.
     fn files(&self) -> Vec<String> {
         let mut found = Vec::new();
         let mut ahead = vec![self.dir.path().to_path_buf()];
@@ -97,7 +96,7 @@ impl Bench {
         found
     }
 
-    /// Waits until nothing is past its patience any more.
+    /// Waits until no store operation is past its timeout.
     async fn until_free(&self) {
         let end = Instant::now() + LONG;
         while !self.backup_store.stuck().is_empty() {

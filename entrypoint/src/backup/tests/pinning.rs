@@ -1,4 +1,4 @@
-//! Pins by command: a backup that is pinned, one that is not ours, one that is being deleted.
+//! Tests pinning and unpinning, including foreign backups and backups that are being deleted.
 
 use planner::backup::folder::RecordRead;
 use planner::records::backup::Pin;
@@ -8,7 +8,7 @@ use super::sample::{self, SET, backup};
 use super::{Bench, LONG, bench};
 use crate::backup::pin::{Wish, pinned, unpinned};
 
-fn wish() -> Wish {
+fn pin_request() -> Wish {
     Wish {
         backup: backup(SET),
         owner: "on call".to_owned(),
@@ -16,7 +16,7 @@ fn wish() -> Wish {
     }
 }
 
-async fn made() -> Bench {
+async fn bench_with_backup() -> Bench {
     let bench = bench(LONG);
     let _ = bench.backup_store.create(&sample::plan(1)).await.unwrap();
     let _ = bench
@@ -27,16 +27,16 @@ async fn made() -> Bench {
     bench
 }
 
-fn says(done: anyhow::Result<String>, what: &str) {
+fn assert_fails_with(done: anyhow::Result<String>, what: &str) {
     let why = format!("{:#}", done.unwrap_err());
     assert!(why.contains(what), "{why}");
 }
 
 #[tokio::test]
-async fn a_pin_is_made_once_and_goes_once() {
-    let bench = made().await;
+async fn backup_is_pinned_and_unpinned_only_once() {
+    let bench = bench_with_backup().await;
     let (backup_store, ours) = (&bench.backup_store, "store".into());
-    let _ = pinned(backup_store, &ours, &wish()).await.unwrap();
+    let _ = pinned(backup_store, &ours, &pin_request()).await.unwrap();
     let RecordRead::Good(pin) = backup_store
         .read::<Pin>(backup(SET), BackupEntry::Pin)
         .await
@@ -49,49 +49,52 @@ async fn a_pin_is_made_once_and_goes_once() {
     );
     let other = Wish {
         owner: "other".to_owned(),
-        ..wish()
+        ..pin_request()
     };
-    says(pinned(backup_store, &ours, &other).await, "by on call");
+    assert_fails_with(pinned(backup_store, &ours, &other).await, "by on call");
     let line = unpinned(backup_store, &ours, backup(SET)).await.unwrap();
     assert!(line.contains("before a migration"), "{line}");
     assert!(!bench.path("pin.json").exists());
-    says(
+    assert_fails_with(
         unpinned(backup_store, &ours, backup(SET)).await,
-        "has no pin",
+        "is not pinned",
     );
 }
 
 #[tokio::test]
-async fn what_is_not_ours_not_there_or_being_deleted_is_not_pinned() {
-    let bench = made().await;
+async fn foreign_missing_or_tombstoned_backup_cannot_be_pinned() {
+    let bench = bench_with_backup().await;
     let (backup_store, ours) = (&bench.backup_store, "store".into());
     let nameless = Wish {
         owner: " ".to_owned(),
-        ..wish()
+        ..pin_request()
     };
-    says(pinned(backup_store, &ours, &nameless).await, "owner");
+    assert_fails_with(pinned(backup_store, &ours, &nameless).await, "owner");
     let gone = Wish {
         backup: backup("20260228T093000Z"),
-        ..wish()
+        ..pin_request()
     };
-    says(
+    assert_fails_with(
         pinned(backup_store, &ours, &gone).await,
         "there is no backup",
     );
-    says(
-        pinned(backup_store, &"other".into(), &wish()).await,
-        "not ours",
+    assert_fails_with(
+        pinned(backup_store, &"other".into(), &pin_request()).await,
+        "not a valid backup of this cluster",
     );
     let _ = backup_store.create(&sample::tombstone()).await.unwrap();
-    says(pinned(backup_store, &ours, &wish()).await, "being deleted");
+    assert_fails_with(
+        pinned(backup_store, &ours, &pin_request()).await,
+        "being deleted",
+    );
     assert!(!bench.path("pin.json").exists());
 }
 
 #[tokio::test]
-async fn a_pin_of_a_newer_version_is_left_alone() {
-    let bench = made().await;
+async fn pin_from_a_newer_version_is_not_removed() {
+    let bench = bench_with_backup().await;
     bench.lay("pin.json", br#"{"format":3}"#);
-    says(
+    assert_fails_with(
         unpinned(&bench.backup_store, &"store".into(), backup(SET)).await,
         "this version reads",
     );

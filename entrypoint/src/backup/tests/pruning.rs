@@ -1,4 +1,4 @@
-//! What goes, what stays although it was to go, and what is left of a backup in between.
+//! Tests which backups are deleted, when a deletion is skipped, and what an interrupted deletion leaves.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::store::{Created, Op};
 const OLD: &str = "20260228T090000Z";
 const NEW: &str = "20260228T091500Z";
 
-/// The newest alone is kept, and nothing waits.
+/// Keeps only the newest backup, and deletes unfinished ones immediately.
 fn settings() -> RetentionSettings {
     RetentionSettings {
         interval: Interval::default(),
@@ -47,10 +47,10 @@ async fn finished(bench: &Bench, id: &str) {
         backup: backup(id),
         ..sample::manifest()
     };
-    for there in &mut manifest.collections {
-        there.complete = true;
-        there.missing.clear();
-        there.description.as_mut().unwrap().shards = 1;
+    for collection in &mut manifest.collections {
+        collection.complete = true;
+        collection.missing.clear();
+        collection.description.as_mut().unwrap().shards = 1;
     }
     assert_eq!(
         bench.backup_store.create(&manifest).await.unwrap(),
@@ -63,19 +63,25 @@ async fn made(bench: &Bench, id: &str) {
     finished(bench, id).await;
 }
 
-async fn reload(bench: &Bench, there: &mut BackupCatalog) {
+async fn reload(bench: &Bench, catalog: &mut BackupCatalog) {
     let reader = Reader {
         backup_store: &bench.backup_store,
         ours: &"store".into(),
         running: "1.19.0",
     };
-    there.reload(reader).await.unwrap();
+    catalog.reload(reader).await.unwrap();
 }
 
-async fn prune(bench: &Bench, there: &BackupCatalog) -> Vec<String> {
+async fn prune(bench: &Bench, catalog: &BackupCatalog) -> Vec<String> {
     let mut pruner = Pruner::new(bench.backup_store.clone(), "task-1".into(), settings());
     pruner
-        .prune(there, &"store".into(), "1.19.0", &Default::default(), now())
+        .prune(
+            catalog,
+            &"store".into(),
+            "1.19.0",
+            &Default::default(),
+            now(),
+        )
         .await
 }
 
@@ -88,27 +94,27 @@ fn of(bench: &Bench, id: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_is_outlived_goes_but_for_its_tombstone_and_that_later() {
+async fn expired_backup_is_deleted_and_its_tombstone_later() {
     let bench = bench(LONG);
     made(&bench, OLD).await;
     made(&bench, NEW).await;
     let before = of(&bench, NEW);
-    let mut there = BackupCatalog::default();
-    reload(&bench, &mut there).await;
-    assert!(prune(&bench, &there).await.is_empty());
+    let mut catalog = BackupCatalog::default();
+    reload(&bench, &mut catalog).await;
+    assert!(prune(&bench, &catalog).await.is_empty());
     assert_eq!(of(&bench, OLD), ["tombstone.json"]);
     assert_eq!(of(&bench, NEW), before);
 
-    reload(&bench, &mut there).await;
-    assert!(prune(&bench, &there).await.is_empty());
+    reload(&bench, &mut catalog).await;
+    assert!(prune(&bench, &catalog).await.is_empty());
     assert_eq!(
         of(&bench, OLD),
         ["tombstone.json"],
-        "it has not stood for long"
+        "the tombstone is too recent"
     );
 
-    there.backdate(Duration::from_secs(3600));
-    assert!(prune(&bench, &there).await.is_empty());
+    catalog.backdate(Duration::from_secs(3600));
+    assert!(prune(&bench, &catalog).await.is_empty());
     assert!(of(&bench, OLD).is_empty());
     let left: Vec<BackupId> = bench
         .backup_store
@@ -122,7 +128,7 @@ async fn what_is_outlived_goes_but_for_its_tombstone_and_that_later() {
 }
 
 #[tokio::test]
-async fn a_scheduled_time_that_was_given_up_stays_taken() {
+async fn aborted_backup_keeps_its_scheduled_time_reserved() {
     let bench = bench(LONG);
     made(&bench, OLD).await;
     planned(&bench, NEW).await;
@@ -137,20 +143,20 @@ async fn a_scheduled_time_that_was_given_up_stays_taken() {
         bench.backup_store.create(&tombstone).await.unwrap(),
         Created::Ours
     );
-    let mut there = BackupCatalog::default();
-    reload(&bench, &mut there).await;
-    there.backdate(Duration::from_secs(7200));
-    reload(&bench, &mut there).await;
-    assert!(prune(&bench, &there).await.is_empty());
+    let mut catalog = BackupCatalog::default();
+    reload(&bench, &mut catalog).await;
+    catalog.backdate(Duration::from_secs(7200));
+    reload(&bench, &mut catalog).await;
+    assert!(prune(&bench, &catalog).await.is_empty());
     assert_eq!(of(&bench, NEW), ["tombstone.json"]);
-    reload(&bench, &mut there).await;
-    let taken = there.taken();
+    reload(&bench, &mut catalog).await;
+    let taken = catalog.taken();
     assert!(taken.known().unwrap().given_up.contains(&backup(NEW)));
     assert!(!of(&bench, OLD).is_empty());
 }
 
 #[tokio::test]
-async fn what_has_changed_since_it_was_judged_stays() {
+async fn backup_that_changed_since_the_decision_is_kept() {
     for change in ["pin", "manifest", "proof", "unread"] {
         let bench = bench(LONG);
         made(&bench, NEW).await;
@@ -158,8 +164,8 @@ async fn what_has_changed_since_it_was_judged_stays() {
             "manifest" => planned(&bench, OLD).await,
             _ => made(&bench, OLD).await,
         }
-        let mut there = BackupCatalog::default();
-        reload(&bench, &mut there).await;
+        let mut catalog = BackupCatalog::default();
+        reload(&bench, &mut catalog).await;
         match change {
             "pin" => {
                 let pin = bench.dir.path().join("sets").join(OLD).join("pin.json");
@@ -181,28 +187,28 @@ async fn what_has_changed_since_it_was_judged_stays() {
             _ => bench.store.inject(Op::Read, Fault::ErrorBefore),
         }
         let before = of(&bench, OLD);
-        let troubles = prune(&bench, &there).await;
-        assert_eq!(troubles.len(), 1, "{change}: {troubles:?}");
+        let problems = prune(&bench, &catalog).await;
+        assert_eq!(problems.len(), 1, "{change}: {problems:?}");
         assert_eq!(of(&bench, OLD), before, "{change}");
     }
 }
 
 #[tokio::test]
-async fn one_that_cannot_be_deleted_holds_up_no_other() {
+async fn failed_deletion_does_not_block_others() {
     let bench = bench(LONG);
     for id in ["20260228T083000Z", OLD, NEW] {
         made(&bench, id).await;
     }
-    let mut there = BackupCatalog::default();
-    reload(&bench, &mut there).await;
+    let mut catalog = BackupCatalog::default();
+    reload(&bench, &mut catalog).await;
     bench.store.inject(Op::Remove, Fault::ErrorBefore);
-    let troubles = prune(&bench, &there).await;
-    assert_eq!(troubles.len(), 1, "{troubles:?}");
+    let problems = prune(&bench, &catalog).await;
+    assert_eq!(problems.len(), 1, "{problems:?}");
     assert!(of(&bench, "20260228T083000Z").contains(&"tombstone.json".to_owned()));
     assert_eq!(of(&bench, OLD), ["tombstone.json"]);
 }
 
-/// Gives a file the age of an hour and more.
+/// Sets a file's modification time to two hours ago.
 fn age(path: &std::path::Path) {
     let long_ago = std::time::SystemTime::now() - Duration::from_secs(2 * 3600);
     let file = std::fs::File::options().write(true).open(path).unwrap();
@@ -211,7 +217,7 @@ fn age(path: &std::path::Path) {
 
 const PARTIAL: &str = ".s0-8172635.shard.0123456789abcdef0123456789abcdef.partial";
 
-/// A folder of a backup with what a killed writer left in it.
+/// Creates the partial file that a killed writer would leave in a backup's folder.
 fn leave(bench: &Bench, id: &str, within: &str) -> std::path::PathBuf {
     let folder = bench.dir.path().join("sets").join(id).join(within);
     std::fs::create_dir_all(&folder).unwrap();
@@ -221,7 +227,7 @@ fn leave(bench: &Bench, id: &str, within: &str) -> std::path::PathBuf {
 }
 
 #[tokio::test]
-async fn what_the_killed_left_in_a_backup_that_stays_goes_in_the_end() {
+async fn leftovers_in_a_kept_backup_are_eventually_removed() {
     let bench = bench(LONG);
     for id in [OLD, NEW] {
         made(&bench, id).await;
@@ -237,25 +243,25 @@ async fn what_the_killed_left_in_a_backup_that_stays_goes_in_the_end() {
     let before = bench.files();
     let left = leave(&bench, OLD, "c000");
     let newest = leave(&bench, NEW, "c000");
-    let mut there = BackupCatalog::default();
-    reload(&bench, &mut there).await;
-    assert!(prune(&bench, &there).await.is_empty());
-    assert!(left.exists(), "the backup is not known for long");
-    there.backdate(Duration::from_secs(3600));
-    assert!(prune(&bench, &there).await.is_empty());
+    let mut catalog = BackupCatalog::default();
+    reload(&bench, &mut catalog).await;
+    assert!(prune(&bench, &catalog).await.is_empty());
+    assert!(left.exists(), "the backup was first seen too recently");
+    catalog.backdate(Duration::from_secs(3600));
+    assert!(prune(&bench, &catalog).await.is_empty());
     assert!(left.exists(), "it was written to just now");
     age(&left);
     age(&newest);
-    assert!(prune(&bench, &there).await.is_empty());
+    assert!(prune(&bench, &catalog).await.is_empty());
     assert!(!left.exists());
     assert!(newest.exists(), "the newest may still be written to");
     std::fs::remove_file(newest).unwrap();
     assert_eq!(bench.files(), before);
 }
 
-/// A controller that dies before its plan is there.
+/// An empty folder is left by a controller that dies before it writes the plan.
 #[tokio::test]
-async fn a_folder_in_which_nothing_is_goes_and_one_with_anything_stays() {
+async fn empty_folder_is_removed_and_a_foreign_one_is_kept() {
     let bench = bench(LONG);
     for id in [OLD, NEW] {
         made(&bench, id).await;
@@ -274,21 +280,21 @@ async fn a_folder_in_which_nothing_is_goes_and_one_with_anything_stays() {
     for path in [&left, &also] {
         age(path);
     }
-    let mut there = BackupCatalog::default();
-    reload(&bench, &mut there).await;
-    assert!(prune(&bench, &there).await.is_empty());
+    let mut catalog = BackupCatalog::default();
+    reload(&bench, &mut catalog).await;
+    assert!(prune(&bench, &catalog).await.is_empty());
     assert!(left.exists());
-    reload(&bench, &mut there).await;
-    there.backdate(Duration::from_secs(3600));
-    assert!(prune(&bench, &there).await.is_empty());
-    let there = bench.backup_store.backups().await.unwrap();
-    assert!(!there.contains(&backup(bare)), "{there:?}");
+    reload(&bench, &mut catalog).await;
+    catalog.backdate(Duration::from_secs(3600));
+    assert!(prune(&bench, &catalog).await.is_empty());
+    let listed = bench.backup_store.backups().await.unwrap();
+    assert!(!listed.contains(&backup(bare)), "{listed:?}");
     assert!(theirs.exists() && also.exists());
 }
 
-/// As when a backup is larger than a round of deletions may be long.
+/// Covers a backup with more files than one listing returns.
 #[tokio::test]
-async fn the_plan_of_a_large_backup_goes_after_its_files() {
+async fn plan_of_a_large_backup_is_deleted_after_its_files() {
     let bench = bench(LONG);
     planned(&bench, OLD).await;
     made(&bench, NEW).await;
@@ -297,17 +303,17 @@ async fn the_plan_of_a_large_backup_goes_after_its_files() {
     for shard in 0..520 {
         std::fs::write(folder.join(format!("s{shard}-7.shard")), b"x").unwrap();
     }
-    let mut there = BackupCatalog::default();
-    reload(&bench, &mut there).await;
+    let mut catalog = BackupCatalog::default();
+    reload(&bench, &mut catalog).await;
     bench.store.inject(Op::Remove, Fault::ErrorBefore);
-    assert_eq!(prune(&bench, &there).await.len(), 1);
+    assert_eq!(prune(&bench, &catalog).await.len(), 1);
     let left = of(&bench, OLD);
     assert!(
         left.contains(&"plan.json".to_owned()) && left.len() > 520,
         "{}",
         left.len()
     );
-    reload(&bench, &mut there).await;
-    assert!(prune(&bench, &there).await.is_empty());
+    reload(&bench, &mut catalog).await;
+    assert!(prune(&bench, &catalog).await.is_empty());
     assert_eq!(of(&bench, OLD), ["tombstone.json"]);
 }

@@ -1,4 +1,4 @@
-//! One record: who wins, what is believed, and what a store that fails or hangs comes to.
+//! Tests single records: concurrent creation, validation, and a store that fails or hangs.
 
 use std::fs;
 
@@ -19,7 +19,7 @@ async fn plan_of(backup_store: &BackupStore) -> RecordRead<BackupPlan> {
 }
 
 #[tokio::test]
-async fn a_record_is_created_at_its_place_and_read_back() {
+async fn record_is_created_at_its_path_and_read_back() {
     let bench = bench(LONG);
     let plan = sample::plan(1);
     assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Absent);
@@ -42,7 +42,7 @@ async fn a_record_is_created_at_its_place_and_read_back() {
 }
 
 #[tokio::test]
-async fn the_first_record_stays_and_the_same_bytes_again_are_ours() {
+async fn first_write_wins_and_repeating_it_succeeds() {
     let bench = bench(LONG);
     let (ours, theirs) = (sample::other_plan(1), sample::other_plan(2));
     let other = bench.other();
@@ -50,8 +50,8 @@ async fn the_first_record_stays_and_the_same_bytes_again_are_ours() {
         bench.backup_store.create(&ours).await.unwrap(),
         Created::Ours
     );
-    let there = serde_json::to_vec(&ours).unwrap();
-    let exists = Created::Exists(there);
+    let stored = serde_json::to_vec(&ours).unwrap();
+    let exists = Created::Exists(stored);
     assert_eq!(other.create(&theirs).await.unwrap(), exists);
     assert_eq!(
         bench.backup_store.create(&ours).await.unwrap(),
@@ -62,7 +62,7 @@ async fn the_first_record_stays_and_the_same_bytes_again_are_ours() {
 }
 
 #[tokio::test]
-async fn of_many_controllers_one_makes_the_plan() {
+async fn exactly_one_of_many_controllers_creates_the_plan() {
     let bench = bench(LONG);
     let controllers: Vec<_> = (0..8)
         .map(|n| (bench.other(), sample::other_plan(n)))
@@ -87,7 +87,7 @@ async fn of_many_controllers_one_makes_the_plan() {
 }
 
 #[tokio::test]
-async fn a_plan_may_be_larger_than_a_value() {
+async fn plan_may_exceed_the_size_limit_of_small_values() {
     let bench = bench(LONG);
     let plan = sample::plan(600);
     assert!(serde_json::to_vec(&plan).unwrap().len() > 2 * MAX_VALUE);
@@ -103,7 +103,7 @@ async fn a_plan_may_be_larger_than_a_value() {
 }
 
 #[tokio::test]
-async fn refused_unread_and_absent_are_three_things() {
+async fn invalid_unreadable_and_absent_records_are_distinguished() {
     let bench = bench(LONG);
     assert_eq!(plan_of(&bench.backup_store).await, RecordRead::Absent);
     bench.lay("plan.json", b"{\"format\": 1, \"set\":");
@@ -111,7 +111,7 @@ async fn refused_unread_and_absent_are_three_things() {
         panic!("not refused");
     };
     assert_eq!(refusal.fault, Wrong::Truncated);
-    // That of another place.
+    // A valid record of another type.
     bench.lay(
         "manifest.json",
         &serde_json::to_vec(&sample::pin("me")).unwrap(),
@@ -135,7 +135,7 @@ async fn refused_unread_and_absent_are_three_things() {
 }
 
 #[tokio::test]
-async fn what_is_larger_than_any_record_is_refused_unread() {
+async fn oversized_record_is_refused_without_being_read() {
     let bench = bench(LONG);
     bench.lay("plan.json", b"");
     let file = fs::File::options()
@@ -161,7 +161,7 @@ async fn what_is_larger_than_any_record_is_refused_unread() {
 }
 
 #[tokio::test]
-async fn a_record_that_nobody_would_believe_is_not_written() {
+async fn invalid_record_is_not_written() {
     let bench = bench(LONG);
     let error = bench
         .backup_store
@@ -184,7 +184,7 @@ async fn a_record_that_nobody_would_believe_is_not_written() {
 }
 
 #[tokio::test]
-async fn refusals_of_the_store_write_nothing() {
+async fn full_or_read_only_store_writes_nothing() {
     let bench = bench(LONG);
     let pin = sample::pin("me");
     for step in 0..3 {
@@ -212,9 +212,9 @@ async fn refusals_of_the_store_write_nothing() {
 }
 
 #[tokio::test]
-async fn an_unclear_end_is_decided_by_what_is_there() {
+async fn ambiguous_write_is_resolved_by_reading_back() {
     let bench = bench(LONG);
-    // An error that hid a success.
+    // The write succeeds but returns an error.
     bench.store.inject(Op::Publish, Fault::ErrorAfter);
     let plan = sample::other_plan(1);
     assert_eq!(
@@ -222,7 +222,7 @@ async fn an_unclear_end_is_decided_by_what_is_there() {
         Created::Ours
     );
 
-    // One that came to nothing yet, and lands before it is asked for again.
+    // The write takes effect only after the error, but before the retry.
     let gate = Gate::default();
     bench
         .store
@@ -237,7 +237,7 @@ async fn an_unclear_end_is_decided_by_what_is_there() {
         Created::Ours
     );
 
-    // One whose name may not be durable, or that cannot be read.
+    // The record may not be durable, or cannot be read back.
     for (op, fault) in [
         (Op::Publish, Fault::ErrorBefore),
         (Op::Read, Fault::ErrorBefore),
@@ -255,7 +255,7 @@ async fn an_unclear_end_is_decided_by_what_is_there() {
 }
 
 #[tokio::test]
-async fn while_one_call_hangs_all_others_are_answered_at_once() {
+async fn other_calls_fail_fast_while_one_hangs() {
     let bench = bench(SHORT);
     let gate = Gate::default();
     bench.store.inject(Op::Read, Fault::Hang(gate.clone()));
@@ -291,7 +291,7 @@ async fn while_one_call_hangs_all_others_are_answered_at_once() {
 }
 
 #[tokio::test]
-async fn a_creation_that_hangs_is_unclear_and_is_asked_for_again() {
+async fn hung_create_has_an_unknown_outcome_and_can_be_retried() {
     let bench = bench(SHORT);
     let gate = Gate::default();
     bench.store.inject(Op::Publish, Fault::Hang(gate.clone()));
@@ -313,7 +313,7 @@ async fn a_creation_that_hangs_is_unclear_and_is_asked_for_again() {
 }
 
 #[tokio::test]
-async fn a_panic_in_the_store_is_an_error_and_the_thread_lives() {
+async fn panic_in_the_store_is_an_error_and_the_thread_survives() {
     let bench = bench(LONG);
     bench.store.inject(Op::Write, Fault::Panic);
     let part = sample::part(0, 1000);
@@ -335,7 +335,7 @@ async fn a_panic_in_the_store_is_an_error_and_the_thread_lives() {
     assert!(matches!(read, RecordRead::Unread(_)), "{read:?}");
 }
 
-/// The bench is used up by a backup store that is dropped, and its thread with it.
+/// Clones of a backup store share one I/O thread, so their calls never overlap.
 #[tokio::test]
 async fn clones_share_the_thread() {
     let Bench {

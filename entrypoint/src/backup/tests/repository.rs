@@ -1,4 +1,4 @@
-//! Shards in the backup repository, from the side of the backups.
+//! Tests how backups store shards in the restic repository.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,7 +30,7 @@ async fn take(backup_store: &BackupStore, bytes: &[u8]) -> Result<Kept, FileErro
     file.finish().await
 }
 
-/// The sample's manifest, of a shard that was taken like this.
+/// The sample manifest, changed to refer to this uploaded shard.
 pub(super) fn manifest(kept: &Kept) -> BackupManifest {
     let mut manifest = sample::manifest();
     manifest.format = REPOSITORY_FORMAT;
@@ -60,7 +60,7 @@ fn snapshots(bench: &Bench) -> usize {
 }
 
 #[tokio::test]
-async fn a_shard_goes_in_and_comes_out_by_any_task() {
+async fn shard_written_by_one_task_is_read_by_another() {
     let bench = bench(LONG);
     let bytes = small(3_000_000);
     let kept = take(&bench.backup_store, &bytes).await.unwrap();
@@ -68,14 +68,14 @@ async fn a_shard_goes_in_and_comes_out_by_any_task() {
     let manifest = manifest(&kept);
     let file = &manifest.collections[0].files[0];
     assert!(read(&bench.other(), file).await.unwrap().unwrap() == bytes);
-    // Nothing of it lies in its backup, and nothing of it is written a second time.
+    // No data is stored in the backup's folder, and a second upload adds nothing.
     assert!(bench.files().iter().all(|path| path.starts_with("restic/")));
     let again = take(&bench.other(), &bytes).await.unwrap();
     assert_eq!((again.tree, again.added), (kept.tree, 0));
 }
 
 #[tokio::test]
-async fn a_backup_is_kept_by_one_snapshot_until_it_is_forgotten() {
+async fn backup_has_one_restic_snapshot_until_it_is_forgotten() {
     let bench = bench(LONG);
     let kept = take(&bench.backup_store, &small(10)).await.unwrap();
     let manifest = manifest(&kept);
@@ -88,7 +88,7 @@ async fn a_backup_is_kept_by_one_snapshot_until_it_is_forgotten() {
     assert_eq!(snapshots(&bench), 1);
     bench.other().forget(backup(SET)).await.unwrap();
     assert_eq!(snapshots(&bench), 0);
-    // What is not there is kept by nobody.
+    // No restic snapshot is created for data that is missing.
     let mut lacking = manifest;
     lacking.collections[0].files[0].tree = Some(Sha256([1; 32]));
     assert!(bench.backup_store.keep(&lacking, &settings).await.is_err());
@@ -96,7 +96,7 @@ async fn a_backup_is_kept_by_one_snapshot_until_it_is_forgotten() {
 }
 
 #[tokio::test]
-async fn where_there_is_no_repository_none_is_made_by_looking() {
+async fn reading_does_not_create_a_repository() {
     let bench = bench(LONG);
     bench.backup_store.forget(backup(SET)).await.unwrap();
     bench
@@ -111,7 +111,7 @@ async fn where_there_is_no_repository_none_is_made_by_looking() {
 }
 
 #[tokio::test]
-async fn what_is_no_archive_or_cannot_be_written_leaves_nothing_that_counts() {
+async fn invalid_archive_or_failed_write_is_an_error_and_can_be_retried() {
     let bench = bench(SHORT);
     let refused = take(&bench.backup_store, b"no archive").await.unwrap_err();
     assert!(matches!(refused, FileError::Refused { .. }), "{refused}");
@@ -121,7 +121,7 @@ async fn what_is_no_archive_or_cannot_be_written_leaves_nothing_that_counts() {
 }
 
 #[tokio::test]
-async fn another_password_is_told_and_changes_nothing() {
+async fn wrong_password_is_reported_and_changes_nothing() {
     let bench = bench(LONG);
     bench.backup_store.mend(LONG).await.unwrap();
     let before = bench.files();
@@ -145,7 +145,7 @@ async fn the_previous_password_works_until_a_task_without_it_prepares_a_backup()
     };
     let new = ("ENTRYPOINT_BACKUP_PASSWORD", "new");
     let previous = ("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS", crate::backup::OPEN);
-    // Without a timeout that matters: scrypt is slow in a debug build.
+    // Use a very long timeout, because scrypt is slow in a debug build.
     task(&[new, previous]).lost_files(30 * LONG).await.unwrap();
     bench.other().mend(LONG).await.unwrap();
     let changed = task(&[new]);

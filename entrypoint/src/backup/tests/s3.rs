@@ -1,4 +1,4 @@
-//! The backup store on a real S3 server. Skipped, with a word why, where there is none.
+//! Tests the backup store against an S3 server (moto). Skipped with a message if none is available.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::store::testing::moto::Moto;
 use crate::store::{Created, Prefix, S3Store, sha256};
 
 #[tokio::test]
-async fn a_backup_in_a_bucket() {
+async fn backup_round_trips_through_s3() {
     let moto = match Moto::start() {
         Ok(moto) => moto,
         Err(why) => return println!("skipped: there is no S3 server: {why}"),
@@ -44,7 +44,7 @@ async fn a_backup_in_a_bucket() {
         [backup(SET)]
     );
 
-    // Of several parts, on the small stack of its thread.
+    // Large enough for a multipart upload, which must work on the I/O thread's small stack.
     let bytes = small(17 << 20);
     let stored = write(&backup_store, 0, &bytes).await.unwrap();
     assert_eq!(

@@ -66,7 +66,7 @@ fn description(shards: u32) -> CollectionDescription {
     }
 }
 
-/// A plan of so many collections of three shards.
+/// A plan with this many collections of three shards each.
 pub(super) fn plan(collections: u32) -> BackupPlan {
     let collections = (0..collections).map(|n| PlannedCollection {
         index: CollectionIndex(n),
@@ -88,7 +88,7 @@ pub(super) fn plan(collections: u32) -> BackupPlan {
     }
 }
 
-/// The same at another second: another task's.
+/// The same plan with a later timestamp, as another task would create it.
 pub(super) fn other_plan(second: u64) -> BackupPlan {
     let later = std::time::Duration::from_secs(second);
     BackupPlan {

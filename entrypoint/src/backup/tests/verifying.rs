@@ -1,4 +1,4 @@
-//! Reading a backup for a verification: what is found, at which level, and what is no finding.
+//! Tests verification reads: which defects are found at which level, and which errors are not findings.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,15 +22,15 @@ use crate::store::{DirectoryStore, sha256};
 
 const FILE: &str = "c000/s0-1.shard";
 
-/// A backup of one file with these bytes, whose collection can be made again.
+/// A manifest with one file of these bytes and a valid collection configuration.
 fn of(bytes: &[u8]) -> BackupManifest {
     let mut manifest = sample::manifest();
-    let there = &mut manifest.collections[0];
-    there.description.as_mut().unwrap().config = json!({"params": {
+    let collection = &mut manifest.collections[0];
+    collection.description.as_mut().unwrap().config = json!({"params": {
         "vectors": {"size": 4, "distance": "Dot"}, "shard_number": 2, "replication_factor": 1,
         "write_consistency_factor": 1,
     }});
-    let file = &mut there.files[0];
+    let file = &mut collection.files[0];
     (file.bytes, file.sha256) = (bytes.len() as u64, Some(sha256(bytes)));
     manifest
 }
@@ -50,7 +50,7 @@ async fn reading(bench: &Bench, manifest: &BackupManifest) -> Reading {
     .await
 }
 
-/// The one finding: its level, and what is wrong.
+/// Verifies the backup, and returns the level and defect of its single result.
 async fn found(bench: &Bench, manifest: &BackupManifest) -> (VerificationLevel, Option<String>) {
     let mut reading = reading(bench, manifest).await;
     assert!(reading.unread.is_empty(), "{reading:?}");
@@ -59,15 +59,15 @@ async fn found(bench: &Bench, manifest: &BackupManifest) -> (VerificationLevel, 
     (level, checked.wrong)
 }
 
-/// Nothing was found, for this reason.
+/// Asserts that there is no result, for the expected reason.
 #[track_caller]
-fn unread(reading: &Reading, says: &str) {
+fn unread(reading: &Reading, expected: &str) {
     assert!(reading.checked.is_empty(), "{reading:?}");
-    assert!(reading.unread[0].contains(says), "{reading:?}");
+    assert!(reading.unread[0].contains(expected), "{reading:?}");
 }
 
 #[tokio::test]
-async fn each_level_finds_what_it_can() {
+async fn each_defect_is_found_at_its_level() {
     let bench = bench(LONG);
     let bytes = small(300_000);
     let manifest = of(&bytes);
@@ -79,33 +79,36 @@ async fn each_level_finds_what_it_can() {
     );
     let mut flipped = bytes.clone();
     flipped[100_000] ^= 1;
-    for (bytes, says) in [
-        (&flipped[..], "it hashes to"),
+    for (bytes, expected) in [
+        (&flipped[..], "SHA-256 mismatch"),
         (&bytes[..1000], "1000 bytes"),
     ] {
         bench.lay(FILE, bytes);
         let (level, wrong) = found(&bench, &manifest).await;
-        assert!(level == VerificationLevel::L0 && wrong.unwrap().contains(says));
+        assert!(level == VerificationLevel::L0 && wrong.unwrap().contains(expected));
     }
     std::fs::remove_file(bench.path(FILE)).unwrap();
     let (level, wrong) = found(&bench, &manifest).await;
-    assert!(level == VerificationLevel::L0 && wrong.unwrap().contains("not there"));
-    // The very bytes of the manifest, and no archive.
+    assert!(level == VerificationLevel::L0 && wrong.unwrap().contains("the file is missing"));
+    // The bytes match the manifest, but are not a complete archive.
     let cut = &bytes[..bytes.len() - 512];
     let manifest = of(cut);
     lay(&bench, &manifest);
     bench.lay(FILE, cut);
     let (level, wrong) = found(&bench, &manifest).await;
     assert!(
-        level == VerificationLevel::L1 && wrong.unwrap().contains("no complete shard snapshot")
+        level == VerificationLevel::L1 && wrong.unwrap().contains("not a complete shard snapshot")
     );
 }
 
 #[tokio::test]
-async fn a_backup_that_is_being_deleted_or_not_there_is_not_found_to_be_bad() {
+async fn missing_or_tombstoned_backup_does_not_fail_verification() {
     let bench = bench(LONG);
     let manifest = of(&small(300_000));
-    unread(&reading(&bench, &manifest).await, "has no manifest now");
+    unread(
+        &reading(&bench, &manifest).await,
+        &format!("the manifest of backup {} was not found", sample::SET),
+    );
     lay(&bench, &manifest);
     let tombstone = serde_json::to_vec(&sample::tombstone()).unwrap();
     bench.lay("tombstone.json", &tombstone);
@@ -113,7 +116,7 @@ async fn a_backup_that_is_being_deleted_or_not_there_is_not_found_to_be_bad() {
 }
 
 #[tokio::test]
-async fn a_description_that_is_not_understood_speaks_against_no_file() {
+async fn unparsable_configuration_does_not_fail_a_file() {
     let bench = bench(LONG);
     let bytes = small(300_000);
     let mut manifest = of(&bytes);
@@ -136,7 +139,8 @@ async fn a_description_that_is_not_understood_speaks_against_no_file() {
     assert_eq!(records[0].level, VerificationLevel::L0);
 }
 
-/// A verified backup in the repository, and its pack of data, which has one byte changed since.
+/// Creates and verifies a backup in the repository, then flips a bit in its data pack. Returns the manifest, the pack's
+/// path and its intact contents.
 async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) {
     let bytes = small(300_000);
     let (backup, index) = (sample::backup(sample::SET), CollectionIndex(0));
@@ -158,7 +162,7 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
     lay(bench, &manifest);
     assert_eq!(found(bench, &manifest).await, (VerificationLevel::L1, None));
 
-    // The other pack holds the folder, without which the file does not open.
+    // Skip the pack that holds the tree: without it the file cannot even be opened.
     let repository = BackupRepository::new(Arc::new(DirectoryStore::new(bench.dir.path())), OPEN);
     for pack in bench
         .files()
@@ -182,15 +186,15 @@ async fn with_corrupt_pack(bench: &Bench) -> (BackupManifest, PathBuf, Vec<u8>) 
 async fn a_test_restore_reports_a_corrupt_pack_as_other_bytes() {
     let bench = bench(LONG);
     let (manifest, pack, intact) = with_corrupt_pack(&bench).await;
-    let (store, there) = (&bench.backup_store, &manifest.collections[0]);
-    let (folder, gate) = (tempfile::TempDir::new().unwrap(), &mut ReadThrottle::open());
+    let (store, collection) = (&bench.backup_store, &manifest.collections[0]);
+    let (folder, throttle) = (tempfile::TempDir::new().unwrap(), &mut ReadThrottle::open());
     let copied = copy(
         store,
         &manifest,
-        there,
-        &there.files[0],
+        collection,
+        &collection.files[0],
         folder.path(),
-        gate,
+        throttle,
     );
     assert!(!copied.await.unwrap());
     let name = pack.file_name().unwrap().to_str().unwrap();
@@ -213,8 +217,8 @@ async fn chunks_that_were_verified_before_a_failure_do_not_overrule_it() {
     failure.checked[0].wrong = Some("corrupt".to_owned());
     let known = VerifiableBackup::of(&manifest, vec![failure]);
     let is_good = async || {
-        let gate = &mut ReadThrottle::open();
-        let reading = read(&bench.backup_store, &manifest, &known, LONG, gate).await;
+        let throttle = &mut ReadThrottle::open();
+        let reading = read(&bench.backup_store, &manifest, &known, LONG, throttle).await;
         reading.checked[0].1.wrong.is_none()
     };
     assert!(!is_good().await);

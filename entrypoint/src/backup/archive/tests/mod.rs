@@ -1,5 +1,5 @@
-//! The verifier against archives made by the library that Qdrant makes them with: the format here,
-//! what belongs in a shard in [`rules`].
+//! Tests the verifier with archives built by the `tar` crate, which Qdrant uses too. This module covers the tar format,
+//! and [`rules`] the contents of a shard snapshot.
 
 mod rules;
 
@@ -26,7 +26,7 @@ fn json(tar: &mut Tar, name: &str, content: &str) {
         .unwrap();
 }
 
-/// Files as a segment has them: with holes, without, empty, and with a long name.
+/// Adds the kinds of files that a segment has: sparse, dense, empty, and one with a long name.
 fn segment(tar: &mut Tar, dir: &Path, root: &str) {
     let mut add = |name: &str, pieces: &[u64], size: u64| {
         let path = dir.join("file");
@@ -112,13 +112,13 @@ impl Parts {
     }
 }
 
-/// Everything that a stream has.
+/// A complete archive with every kind of entry that a streamed snapshot has.
 fn whole() -> Vec<u8> {
     let mut parts = Parts::new()
         .json("segments_manifest.json", "{}")
         .segment(ID);
     let root = format!("segments/{OTHER}/files");
-    // All but its last file, which is empty there and has content in Qdrant's.
+    // Drop the last file, `segment.json`: it is empty here, but must contain JSON.
     let mut inner = Builder::new(Vec::new());
     inner.sparse(true);
     segment(&mut inner, parts.dir.path(), &root);
@@ -135,8 +135,8 @@ fn whole() -> Vec<u8> {
         .bytes()
 }
 
-/// A small one, for tests of others; with so many bytes in a file that only a later Qdrant knows.
-/// It holds the time at which it was made, so two are not the same.
+/// A small valid archive for other modules' tests, padded with an unrecognised file of `more` bytes. It contains
+/// timestamps, so two calls may return different bytes.
 pub(crate) fn small(more: usize) -> Vec<u8> {
     Parts::new()
         .segment(ID)
@@ -159,12 +159,12 @@ fn fault(bytes: &[u8]) -> Fault {
 }
 
 #[test]
-fn a_whole_archive_is_accepted_however_it_comes() {
+fn complete_archive_is_accepted_in_chunks_of_any_size() {
     let bytes = whole();
     let summary = verify(bytes.as_slice()).unwrap();
     assert_eq!(summary.bytes, bytes.len() as u64);
     assert_eq!((summary.segments, summary.unknown), (2, 0));
-    // What the library itself makes of it, so that nothing was passed over.
+    // Compare with the `tar` crate's entry count, to show that no entry was skipped.
     let entries = Archive::new(bytes.as_slice()).entries().unwrap().count() as u64;
     assert_eq!(summary.entries, entries);
     let mut archive = Archive::new(bytes.as_slice());
@@ -199,7 +199,7 @@ fn every_truncation_is_refused() {
 }
 
 #[test]
-fn whatever_follows_is_refused() {
+fn trailing_data_is_refused() {
     let bytes = whole();
     for more in [&[0][..], &[1], &[0; 512], &bytes] {
         assert_eq!(fault(&[&bytes, more].concat()), Fault::Trailing);
@@ -207,7 +207,7 @@ fn whatever_follows_is_refused() {
 }
 
 #[test]
-fn half_an_end_is_refused() {
+fn single_end_block_is_refused() {
     let bytes = whole();
     let cut = &bytes[..bytes.len() - 512];
     assert_eq!(fault(cut), Fault::HalfEnd);
@@ -237,7 +237,7 @@ fn every_flipped_bit_of_a_header_is_refused() {
     }
 }
 
-/// An archive with one entry made by hand before the rest.
+/// A complete archive preceded by one entry with a handcrafted header.
 fn with(kind: u8, name: &[u8], link: &str) -> Vec<u8> {
     let mut header = Header::new_gnu();
     header.as_old_mut().name[..name.len()].copy_from_slice(name);
@@ -249,15 +249,15 @@ fn with(kind: u8, name: &[u8], link: &str) -> Vec<u8> {
 }
 
 #[test]
-fn names_that_lead_outside_are_refused() {
+fn names_that_escape_the_archive_are_refused() {
     for (name, why) in [
         (&b"/etc/passwd"[..], "absolute"),
-        (b"../a", "upwards"),
-        (b"segments/../../a", "upwards"),
-        (b"segments/..", "upwards"),
-        (b"./a", "empty part"),
-        (b"a//b", "empty part"),
-        (b"a/", "empty part"),
+        (b"../a", "`..` component"),
+        (b"segments/../../a", "`..` component"),
+        (b"segments/..", "`..` component"),
+        (b"./a", "empty or `.` component"),
+        (b"a//b", "empty or `.` component"),
+        (b"a/", "empty or `.` component"),
         (b"", "empty"),
         (b"\xff", "UTF-8"),
     ] {
@@ -295,14 +295,14 @@ fn a_file_that_grew_while_it_was_archived_is_refused() {
     bytes[512 + 2] = b'x';
     let path = "segments_manifest.json".to_owned();
     assert_eq!(fault(&bytes), Fault::Padding { path });
-    // By a whole block: what follows is no header.
+    // If the file grew by a whole block, the next block is not a valid header.
     let bytes = whole();
     let grown = [&bytes[..1024], &[b'x'; 512], &bytes[1024..]].concat();
     assert_eq!(fault(&grown), Fault::Checksum);
 }
 
 #[test]
-fn maps_of_sparse_files_must_add_up() {
+fn sparse_maps_must_be_consistent() {
     let sparse = |pieces: &[(u64, u64)], real: u64, size: u64| {
         let mut header = Header::new_gnu();
         header.set_path("a").unwrap();
@@ -322,9 +322,12 @@ fn maps_of_sparse_files_must_add_up() {
     };
     sparse(&[(0, 512), (1024, 512), (9000, 0)], 9000, 1024).unwrap();
     for (refused, why) in [
-        (sparse(&[(0, 512), (1024, 0)], 1024, 1024), "add up"),
-        (sparse(&[(0, 512)], 1024, 512), "end with the file"),
-        (sparse(&[(1024, 512), (0, 512)], 1536, 1024), "backwards"),
+        (
+            sparse(&[(0, 512), (1024, 0)], 1024, 1024),
+            "size of its data",
+        ),
+        (sparse(&[(0, 512)], 1024, 512), "end at the end of the file"),
+        (sparse(&[(1024, 512), (0, 512)], 1536, 1024), "unordered"),
         (sparse(&[(u64::MAX, 512)], 1, 512), "overflows"),
     ] {
         assert!(refused.clone().unwrap_err().contains(why), "{refused:?}");
@@ -367,7 +370,7 @@ fn pax_headers_name_and_size_the_next_entry() {
 }
 
 #[test]
-fn a_refusal_stays() {
+fn verifier_keeps_returning_its_first_error() {
     let mut verifier = Verifier::new();
     let refusal = verifier.push(&[b'x'; 600]).unwrap_err();
     assert_eq!(refusal.fault, Fault::Checksum);
@@ -376,16 +379,15 @@ fn a_refusal_stays() {
 }
 
 proptest! {
-    /// No input makes it panic, and none that is not a snapshot passes.
+    /// Random input is rejected without a panic.
     #[test]
     fn garbage_is_refused(bytes in prop::collection::vec(any::<u8>(), 0..4096)) {
         prop_assert!(verify(bytes.as_slice()).is_err());
     }
 
-    /// Nor does a whole one out of which a piece was lost, or in which one was overwritten by
-    /// zeros up to the end.
+    /// A valid archive from which any byte range has been removed is rejected.
     #[test]
-    fn a_lost_piece_is_noticed(from in 0.0..1.0_f64, length in 1_usize..5000) {
+    fn missing_byte_range_is_detected(from in 0.0..1.0_f64, length in 1_usize..5000) {
         let bytes = Parts::new().segment(ID).clocks().wal().state().config().bytes();
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss)]
         let from = (from * bytes.len() as f64) as usize;

@@ -1,4 +1,4 @@
-//! What belongs in the snapshot of a shard.
+//! Tests which entries a shard snapshot must contain, and in which order.
 
 use ::tar::{Builder, Header};
 
@@ -6,7 +6,7 @@ use super::{ID, OTHER, Parts, fault, json};
 use crate::backup::archive::{Fault, verify};
 
 #[test]
-fn what_a_restore_needs_must_be_there() {
+fn files_required_for_a_restore_must_be_present() {
     let missing = |parts: Parts| fault(&parts.bytes()).to_string();
     let segments = || Parts::new().segment(ID);
     let before = "is missing";
@@ -55,7 +55,7 @@ fn what_a_restore_needs_must_be_there() {
 }
 
 #[test]
-fn clocks_that_an_older_qdrant_has_not_written_yet_are_not_missed() {
+fn clock_files_are_optional() {
     let segments = || Parts::new().segment(ID);
     for parts in [segments(), segments().json("newest_clocks.json", "{}")] {
         verify(&parts.wal().state().config().bytes()[..]).unwrap();
@@ -63,7 +63,7 @@ fn clocks_that_an_older_qdrant_has_not_written_yet_are_not_missed() {
 }
 
 #[test]
-fn what_is_in_the_wrong_place_is_refused() {
+fn misplaced_entries_are_refused() {
     let rest = |parts: Parts| fault(&parts.wal().state().config().bytes());
     let state = format!("segments/{ID}/files/segment.json");
     let late = format!("segments/{ID}/files/late");
@@ -93,7 +93,7 @@ fn what_is_in_the_wrong_place_is_refused() {
 }
 
 #[test]
-fn small_files_must_be_json_and_the_replica_have_data() {
+fn metadata_files_must_be_json_and_the_replica_local() {
     let replica = |content: &str| {
         let parts = Parts::new().segment(ID).clocks().wal();
         fault(&parts.json("replica_state.json", content).config().bytes())
@@ -122,7 +122,7 @@ fn small_files_must_be_json_and_the_replica_have_data() {
 }
 
 #[test]
-fn a_stored_snapshot_has_segments_of_its_own_format() {
+fn stored_snapshot_has_segments_as_nested_archives() {
     let inner = |end: usize| {
         let mut tar = Builder::new(Vec::new());
         json(&mut tar, "snapshot/files/segment.json", "{}");
@@ -141,7 +141,7 @@ fn a_stored_snapshot_has_segments_of_its_own_format() {
             .unwrap();
         parts.clocks().wal().state().config().bytes()
     };
-    // Qdrant writes no end blocks there; whole ones would do.
+    // Qdrant writes no end blocks in a nested archive, but two complete ones are accepted too.
     assert_eq!(verify(outer(inner(1024)).as_slice()).unwrap().segments, 1);
     assert_eq!(verify(outer(inner(0)).as_slice()).unwrap().segments, 1);
     for end in [512, 1025, 1536 - 6, 1536] {
