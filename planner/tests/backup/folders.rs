@@ -34,7 +34,7 @@ fn tombstone() -> Tombstone {
         cluster: "store".into(),
         at: at("2026-03-01T00:00:07Z"),
         task: "task-2".into(),
-        why: "newer backups have all that it has".to_owned(),
+        why: "expired, superseded by newer backups".to_owned(),
     }
 }
 

@@ -69,7 +69,7 @@ fn good_records_are_read_back_as_they_were_written() {
         cluster: "store".into(),
         at: at("2026-03-01T00:00:07Z"),
         task: "task-2".into(),
-        why: "newer backups have all that it has".to_owned(),
+        why: "expired, superseded by newer backups".to_owned(),
     });
     same(&Pin {
         format: 1,
