@@ -15,7 +15,7 @@ use serde_json::json;
 
 use anyhow::{Context, Result, bail};
 
-use super::{EX_UNAVAILABLE, FAILURE, table};
+use super::{EX_UNAVAILABLE, FAILURE, backup_table};
 use crate::backup::catalog::BackupCatalog;
 use crate::backup::check_files::{Checked, check};
 use crate::backup::{BackupStore, retention_settings};
@@ -32,6 +32,8 @@ struct Judged {
     kept: bool,
     verdict: &'static str,
     why: String,
+    #[serde(skip)]
+    row: backup_table::Row,
 }
 
 /// Prints every backup with its retention decision.
@@ -43,16 +45,11 @@ pub(crate) async fn list(config: &Config, json: bool) -> Result<()> {
 fn print(backups: &[Judged], json: bool) {
     match json {
         true => println!("{:#}", json!(backups)),
-        false => print!("{}", shown(backups, table::width())),
+        false => print!(
+            "{}",
+            backup_table::render(backups.iter().map(|one| one.row.clone()))
+        ),
     }
-}
-
-fn shown(backups: &[Judged], width: u16) -> String {
-    let rows = backups.iter().map(|one| {
-        let (backup, state) = (one.backup.to_string(), one.state.clone());
-        [backup, state, one.verdict.to_owned(), one.why.clone()]
-    });
-    table::rows(&["backup", "state", "verdict", "why"], rows, width)
 }
 
 /// Like [`list`], but prints only the backups that retention will delete.
@@ -90,11 +87,13 @@ async fn judged(config: &Config) -> Result<Vec<Judged>> {
             kept: !matches!(verdict, Some(RetentionDecision::Delete { .. })),
             verdict: word,
             why,
+            row: backup_table::row(backup, verdict),
         }
     });
     Ok(judged.collect())
 }
 
+/// The `state` field of the JSON output.
 fn state(backup: &KnownBackup) -> String {
     if backup.tombstoned {
         return "given up".to_owned();
@@ -104,7 +103,7 @@ fn state(backup: &KnownBackup) -> String {
             let complete = contents
                 .collections
                 .values()
-                .filter(|there| there.complete)
+                .filter(|collection| collection.complete)
                 .count();
             format!("{complete}/{} complete", contents.collections.len())
         }
@@ -192,8 +191,8 @@ async fn verified(store: &BackupStore, backup: BackupId) -> Verified {
                 let incomplete = manifest
                     .collections
                     .into_iter()
-                    .filter(|there| !there.complete);
-                found.incomplete = incomplete.map(|there| there.name).collect();
+                    .filter(|collection| !collection.complete);
+                found.incomplete = incomplete.map(|collection| collection.name).collect();
             }
         },
     }

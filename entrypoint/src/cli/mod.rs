@@ -3,7 +3,9 @@
 mod args;
 mod backup;
 mod backup_create;
+mod backup_table;
 mod control_port;
+mod plan;
 mod query;
 mod restore;
 mod table;

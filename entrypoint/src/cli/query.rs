@@ -5,6 +5,7 @@ use axum::http::Method;
 use serde::de::DeserializeOwned;
 
 use super::control_port::{COMMIT, ControlPort, EMPTY, QUICK};
+use super::plan::{self, Plan};
 use super::table;
 use crate::api::metrics::rules;
 use crate::api::overview::peers::Peers;
@@ -28,31 +29,8 @@ pub(crate) async fn status(config: &Config, json: bool) -> Result<()> {
 }
 
 pub(crate) async fn plan(config: &Config, json: bool) -> Result<()> {
-    print_route(config, "/v1/plan", json, |plan, _| lines(plan)).await
-}
-
-/// One line for each leaf: its path and its value.
-fn lines(value: &serde_json::Value) -> String {
-    fn walk(path: &str, value: &serde_json::Value, text: &mut String) {
-        let below = |name: &str| match path {
-            "" => name.to_owned(),
-            path => format!("{path}.{name}"),
-        };
-        match value {
-            serde_json::Value::Object(fields) => fields
-                .iter()
-                .for_each(|(name, value)| walk(&below(name), value, text)),
-            serde_json::Value::Array(all) => {
-                all.iter().for_each(|value| walk(path, value, text));
-            }
-            serde_json::Value::Null => {}
-            serde_json::Value::String(said) => text.push_str(&format!("{path:<28} {said}\n")),
-            other => text.push_str(&format!("{path:<28} {other}\n")),
-        }
-    }
-    let mut text = String::new();
-    walk("", value, &mut text);
-    text
+    let show = |body: &Option<Plan>, _| plan::render(body.as_ref());
+    print_route(config, "/v1/plan", json, show).await
 }
 
 fn format_status(status: &Status, width: u16) -> String {

@@ -114,8 +114,14 @@ fn the_list_of_backups_is_a_table_or_json() {
     let [head, first, second] = lines.as_slice() else {
         panic!("{table}");
     };
-    assert!(first.starts_with("20260228T091500Z  empty"), "{table}");
-    assert!(second.starts_with("20260228T093000Z  empty"), "{table}");
+    assert!(
+        first.starts_with("20260228T091500Z  2026-02-28 09:15:00  -     empty"),
+        "{table}"
+    );
+    assert!(
+        second.starts_with("20260228T093000Z  2026-02-28 09:30:00  -     empty"),
+        "{table}"
+    );
     assert_eq!(head.find("STATE"), first.find("empty"), "{table}");
 
     let output = entrypoint(&["snapshots", "list", "--json"], &env);
