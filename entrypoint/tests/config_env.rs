@@ -763,7 +763,7 @@ fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
     let shown = render_check(&read(&[factor("2")]));
     let line = shown
         .lines()
-        .find(|line| line.starts_with("ENTRYPOINT_COPIES "));
+        .find(|line| line.starts_with("ENTRYPOINT_REPLICATION_FACTOR "));
     assert!(
         line.is_some_and(|line| line.ends_with("2  (default)")),
         "{shown}"
@@ -786,9 +786,30 @@ fn the_minimum_replication_factor_defaults_to_that_of_new_collections() {
 }
 
 #[test]
+fn both_names_of_the_replication_factor_override_its_derived_default() {
+    let qdrants = ("QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", "2");
+    for name in ["ENTRYPOINT_REPLICATION_FACTOR", "ENTRYPOINT_COPIES"] {
+        assert_eq!(
+            read(&[qdrants, (name, "4")]).copies.wanted(),
+            Some(4),
+            "{name}"
+        );
+        assert_eq!(read(&[(name, "off")]).copies.wanted(), None, "{name}");
+    }
+    let line = error(&[
+        ("ENTRYPOINT_REPLICATION_FACTOR", "4"),
+        ("ENTRYPOINT_COPIES", "5"),
+    ]);
+    assert!(
+        line.starts_with("ENTRYPOINT_COPIES is the old name"),
+        "{line}"
+    );
+}
+
+#[test]
 fn old_variable_names_still_work() {
     let values = [
-        "1h", "8h", "5", "6", "7", "2m", "3s", "dry-run", "wait", "30s",
+        "1h", "8h", "5", "6", "7", "2m", "3s", "dry-run", "wait", "30s", "5",
     ];
     assert_eq!(values.len(), OLD_NAMES.len());
     for ((old, new), value) in OLD_NAMES.iter().zip(values) {

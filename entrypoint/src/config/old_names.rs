@@ -15,6 +15,7 @@ pub const OLD_NAMES: &[(&str, &str)] = &[
     ("ENTRYPOINT_HEAL", "ENTRYPOINT_REPAIR"),
     ("ENTRYPOINT_REQUORUM", "ENTRYPOINT_QUORUM_RECOVERY"),
     ("ENTRYPOINT_GONE_TIMEOUT", "ENTRYPOINT_DEAD_TIMEOUT"),
+    ("ENTRYPOINT_COPIES", "ENTRYPOINT_REPLICATION_FACTOR"),
 ];
 
 pub(super) fn current_name(name: &'static str) -> &'static str {

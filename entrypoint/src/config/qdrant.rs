@@ -165,7 +165,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting {
         name: "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR",
         value: Value::Number(
-            "`ENTRYPOINT_COPIES` (3 when that is `off`), at most `ENTRYPOINT_CLUSTER_SIZE`",
+            "`ENTRYPOINT_REPLICATION_FACTOR` (3 when that is `off`), at most `ENTRYPOINT_CLUSTER_SIZE`",
             Basis::factor,
         ),
         when: When::Always,

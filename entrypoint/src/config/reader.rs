@@ -108,9 +108,9 @@ impl Reader {
         value
     }
 
-    /// Applies a default that is derived from other variables, unless the variable is set.
+    /// Applies a default that is derived from other variables, unless the variable is set under any name.
     pub(super) fn derive<T: Value>(&mut self, var: &Var<T>, field: &mut T, value: T) {
-        if !self.holds(var.name) {
+        if !self.holds(self.name_in_use(var).unwrap_or(var.name)) {
             self.settle(var.name, &value);
             *field = value;
         }

@@ -109,7 +109,7 @@ static RULES: &[Rule] = &[
             }
         },
     },
-    // Warn if `ENTRYPOINT_COPIES` exceeds `QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR`: every new collection
+    // Warn if `ENTRYPOINT_REPLICATION_FACTOR` exceeds Qdrant's default replication factor: every new collection
     // would start under-replicated until the controller raises its factor.
     Rule {
         uses: &[vars::COPIES.name, vars::QDRANT_REPLICATION_FACTOR.name],

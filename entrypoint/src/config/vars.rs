@@ -168,9 +168,9 @@ variables! {
         "After quorum loss, whether the survivors recover once the loss timeout expires, or wait for an operator.");
     restore: RestoreMode = RESTORE var("ENTRYPOINT_RESTORE", Group::Usual, || RestoreMode::Auto,
         "After a total loss, whether the latest backup is restored automatically, or the tasks wait for an operator.");
-    copies: Copies = COPIES settled("ENTRYPOINT_COPIES", Group::Usual, || Copies::DEFAULT,
+    copies: Copies = COPIES settled("ENTRYPOINT_REPLICATION_FACTOR", Group::Usual, || Copies::DEFAULT,
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR, else 3",
-        "The minimum replication factor, capped at the number of tasks. Collections with a lower factor are raised to it, unless this is `off`.");
+        "The minimum replication factor, capped at the number of tasks. Collections with a lower factor are raised to it, unless this is `off`. Also accepted as `ENTRYPOINT_COPIES`.");
     dead_timeout: Duration = DEAD_TIMEOUT var("ENTRYPOINT_DEAD_TIMEOUT", Group::Usual, || ms(20_000),
         "How long a peer must be unreachable to be [considered dead](architecture.md#dead-and-hung-peers).");
     lost_copy_timeout: Duration = LOST_COPY_TIMEOUT var("ENTRYPOINT_LOST_COPY_TIMEOUT", Group::Usual, || ms(900_000),
@@ -295,7 +295,7 @@ variables! {
         "QDRANT__STORAGE__COLLECTION__REPLICATION_FACTOR", Group::Qdrant,
         "set by the entrypoint, see below",
         "The default replication factor of new collections. If set, it is also the default of \
-        ENTRYPOINT_COPIES.");
+        ENTRYPOINT_REPLICATION_FACTOR.");
     cluster_enabled: bool = QDRANT_CLUSTER_ENABLED var("QDRANT__CLUSTER__ENABLED", Group::Qdrant, || true,
         "Enables distributed mode, which the entrypoint requires; false is rejected.");
     tls: bool = QDRANT_ENABLE_TLS var("QDRANT__SERVICE__ENABLE_TLS", Group::Qdrant, || false,
