@@ -172,7 +172,7 @@ groups:
             text,
             "      - alert: {}\n        expr: {}\n        for: {}\n        labels:\n          \
              severity: {}\n          alarm: {}\n        annotations:\n          summary: {}\n          \
-             description: {}\n          action: {}\n",
+             description: {}\n          action: {}\n          runbook: docs/runbook.md#{}\n",
             prometheus.alert,
             quoted(&prometheus.expr),
             prometheus.lasts,
@@ -181,6 +181,7 @@ groups:
             quoted(entry.condition),
             quoted(entry.meaning),
             quoted(entry.action),
+            entry.name,
         );
     }
     text
