@@ -1,10 +1,10 @@
-//! How long one plan takes for 1,000 nodes with 10,000 copies of shards, in several situations. The
-//! goal is 100 ms; `tests/repair/speed.rs` guards it in CI.
+//! Measures the planning time for 1,000 nodes with 10,000 replicas, in several situations. The target is 100 ms;
+//! `tests/repair/speed.rs` guards against regressions in CI.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
     missing_docs,
-    reason = "a cluster of known shape, in a benchmark that may fail loudly"
+    reason = "the cluster has a known shape, and a panic only fails the benchmark"
 )]
 
 #[path = "../tests/repair/large.rs"]
@@ -19,7 +19,7 @@ use planner::repair::memory::ControllerMemory;
 use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
 
-/// A name and the cluster in that situation.
+/// A benchmark name and its cluster view.
 type Situation = (&'static str, ClusterView);
 
 fn after(change: impl FnOnce(&mut ClusterView)) -> ClusterView {

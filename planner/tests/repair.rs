@@ -1,14 +1,14 @@
-//! The repair plan against a small model of a Qdrant cluster.
+//! Tests the repair planner against a simulated Qdrant cluster.
 //!
-//! `UPDATE_GOLDEN=1` rewrites the stories in `repair/scripts/*.out`, `MODEL_LONG=1` and `MODEL_DEEP=1` run more random
-//! schedules ([`depth`]), `HEAL_SEED=n` runs one.
+//! `UPDATE_GOLDEN=1` rewrites the golden files `repair/scripts/*.out`. `MODEL_LONG=1` and `MODEL_DEEP=1` run more random
+//! schedules ([`depth`]), and `HEAL_SEED=n` runs a single one.
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::unwrap_in_result,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "a cluster of known shape, in tests that may fail loudly"
+    reason = "test clusters have a known shape, and a panic only fails the test"
 )]
 
 #[path = "repair/concerns.rs"]

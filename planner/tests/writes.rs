@@ -1,13 +1,13 @@
-//! How a write goes through Qdrant v1.19.0, and the fence that keeps acknowledged writes on every copy: one shard,
-//! one write, and every order in which nodes apply Raft's log, copy the shard to each other and fail.
+//! Model-checks the write path of Qdrant v1.19.0 with our write fence, which keeps acknowledged writes on every replica.
+//! It covers one shard, one write, and every order in which nodes apply Raft entries, transfer the shard and fail.
 //!
-//! `MODEL_LONG=1` tries more long histories, `MODEL_DEEP=1` searches larger worlds as well: [`depth`].
+//! `MODEL_LONG=1` runs more long random histories, and `MODEL_DEEP=1` also searches larger models: [`depth`].
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "a world of known size, in tests that may fail loudly"
+    reason = "models have a known size, and a panic only fails the test"
 )]
 
 mod depth;
@@ -40,24 +40,24 @@ use search::{NOBODY_BLAMED, NOTHING_MISSING};
 fn holds(name: &str, setting: Setting) {
     let began = std::time::Instant::now();
     match search::search(setting) {
-        Ok(worlds) => println!("{name}: {worlds} worlds in {:.1?}", began.elapsed()),
+        Ok(worlds) => println!("{name}: {worlds} states in {:.1?}", began.elapsed()),
         Err(found) => panic!("{name}: {found}"),
     }
 }
 
-/// Prints the shortest history in which this promise is broken.
+/// Asserts that the search finds a violation of this property, and prints the shortest counterexample.
 #[track_caller]
 fn breaks(promise: &str, name: &str, setting: Setting) {
-    let found = search::search(setting).expect_err(&format!("{name}: nothing was found"));
+    let found = search::search(setting).expect_err(&format!("{name}: no violation was found"));
     assert!(found.to_string().contains(promise), "{name}: {found}");
     println!("{name}: {found}");
 }
 
 #[test]
-fn two_holders() {
+fn two_replicas() {
     let entries = if deep() { 6 } else { 4 };
     holds(
-        "two holders",
+        "two replicas",
         Setting {
             entries,
             ..Setting::LATE
@@ -66,7 +66,7 @@ fn two_holders() {
 }
 
 #[test]
-fn two_holders_of_which_one_restarts() {
+fn two_replicas_with_one_restart() {
     let setting = Setting {
         restarts: 1,
         raft_snapshots: true,
@@ -77,7 +77,7 @@ fn two_holders_of_which_one_restarts() {
 }
 
 #[test]
-fn a_third_node_gets_a_copy() {
+fn a_third_node_receives_a_replica() {
     for method in [&[Method::StreamRecords], &[Method::Snapshot]] {
         let setting = Setting {
             methods: method,
@@ -89,7 +89,7 @@ fn a_third_node_gets_a_copy() {
 }
 
 #[test]
-fn a_holder_is_disabled_by_the_coordinator() {
+fn a_replica_is_disabled_by_the_coordinator() {
     let setting = Setting {
         disabled: true,
         ..Setting::PAIR
@@ -103,13 +103,13 @@ fn long_histories() {
     match schedules::run(Setting::LONG, 0..count) {
         Ok(acknowledged) => {
             println!("{acknowledged} of {count} histories acknowledged their write");
-            assert!(acknowledged * 4 > count, "hardly anything was written");
+            assert!(acknowledged * 4 > count, "too few writes were acknowledged");
         }
         Err(found) => panic!("{found}"),
     }
 }
 
-/// A model that finds nothing proves nothing: without any one of the rules a write gets lost.
+/// Tests the model itself: disabling any one rule must lose a write.
 #[test]
 fn every_rule_is_needed() {
     let disabled = Setting {
@@ -142,14 +142,14 @@ fn every_rule_is_needed() {
     }
 }
 
-/// Else a stale sender would have a good holder declared dead, without any fault in the world.
+/// Otherwise a sender with a stale view could get a healthy replica marked Dead, without any real fault.
 #[test]
-fn a_refusal_is_not_taken_for_a_failure() {
+fn a_refusal_is_not_treated_as_a_failure() {
     let rule = Rule::RefusalIsNoFailure;
     breaks(NOBODY_BLAMED, "blamed", Setting::PAIR.without(rule));
 }
 
-/// While a rollout lasts: one node of the older version is enough to lose a write.
+/// During a rolling update, a single node without the fence is enough to lose a write.
 #[test]
 fn older_versions_lose_writes() {
     let coordinator = Setting {
@@ -161,7 +161,7 @@ fn older_versions_lose_writes() {
         old_holders: Few::of([0]),
         ..Setting::PAIR
     };
-    breaks(NOTHING_MISSING, "an older holder", holder);
+    breaks(NOTHING_MISSING, "an older replica", holder);
 }
 
 const TIMEOUTS: ordering::Ordering = ordering::Ordering {
@@ -180,7 +180,7 @@ const FAILOVER: ordering::Ordering = ordering::Ordering {
 fn ordered_writes_leave_all_replicas_equal() {
     for setting in [TIMEOUTS, FAILOVER] {
         match ordering::search(setting) {
-            Ok(worlds) => println!("{setting:?}: {worlds} worlds"),
+            Ok(worlds) => println!("{setting:?}: {worlds} states"),
             Err(found) => panic!("{setting:?}: {found}"),
         }
     }
@@ -202,7 +202,7 @@ fn every_rule_of_ordered_writes_is_needed() {
             left_out,
             ..setting
         });
-        let found = found.expect_err(&format!("{rule:?}: nothing was found"));
+        let found = found.expect_err(&format!("{rule:?}: no violation was found"));
         let promises = [ordering::REPLICAS_AGREE, ordering::LATER_WRITE_STAYS];
         assert!(
             promises.iter().any(|it| found.to_string().contains(it)),

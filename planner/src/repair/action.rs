@@ -1,4 +1,4 @@
-//! The changes that the controller can make, and what each is for.
+//! The changes that the controller can make, and the reasons for them.
 
 use core::fmt;
 use core::time::Duration;
@@ -11,208 +11,206 @@ use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::{DrainOrder, DrainReason, Grant};
 use crate::repair::missing_writes::MissingData;
 
-/// One change. Each has a precondition in [`crate::repair::guard`] that is asked again when it is
-/// carried out, and each may be repeated: what is done already, Qdrant refuses without harm.
+/// One change to the cluster. Each has a precondition in [`crate::repair::guard`] that is checked again just before
+/// execution. Each is safe to retry, because Qdrant harmlessly rejects a change that is already applied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RepairAction {
-    /// `abort_transfer`.
+    /// Qdrant's `abort_transfer`.
     AbortTransfer {
-        /// The shard.
+        /// The shard being transferred.
         shard: ShardRef,
-        /// Where the data came from.
+        /// The source peer.
         from: PeerId,
-        /// Where it went.
+        /// The target peer.
         to: PeerId,
     },
-    /// `restart_transfer`: the shard goes point by point instead of as files.
+    /// Qdrant's `restart_transfer`, switching from a snapshot transfer to `stream_records`.
     RestartTransfer {
-        /// The shard.
+        /// The shard being transferred.
         shard: ShardRef,
-        /// Where the data comes from.
+        /// The source peer.
         from: PeerId,
-        /// Where it goes.
+        /// The target peer.
         to: PeerId,
     },
-    /// `drop_replica`: Qdrant forgets the copy on this peer. Qdrant itself refuses the last one.
+    /// Qdrant's `drop_replica`. Qdrant itself refuses to drop the last replica.
     DropReplica {
-        /// The shard.
+        /// The shard that loses a replica.
         shard: ShardRef,
-        /// The holder.
+        /// The peer that holds the replica.
         peer: PeerId,
     },
-    /// Write down that these shards are lost. Nothing in the cluster changes.
+    /// Records that these shards are lost. No replica or peer changes.
     RecordLoss {
-        /// The dead peer that holds them.
+        /// The dead peer that held them.
         peer: PeerId,
-        /// The shards.
+        /// The lost shards.
         shards: BTreeSet<ShardRef>,
     },
-    /// Take a dead peer that holds nothing out of Raft. Never by force.
+    /// Removes a dead peer without replicas from Raft. Never uses `force`.
     RemovePeer {
-        /// The peer.
+        /// The dead voter.
         peer: PeerId,
     },
-    /// Take a dead peer out of Raft although Qdrant lists copies on it: each of them is lost and on
-    /// record. The one removal that needs force, for Qdrant has no other way.
+    /// Removes a dead peer from Raft although Qdrant still lists replicas on it, all of which are recorded as lost.
+    /// Qdrant only allows this with `force`.
     RemoveLostPeer {
-        /// The peer.
+        /// The dead peer.
         peer: PeerId,
     },
-    /// Make Qdrant forget the copies that it lists on a peer which is not in its address book: what
-    /// a quorum recovery leaves of the voters that it went on without. Each of them lives
-    /// elsewhere, or is lost and on record. Qdrant has no way for it but a removal by force.
+    /// Removes the replicas that Qdrant still lists on a peer that quorum recovery excluded from Raft. Each shard
+    /// has a healthy replica elsewhere or is recorded as lost. Qdrant only allows this as a forced peer removal.
     ForgetUnlisted {
-        /// The peer.
+        /// The former member.
         peer: PeerId,
     },
-    /// Take a learner that is dead out of the address book. It never voted.
+    /// Removes a dead Raft learner.
     RemoveLearner {
-        /// The peer.
+        /// The dead learner.
         peer: PeerId,
     },
-    /// Take a living peer that is being stopped and holds nothing any more out of Raft.
+    /// Removes a live peer from Raft once it is shutting down and has no replicas left.
     RemoveStoppingPeer {
-        /// The peer.
+        /// The peer that is shutting down.
         peer: PeerId,
     },
-    /// `replicate_shard`: make a copy on another peer.
+    /// Qdrant's `replicate_shard`: creates a replica on another peer.
     Replicate {
-        /// The shard.
+        /// The shard to replicate.
         shard: ShardRef,
-        /// Where an Active copy is.
+        /// The source peer, which has an Active replica.
         from: PeerId,
-        /// Where the new one goes.
+        /// The target peer.
         to: PeerId,
     },
-    /// `move_shard`: make a copy on another peer, then drop the one here.
+    /// Qdrant's `move_shard`: creates a replica on the target, then drops the one on the source.
     MoveReplica {
-        /// The shard.
+        /// The shard to move.
         shard: ShardRef,
-        /// Where the copy is.
+        /// The source peer.
         from: PeerId,
-        /// Where it goes.
+        /// The target peer.
         to: PeerId,
     },
-    /// Order in the key map: this task has this permission.
+    /// Records a permission for a task in the cluster metadata.
     Grant(Grant),
-    /// Order in the key map: nobody has this permission any more.
+    /// Clears a permission from the cluster metadata.
     Withdraw(Grant),
-    /// Order in the key map: the copies on this task are moved to others.
+    /// Records in the cluster metadata that a task's replicas must move to other tasks.
     Drain(DrainOrder),
-    /// Order in the key map: this task holds nothing any more, and ECS may end it.
+    /// Records in the cluster metadata that a task is fully drained, so ECS may stop it.
     LetEcsStop(DrainOrder),
-    /// Order in the key map: this task was drained and holds copies again, so it is protected
-    /// again.
+    /// Records in the cluster metadata that a drained task has received new replicas and needs task protection again.
     CallBack(DrainOrder),
-    /// Order in the key map: nobody is emptied any more.
+    /// Clears the drain order from the cluster metadata.
     EndDrain(DrainOrder),
-    /// Set a collection's replication factor. Qdrant changes the number and nothing else.
+    /// Raises a collection's replication factor. Qdrant only changes the setting; it creates no replicas.
     RaiseFactor {
-        /// The collection.
+        /// The collection to update.
         collection: CollectionName,
-        /// The new factor.
+        /// The new replication factor.
         factor: u32,
     },
 }
 
-/// What an action is for.
+/// The reason for an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// The source of a transfer is dead.
     SourceDead,
     /// The target of a transfer is dead.
     TargetDead,
-    /// The target of a transfer is being stopped.
+    /// The target of a transfer is shutting down.
     TargetEnds,
-    /// Files go to a Qdrant that is older than the one that wrote them.
+    /// A snapshot transfer targets an older Qdrant version than its source.
     TargetOlder,
-    /// Nothing has moved in a transfer for so long.
+    /// A transfer has made no progress for this long.
     Stalled(Duration),
-    /// The peer is dead and the shard lives elsewhere.
+    /// The peer is dead and the shard has another Active replica.
     HolderDead,
-    /// The peer is dead and nothing depends on it.
+    /// The peer is dead.
     PeerDead,
-    /// The cluster goes on without the peer, and without the copies listed on it.
+    /// Quorum recovery excluded the peer, but Qdrant still lists replicas on it.
     NotListed,
-    /// The last copies have been dead for so long that they do not come back.
+    /// The peers with the last replicas have been dead for `ENTRYPOINT_LOST_COPY_TIMEOUT`.
     LossIsFinal,
-    /// Only one copy lives.
+    /// Only one healthy replica is left.
     OneLivingCopy,
-    /// Fewer copies than wanted.
+    /// The shard is under-replicated.
     TooFew {
-        /// Copies that live, come, or may return.
+        /// Replicas that are healthy, recovering, or on a peer that may come back.
         present: usize,
-        /// Copies that there should be.
+        /// The desired number of replicas.
         wanted: usize,
     },
-    /// This copy lacks something that others have.
+    /// The replica is missing data that other replicas have.
     Lacks(MissingData),
-    /// Qdrant has not made this copy Active for so long.
+    /// The replica has not become Active in this long.
     NotRecovering(Duration),
-    /// It was made for a copy whose peer is back.
+    /// The shard has an extra replica because a replaced one came back.
     OneTooMany,
-    /// The peer was told to leave.
+    /// The peer is being drained.
     Leaving,
-    /// The peer's task is being stopped.
+    /// The peer's task is shutting down.
     Ending,
-    /// Two copies in one zone, fewer in the other.
+    /// One zone has at least two more replicas of the shard than another.
     Spread {
-        /// The crowded zone.
+        /// The zone with more replicas.
         from: Zone,
-        /// The other.
+        /// The zone with fewer replicas.
         to: Zone,
     },
-    /// Copies of one collection are uneven between two peers.
+    /// One collection is unbalanced: its replica counts on the source and the target.
     EvenCollection(u32, u32),
-    /// All copies are uneven between two peers.
+    /// Total replica counts are unbalanced: those of the source and the target.
     EvenCount(u32, u32),
-    /// Bytes are uneven between two peers.
+    /// Data sizes are unbalanced: the bytes on the source and the target.
     EvenBytes(u64, u64),
-    /// The collection asks for fewer copies than this service wants.
+    /// The collection's replication factor, given here, is below the one configured for the service.
     FactorTooLow(u32),
-    /// So many of the peers hold data or serve, and carry one more.
+    /// Enough peers hold data or are ready to keep a quorum if the new peer fails.
     Carried {
-        /// Peers that hold data or serve.
+        /// Peers that hold data or are ready.
         settled: usize,
-        /// All that are listed.
+        /// All Raft members.
         listed: usize,
     },
-    /// So many tasks serve, and no copy is missing that could be there.
+    /// Every shard is as fully replicated as the number of peers allows.
     Complete {
         /// Tasks that are ready.
         ready: usize,
     },
-    /// So many tasks serve; nothing more can be done for the copies that are missing.
+    /// Replicas are missing, but the controller cannot replace them now.
     CompleteAsPossible {
         /// Tasks that are ready.
         ready: usize,
     },
-    /// Its Qdrant cannot run with its data, for this reason, and every copy there lives elsewhere too.
+    /// Qdrant cannot run with its data, for this reason, and all of its shards have a healthy replica elsewhere.
     CannotRun(String),
-    /// A task is to go, for this reason.
+    /// A task must be drained, for this reason.
     ToGo(DrainReason),
-    /// The reason for emptying it is dead.
+    /// The drain is no longer needed.
     ReasonGone,
-    /// It does not answer, so it cannot be emptied.
+    /// The peer is hung or unreachable, so it cannot be drained.
     PeerSilent,
-    /// It holds no copy any more.
+    /// The draining task has no replicas left.
     Emptied,
-    /// It holds copies again.
+    /// The drained task has received new replicas.
     HoldsAgain,
-    /// It has waited for its end for so long.
+    /// ECS has not stopped the drained task in this long.
     NotEnded(Duration),
-    /// The permission was used.
+    /// The task has used its permission.
     Used,
-    /// The permission is not what the task needs any more.
+    /// The permission no longer applies to the task.
     OutOfPlace,
-    /// The task has not been seen for so long.
+    /// The task has not been seen for this long.
     OutOfSight(Duration),
-    /// The permission has not been used for so long; others may have their turn.
+    /// The task has not used its permission in this long, so another task gets a turn.
     Unused(Duration),
 }
 
 impl RepairAction {
-    /// The transfer that it begins: of which shard, from where and to where.
+    /// The shard, source and target of the transfer that this action starts, if any.
     pub fn transfer(&self) -> Option<(&ShardRef, PeerId, PeerId)> {
         match self {
             Self::Replicate { shard, from, to } | Self::MoveReplica { shard, from, to } => {
@@ -222,7 +220,7 @@ impl RepairAction {
         }
     }
 
-    /// Whether it takes a copy or a peer away, which nothing brings back as it was.
+    /// Whether the action is irreversible because it removes a replica or a peer.
     pub fn is_final(&self) -> bool {
         matches!(
             self,
@@ -235,7 +233,7 @@ impl RepairAction {
         )
     }
 
-    /// Whether it is an order in the key map, which changes no copy and no peer by itself.
+    /// Whether the action only writes an order to the cluster metadata, without changing a replica or a peer.
     pub fn is_order(&self) -> bool {
         matches!(
             self,
@@ -258,52 +256,52 @@ impl fmt::Display for RepairAction {
             Self::RestartTransfer { shard, from, to } => {
                 write!(
                     f,
-                    "restart the transfer of {shard} from peer {from} to {to}, point by point"
+                    "restart the transfer of {shard} from peer {from} to {to} with stream_records"
                 )
             }
             Self::DropReplica { shard, peer } => {
-                write!(f, "drop the copy of {shard} on peer {peer}")
+                write!(f, "drop the replica of {shard} on peer {peer}")
             }
             Self::RecordLoss { peer, shards } => {
-                write!(f, "record that peer {peer} took the last copy with it:")?;
+                write!(f, "record the loss of shards whose last replica was on peer {peer}:")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
             }
             Self::RemovePeer { peer } => write!(f, "remove peer {peer}"),
             Self::RemoveLostPeer { peer } => {
-                write!(f, "remove peer {peer} and the lost copies listed on it")
+                write!(f, "force-remove peer {peer} and its lost replicas")
             }
             Self::ForgetUnlisted { peer } => {
                 write!(
                     f,
-                    "forget the copies listed on peer {peer}, which is not in the address book"
+                    "remove the leftover replicas of peer {peer}, which is no longer a Raft member"
                 )
             }
-            Self::RemoveLearner { peer } => write!(f, "remove learner {peer}, which never voted"),
-            Self::RemoveStoppingPeer { peer } => write!(f, "release peer {peer}"),
+            Self::RemoveLearner { peer } => write!(f, "remove Raft learner {peer}"),
+            Self::RemoveStoppingPeer { peer } => write!(f, "remove stopping peer {peer}"),
             Self::Replicate { shard, from, to } => {
                 write!(f, "replicate {shard} from peer {from} to {to}")
             }
             Self::MoveReplica { shard, from, to } => {
                 write!(f, "move {shard} from peer {from} to {to}")
             }
-            Self::Grant(grant) => write!(f, "let task {} {}", grant.task.0, grant.kind),
+            Self::Grant(grant) => write!(f, "allow task {} to {}", grant.task.0, grant.kind),
             Self::Withdraw(grant) => {
-                write!(f, "take back that task {} may {}", grant.task.0, grant.kind)
+                write!(f, "clear the permission for task {} to {}", grant.task.0, grant.kind)
             }
             Self::Drain(leaving) => {
-                write!(f, "empty task {}, peer {}", leaving.task.0, leaving.peer)
+                write!(f, "drain task {}, peer {}", leaving.task.0, leaving.peer)
             }
             Self::LetEcsStop(leaving) => {
-                write!(f, "let ECS end task {}", leaving.task.0)
+                write!(f, "allow ECS to stop task {}", leaving.task.0)
             }
             Self::CallBack(leaving) => {
-                write!(f, "have task {} protected again", leaving.task.0)
+                write!(f, "re-enable task protection for task {}", leaving.task.0)
             }
             Self::EndDrain(leaving) => {
-                write!(f, "take back that task {} leaves", leaving.task.0)
+                write!(f, "clear the drain order for task {}", leaving.task.0)
             }
             Self::RaiseFactor { collection, factor } => {
-                write!(f, "raise the factor of {collection} to {factor}")
+                write!(f, "raise the replication factor of {collection} to {factor}")
             }
         }
     }
@@ -312,82 +310,82 @@ impl fmt::Display for RepairAction {
 impl fmt::Display for Purpose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SourceDead => f.write_str("its source is dead"),
-            Self::TargetDead => f.write_str("its target is dead"),
-            Self::TargetEnds => f.write_str("its target is being stopped"),
-            Self::TargetOlder => f.write_str("its target runs an older Qdrant than its source"),
-            Self::Stalled(lasted) => write!(f, "nothing has moved for {} s", lasted.as_secs()),
-            Self::HolderDead => f.write_str("the peer is dead and the shard lives elsewhere"),
-            Self::PeerDead => f.write_str("it is dead and holds nothing"),
-            Self::NotListed => f.write_str("the cluster goes on without it"),
-            Self::LossIsFinal => f.write_str("it does not come back"),
-            Self::OneLivingCopy => f.write_str("only one copy lives"),
-            Self::TooFew { present, wanted } => write!(f, "{present} of {wanted} copies"),
+            Self::SourceDead => f.write_str("the source peer is dead"),
+            Self::TargetDead => f.write_str("the target peer is dead"),
+            Self::TargetEnds => f.write_str("the target peer is shutting down"),
+            Self::TargetOlder => f.write_str("the target runs an older Qdrant version than the source"),
+            Self::Stalled(lasted) => write!(f, "no progress for {} s", lasted.as_secs()),
+            Self::HolderDead => f.write_str("the peer is dead and the shard has another Active replica"),
+            Self::PeerDead => f.write_str("the peer is dead"),
+            Self::NotListed => f.write_str("quorum recovery excluded the peer"),
+            Self::LossIsFinal => f.write_str("the peer did not return within ENTRYPOINT_LOST_COPY_TIMEOUT"),
+            Self::OneLivingCopy => f.write_str("only one healthy replica is left"),
+            Self::TooFew { present, wanted } => write!(f, "{present} of {wanted} replicas"),
             Self::NotRecovering(lasted) => {
                 write!(
                     f,
-                    "the copy there has not become Active for {} s",
+                    "the target replica has not become Active in {} s",
                     lasted.as_secs()
                 )
             }
             Self::Lacks(MissingData::Writes) => {
-                f.write_str("the copy there lacks writes that others have")
+                f.write_str("the target replica is missing writes")
             }
             Self::Lacks(MissingData::Points | MissingData::Unclear) => {
-                f.write_str("the majority outvotes the replica there on some points")
+                f.write_str("the target replica differs from the majority on some points")
             }
             Self::OneTooMany => {
-                f.write_str("one was made for a copy that did not answer, and all are back")
+                f.write_str("an unreachable replica came back after it was replaced, so the shard has an extra one")
             }
-            Self::Leaving => f.write_str("the peer was told to leave"),
-            Self::Ending => f.write_str("its task is being stopped"),
+            Self::Leaving => f.write_str("the peer is being drained"),
+            Self::Ending => f.write_str("the task is shutting down"),
             Self::Spread { from, to } => {
-                write!(f, "zone {from} has more copies of it than zone {to}")
+                write!(f, "zone {from} has more replicas of the shard than zone {to}")
             }
             Self::EvenCollection(from, to) => {
-                write!(f, "{from} copies of the collection there, {to} here")
+                write!(f, "rebalancing: the source has {from} replicas of the collection, the target {to}")
             }
-            Self::EvenCount(from, to) => write!(f, "{from} copies there, {to} here"),
-            Self::EvenBytes(from, to) => write!(f, "{from} bytes there, {to} here"),
-            Self::FactorTooLow(factor) => write!(f, "it is {factor}"),
+            Self::EvenCount(from, to) => write!(f, "rebalancing: the source has {from} replicas, the target {to}"),
+            Self::EvenBytes(from, to) => write!(f, "rebalancing: the source has {from} bytes, the target {to}"),
+            Self::FactorTooLow(factor) => write!(f, "currently {factor}"),
             Self::Carried { settled, listed } => {
-                write!(f, "{settled} of {listed} peers hold data or serve")
+                write!(f, "{settled} of {listed} peers hold data or are ready")
             }
-            Self::Complete { ready } => write!(f, "{ready} tasks serve and no copy is missing"),
+            Self::Complete { ready } => write!(f, "{ready} tasks are ready and no replica is missing"),
             Self::CompleteAsPossible { ready } => write!(
                 f,
-                "{ready} tasks serve and nothing can be done for the copies that are missing"
+                "{ready} tasks are ready and the missing replicas cannot be replaced now"
             ),
             Self::CannotRun(why) => write!(
                 f,
-                "its Qdrant cannot run with it ({why}), and every copy there lives elsewhere too"
+                "Qdrant cannot run with this data ({why}), and all of its shards have a healthy replica elsewhere"
             ),
             Self::ToGo(why) => write!(f, "{why}"),
-            Self::ReasonGone => f.write_str("there is no reason for it any more"),
-            Self::PeerSilent => f.write_str("it does not answer and cannot be drained now"),
-            Self::HoldsAgain => f.write_str("it holds copies again"),
-            Self::Emptied => f.write_str("it holds no copy any more"),
+            Self::ReasonGone => f.write_str("the drain is no longer needed"),
+            Self::PeerSilent => f.write_str("the task is unresponsive and cannot be drained"),
+            Self::HoldsAgain => f.write_str("the drained task has received new replicas"),
+            Self::Emptied => f.write_str("the task has no replicas left"),
             Self::NotEnded(lasted) => {
-                write!(f, "it has waited for its end for {} s", lasted.as_secs())
+                write!(f, "ECS has not stopped the drained task in {} s", lasted.as_secs())
             }
-            Self::Used => f.write_str("it was used"),
-            Self::OutOfPlace => f.write_str("it is not what the task needs any more"),
+            Self::Used => f.write_str("the task has used it"),
+            Self::OutOfPlace => f.write_str("it no longer applies to the task"),
             Self::OutOfSight(lasted) => {
                 write!(f, "the task has not been seen for {} s", lasted.as_secs())
             }
             Self::Unused(lasted) => {
-                write!(f, "it has not been used for {} s", lasted.as_secs())
+                write!(f, "the task has not used it in {} s", lasted.as_secs())
             }
         }
     }
 }
 
-/// An action and what it is for.
+/// An action together with its reason.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 #[display("{action} ({purpose})")]
 pub struct PlannedAction {
-    /// What to do.
+    /// The change to make.
     pub action: RepairAction,
-    /// What for.
+    /// The reason for the change.
     pub purpose: Purpose,
 }

@@ -1,5 +1,4 @@
-//! The cluster as the controller observed it in one round. The input of
-//! [`crate::repair::plan_repairs`].
+//! The cluster state that the controller observed in one iteration: the input of [`crate::repair::plan_repairs`].
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,60 +11,59 @@ use crate::repair::action::RepairAction;
 use crate::repair::liveness::Liveness;
 use crate::repair::missing_writes::{ComparedCopies, MissingData};
 
-/// The whole cluster as one round saw it.
+/// The cluster state observed in one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterView {
-    /// The peer beside which this controller runs.
+    /// The peer on the controller's own task.
     pub us: PeerId,
-    /// A probe write of this round committed. Nothing else proves that consensus works (docs/qdrant.md).
+    /// Whether a test write committed in this iteration: the only proof that consensus works (docs/qdrant.md).
     pub commits: Observed<bool>,
-    /// Somebody has asked for no changes.
+    /// Set while the controller is paused.
     pub paused: Option<Pause>,
-    /// How many tasks the service is meant to have.
+    /// The service's desired task count.
     pub wanted_tasks: Option<usize>,
-    /// Every peer in Qdrant's address book, by id.
+    /// Every Raft member, by id.
     pub peers: BTreeMap<PeerId, Peer>,
-    /// How long ago it was seen what is said here of the peers.
+    /// The age of the information in `peers`.
     pub age: Duration,
     /// Every collection. Unknown when the list itself could not be read.
     pub collections: Observed<BTreeMap<CollectionName, Observed<Collection>>>,
-    /// Shards whose loss is on record.
+    /// Shards that are recorded as lost.
     pub losses: BTreeSet<ShardRef>,
-    /// The service around the cluster.
+    /// The ECS service and the controller's orders.
     pub service: ServiceView,
 }
 
-/// The service around the cluster: what is wanted, what was ordered, who is outside.
+/// Everything beyond Qdrant's own state: the ECS deployment, the controller's orders, and tasks that have not joined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceView {
-    /// The wanted `family:revision`, when it is known.
+    /// The target task definition as `family:revision`, if known.
     pub wanted_revision: Option<String>,
     /// The id of the primary deployment, when it is known.
     pub deployment: Option<String>,
-    /// The number of tasks that are wanted was told by ECS itself. Otherwise it is what a configuration
-    /// said when its task began, which nobody changes when the service is scaled.
+    /// The desired count comes from the ECS API. Otherwise it comes from a task's configuration at startup, which
+    /// goes stale when the service is scaled.
     pub told: bool,
-    /// ECS said that it has no room to start a task of the wanted revision before another ends.
+    /// ECS has no capacity to start a task of the target revision until another task stops.
     pub full: bool,
-    /// The first formation was complete once. Before that everybody joins and nobody waits.
+    /// The initial cluster formation has finished. Until then, tasks join without waiting for permission.
     pub complete: bool,
-    /// The orders in force.
+    /// The controller's current orders.
     pub orders: ControllerOrders,
-    /// Why the orders cannot be read, when they cannot: then none is given or taken back.
+    /// The error if the orders cannot be read. No order is then written or cleared.
     pub orders_unread: Option<String>,
-    /// The tasks that answer and are no peers.
+    /// Reachable tasks that are not Raft members.
     pub outside: BTreeMap<TaskId, WaitingTask>,
-    /// The peers that go on in this generation with their data, when it began by quorum recovery;
-    /// some may not be back yet.
+    /// The peers that keep their data in this generation, if it began with a quorum recovery. Some may not have
+    /// rejoined yet.
     pub survivors: BTreeSet<PeerId>,
-    /// The peers on which copies are listed and that are not in the address book; for how long, by
-    /// this task's own clock.
+    /// Peers that are not Raft members but still have replicas listed, and for how long by the local clock.
     pub unlisted: BTreeMap<PeerId, Duration>,
-    /// The shards that are known to be so small that several may be on their way to one peer.
+    /// Shards known to be small enough for a peer to transfer several at once.
     pub small: BTreeMap<CollectionName, BTreeSet<ShardId>>,
-    /// The copies that we made for others that did not answer.
+    /// The extra replicas that the controller created to replace unreachable ones.
     pub extra: ExtraCopies,
-    /// The collections whose factor is the one that Qdrant told last, since it does not answer that now.
+    /// Collections whose replication factor is a cached value, because Qdrant is not reporting it now.
     pub remembered: BTreeSet<CollectionName>,
 }
 
@@ -82,104 +80,104 @@ impl ServiceView {
     }
 }
 
-/// A task that answers and is no peer.
+/// A reachable task that is not a Raft member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingTask {
-    /// What it is.
+    /// The task's membership state.
     pub state: NodeState,
-    /// Its zone.
+    /// The task's Availability Zone.
     pub zone: Option<Zone>,
-    /// The peer id on its disk, when there is one.
+    /// The peer id stored on its disk, if any.
     pub peer_id: Option<PeerId>,
-    /// What it says of itself.
+    /// The details from the task's node report.
     pub details: NodeDetails,
 }
 
-/// A request for no changes.
+/// A request that the controller make no changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pause {
-    /// Who asked.
+    /// The operator or job that requested the pause.
     pub owner: String,
-    /// What for.
+    /// The reason given for the pause.
     pub reason: String,
 }
 
-/// One peer.
+/// A Raft member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Whether it lives, as far as that is known.
+    /// Whether the peer is alive, hung, dead, or unreachable but not confirmed dead.
     pub liveness: Liveness,
-    /// Its zone, as it published it; absent until it has.
+    /// The peer's Availability Zone, once it has reported one.
     pub zone: Option<Zone>,
-    /// It votes in Raft; otherwise it is a learner.
+    /// True for a Raft voter, false for a learner.
     pub voter: bool,
-    /// Its address in Qdrant's address book.
+    /// The peer's URI in Raft.
     pub uri: String,
-    /// It was told to leave: never a target again, and its copies are moved away.
+    /// The peer is being drained: its replicas are moved away and it receives no new ones.
     pub leaving: bool,
-    /// Its disk, when it was measured.
+    /// The peer's disk space, if measured.
     pub disk: Option<Disk>,
-    /// Its task, when it has answered.
+    /// The peer's task, once it has responded.
     pub task: Option<TaskId>,
-    /// What its task last said of itself.
+    /// The details from the task's latest node report.
     pub details: NodeDetails,
 }
 
-/// The disk of a peer.
+/// The disk space of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Disk {
     /// Free bytes.
     pub free: u64,
-    /// Free bytes that must remain whatever is placed there.
+    /// Bytes that must stay free after any replica is placed on this disk.
     pub reserve: u64,
 }
 
-/// One collection.
+/// A collection's replica placement and transfers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collection {
-    /// Wanted copies of each shard, as the collection's configuration says.
+    /// The replication factor in the collection's configuration.
     pub factor: u32,
-    /// It is being resharded, or a snapshot is recovered into it; it is left alone meanwhile.
+    /// The collection is being resharded or recovered from a snapshot, so the controller does not change it.
     pub resharding: bool,
-    /// Its shards.
+    /// The shards, by id.
     pub shards: BTreeMap<ShardId, Shard>,
-    /// Transfers of its shards that are under way, whoever began them.
+    /// All shard transfers in progress, including those that the controller did not start.
     pub transfers: Vec<Transfer>,
 }
 
-/// One shard.
+/// A shard and its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shard {
     /// The user's shard key, with custom sharding.
     pub key: Option<String>,
-    /// Its copies, by the peer that Qdrant lists as holder.
+    /// The replicas, by the peer that holds each.
     pub copies: BTreeMap<PeerId, Copy>,
 }
 
-/// One copy of a shard.
+/// One replica of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copy {
-    /// Its state in consensus.
+    /// The replica state in consensus.
     pub state: CopyState,
-    /// Its size, when it is known.
+    /// The replica's size, if known.
     pub bytes: Option<u64>,
-    /// For how long it has not been Active, by this task's own clock; zero for an Active one.
+    /// How long the replica has not been Active, by the local clock; zero if it is Active.
     pub unwell: Duration,
-    /// What it lacks of what others have, as far as that was found.
+    /// The data that this replica is known to be missing compared with the others.
     pub lacks: Option<MissingData>,
 }
 
-/// The state of a copy, as far as it matters here.
+/// A replica state, reduced to what the planner distinguishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CopyState {
-    /// Whole, and takes reads and writes.
+    /// Fully synchronised and serving reads and writes.
     Active,
-    /// Everything else, also states that this version has never heard of.
+    /// Any other state, including those that this version does not know.
     Other(String),
 }
 
 impl CopyState {
-    /// Reads Qdrant's name for a state.
+    /// Parses Qdrant's name for a replica state.
     pub fn parse(name: &str) -> Self {
         match name {
             "Active" => Self::Active,
@@ -191,30 +189,30 @@ impl CopyState {
 /// A transfer of a shard from one peer to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// The shard.
+    /// The shard being transferred.
     pub shard: ShardId,
-    /// Where the data comes from.
+    /// The source peer.
     pub from: PeerId,
-    /// Where it goes.
+    /// The target peer.
     pub to: PeerId,
-    /// The source keeps its copy; otherwise the copy moves.
+    /// True if the source keeps its replica, false for a move.
     pub sync: bool,
-    /// It copies files, not points.
+    /// True if the transfer copies files (a snapshot) rather than streaming points.
     pub files: bool,
-    /// For how long nothing of it has changed, by this task's own clock.
+    /// How long the transfer has shown no progress, by the local clock.
     pub stalled: Duration,
 }
 
 impl Copy {
-    /// Whether it is Active.
+    /// Whether the replica is Active.
     pub fn is_active(&self) -> bool {
         self.state == CopyState::Active
     }
 }
 
 impl Shard {
-    /// Whether the copy on this peer lacks something, and an Active one that lacks nothing is on
-    /// another that is not dead: whatever is taken from it, or left to it alone, loses that.
+    /// Whether the replica on `peer` is missing data while a peer that is not dead has a complete Active replica.
+    /// Using this replica as a source, or keeping only this one, would lose that data.
     pub(crate) fn is_outdone(&self, view: &ClusterView, peer: PeerId) -> bool {
         let complete = |copy: &Copy| copy.lacks.is_none();
         let lacks = self.copies.get(&peer).is_some_and(|copy| !complete(copy));
@@ -241,13 +239,13 @@ impl ClusterView {
         self.collection(&shard.collection)?.shards.get(&shard.shard)
     }
 
-    /// The transfers that are under way, as far as that could be read.
+    /// The transfers in progress in all collections that could be read.
     pub fn transfers(&self) -> impl Iterator<Item = (&CollectionName, &Transfer)> {
         let all = self.known();
         all.flat_map(|(name, there)| there.transfers.iter().map(move |transfer| (name, transfer)))
     }
 
-    /// The first thing about the collections that could not be read, if any.
+    /// The first read error for the collection list or a collection, if any.
     pub fn unknown(&self) -> Option<Unread<'_>> {
         match &self.collections {
             Observed::Unknown(why) => Some((None, why)),
@@ -277,7 +275,7 @@ impl ClusterView {
         }
     }
 
-    /// Leaves a collection alone if `peer` recovers more snapshots into it than transfers explain.
+    /// Excludes a collection from repairs if `peer` runs more snapshot recoveries on it than transfers explain.
     pub fn mark_recoveries(&mut self, name: &CollectionName, peer: PeerId, running: usize) {
         if let Some(collection) = self.collection_mut(name) {
             let incoming = collection.transfers.iter().filter(|it| it.to == peer);
@@ -285,7 +283,7 @@ impl ClusterView {
         }
     }
 
-    /// What whoever asks for another change beside this one must reckon with.
+    /// Applies the expected effect of `action`, so that further actions are checked as if it had already started.
     pub fn assume(&mut self, action: &RepairAction) {
         match action {
             RepairAction::DropReplica { shard, peer } => {
@@ -342,7 +340,7 @@ impl ClusterView {
         }
     }
 
-    /// The living peer of this task.
+    /// The live peer that runs in this task.
     pub(crate) fn peer_of(&self, task: &TaskId) -> Option<(PeerId, &Peer)> {
         let mut peers = self.peers.iter();
         let peer =
@@ -350,9 +348,8 @@ impl ClusterView {
         Some((*peer.0, peer.1))
     }
 
-    /// How many tasks are wanted, as far as that may hold anybody back: as ECS says, or, while tasks of
-    /// different revisions are here, as the newest of them does. More tasks of one revision are a
-    /// service that was scaled out.
+    /// The desired task count, if it is reliable enough to enforce: it comes from ECS, or from the newest task during
+    /// a rolling update. Without ECS, additional tasks of a single revision mean that the service was scaled out.
     pub fn limit(&self) -> Option<usize> {
         let peers = self
             .peers
@@ -368,7 +365,7 @@ impl ClusterView {
             .filter(|_| self.service.told || revisions.len() > 1)
     }
 
-    /// Tasks that may get traffic, peers or not.
+    /// The number of tasks that report ready for traffic, whether or not they are Raft members.
     pub(crate) fn ready_tasks(&self) -> usize {
         let peers = self
             .peers
@@ -379,73 +376,73 @@ impl ClusterView {
         peers + outside.filter(|task| task.details.ready).count()
     }
 
-    /// Whether this peer answers.
+    /// Whether this peer's Qdrant responds.
     pub fn alive(&self, peer: PeerId) -> bool {
         matches!(self.liveness(peer), Some(Liveness::Alive))
     }
 
-    /// Whether this peer is dead: proven, not supposed.
+    /// Whether this peer is confirmed dead, rather than merely unreachable.
     pub fn dead(&self, peer: PeerId) -> bool {
         self.liveness(peer).is_some_and(Liveness::is_dead)
     }
 
-    /// What is known of this peer's life; `None` when it is not in the address book.
+    /// This peer's liveness; `None` if it is not a Raft member.
     pub fn liveness(&self, peer: PeerId) -> Option<&Liveness> {
         self.peers.get(&peer).map(|peer| &peer.liveness)
     }
 }
 
-/// A collection that could not be read, or all of them, and why.
+/// A read error: the collection (`None` for the collection list) and the reason.
 pub type Unread<'a> = (Option<&'a CollectionName>, &'a str);
 
 impl Peer {
-    /// It lives, votes, and was neither told to leave nor is being stopped: it counts, and may be
-    /// given copies.
+    /// Whether the peer is a live voter that is neither draining nor shutting down. Only such *eligible* peers count
+    /// towards the desired replicas and receive new ones.
     pub(crate) fn stays(&self) -> bool {
         self.liveness == Liveness::Alive && self.voter && !self.leaving && !self.details.ending
     }
 
-    /// It has data that the cluster needs, or serves: not one that joined a moment ago.
+    /// Whether the peer is alive and either holds data or is ready, unlike one that has only just joined.
     pub fn is_settled(&self, holds: bool) -> bool {
         self.liveness == Liveness::Alive && (self.details.ready || holds)
     }
 
-    /// ECS has confirmed that it does not stop its task.
+    /// Whether ECS has confirmed task protection for the peer's task.
     pub(crate) fn is_protected(&self) -> bool {
         self.details.protection == Some(Protection::Held)
     }
 
-    /// It lives and is being stopped.
+    /// Whether the peer is alive and shutting down.
     pub fn ends(&self) -> bool {
         self.liveness == Liveness::Alive && self.details.ending
     }
 }
 
-/// The bytes that a copy of this shard needs: unpacking takes its size once more for a while.
+/// The disk space needed to receive a replica: twice its size, because the snapshot is unpacked next to itself.
 pub(crate) fn needed(shard: &Shard) -> u64 {
     let bytes = shard.copies.values().filter_map(|copy| copy.bytes).max();
     bytes.unwrap_or(0).saturating_mul(2)
 }
 
-/// So many comparisons in a row must find that the copies agree.
+/// The number of consecutive comparisons that must find the replicas identical.
 const AGREE: usize = 2;
 
-/// The shards of which we made copies too many.
+/// The shards for which the controller created extra replicas.
 pub type ExtraCopies = BTreeMap<ShardRef, ExtraCopyCount>;
 
-/// What is known of the copies of such a shard.
+/// A shard's extra replicas, and the progress of the comparisons required before one is dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExtraCopyCount {
-    /// How many we made too many.
+    /// The number of extra replicas that the controller created.
     pub copies: usize,
-    /// The holders that were compared and agreed, …
+    /// The peers whose replicas were last found identical.
     holders: BTreeSet<PeerId>,
-    /// … and how often in a row, with nothing amiss between.
+    /// The number of consecutive comparisons that found them identical while the shard stayed healthy.
     agreed: usize,
 }
 
 impl ExtraCopyCount {
-    /// So many too many, of which nothing else is known.
+    /// A count of extra replicas that have not been compared yet.
     pub fn of(copies: usize) -> Self {
         Self {
             copies,
@@ -453,12 +450,12 @@ impl ExtraCopyCount {
         }
     }
 
-    /// Whether all copies that are there now were compared, and agree.
+    /// Whether enough consecutive comparisons found all current replicas identical.
     pub fn agree(&self, there: &Shard) -> bool {
         self.agreed >= AGREE && self.holders.iter().eq(there.copies.keys())
     }
 
-    /// Takes in how the shard is, and what a comparison found, if there was one.
+    /// Records the shard's health and the result of a comparison, if one ran.
     pub(super) fn compare(&mut self, complete: bool, found: Option<&ComparedCopies>) {
         let agree = |found: &ComparedCopies| found.values().all(Option::is_none);
         let again = |found: &ComparedCopies| agree(found) && self.holders.iter().eq(found.keys());

@@ -1,7 +1,7 @@
-//! The alarms of the controller: shards that nobody can read, and repairs that are stuck.
+//! The controller's alarms: unavailable shards and stuck repairs.
 //!
-//! One reason for waiting follows another (refused, tried, resting), so what counts is what is
-//! waited for, not why. The reasons stand in the plan.
+//! The reason for a wait keeps changing (refused, attempted, backing off), so an alarm tracks the subject of the
+//! wait rather than its reason. The repair plan shows the reasons.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,14 +19,14 @@ use crate::repair::plan::RepairPlan;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::waiting::Waiting;
 
-/// An action that failed so often in a row fails for a reason: with the pauses between, ten minutes.
+/// Consecutive failures of an action that raise an alarm. With backoff, they take about ten minutes.
 const FAILURES: u32 = 6;
 
-/// What the controller does not come on with.
+/// The subject of a stuck or failing repair.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConcernSubject {
-    /// The copies of a shard.
-    #[display("the copies of {_0}")]
+    /// The replicas of a shard.
+    #[display("shard {_0}")]
     Shard(ShardRef),
     /// A peer that neither serves nor can be removed.
     #[display("peer {_0}")]
@@ -35,60 +35,59 @@ pub enum ConcernSubject {
     #[display("collection {_0}")]
     Collection(CollectionName),
     /// The list of collections.
-    #[display("the list of collections")]
+    #[display("the collection list")]
     Collections,
-    /// A task that ECS, or its revision, wants gone.
-    #[display("a task that is to go")]
+    /// A task that must be drained for a deployment or a scale-in.
+    #[display("task draining")]
     Deployment,
-    /// Tasks that are to be ready for the first time.
-    #[display("tasks that are to be ready")]
+    /// New tasks that are waiting to become ready.
+    #[display("the readiness of new tasks")]
     Readiness,
-    /// Permissions.
-    #[display("permissions")]
+    /// The permissions that the controller grants to tasks.
+    #[display("task admission")]
     Orders,
-    /// A transfer.
+    /// A shard transfer.
     #[display("the transfer of {shard} from peer {from} to {to}")]
     Transfer {
-        /// The shard.
+        /// The shard being transferred.
         shard: ShardRef,
-        /// The source.
+        /// The source peer.
         from: PeerId,
-        /// The target.
+        /// The target peer.
         to: PeerId,
     },
 }
 
-/// What a person must look at. Equal ones have equal texts, so that each is said once.
+/// A problem that needs an operator. Equal values produce equal messages, so each is reported once.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Concern {
-    /// The controller cannot look at the cluster, so nothing at all is done.
+    /// The controller cannot read the cluster state, so it does nothing.
     #[display(
-        "the controller cannot look at the cluster, so nothing is repaired and nobody joins: `entrypoint plan` says why"
+        "the controller cannot read the cluster state, so repairs and task admission have stopped: run `entrypoint plan` for the reason"
     )]
     Blind,
-    /// The shard's loss is on record: its data comes back by a restore only.
-    #[display("every copy of {_0} is lost: restore its collection, or delete it")]
+    /// The shard is recorded as lost; only a restore brings its data back.
+    #[display("all replicas of shard {_0} are lost: restore or delete its collection")]
     Lost(ShardRef),
-    /// No living peer has an Active copy of the shard.
-    #[display("no peer that answers has an Active copy of {_0}: look at the tasks that held one")]
+    /// No live peer has an Active replica of the shard.
+    #[display("shard {_0} has no Active replica on a reachable peer: check the tasks that held its replicas")]
     Dark(ShardRef),
-    /// The address of a dead peer with last copies is another task's now, which cannot join for
-    /// that.
+    /// A new task has the address of a dead peer that held a shard's last replica, and so cannot join.
     #[display(
-        "peer {_0} is dead with the only copy of a shard, and the task that has its address now cannot join while that copy is waited for (ENTRYPOINT_LOST_COPY_TIMEOUT): end that task for one with another address"
+        "dead peer {_0} held the only replica of a shard, and the new task with the same IP address cannot join until ENTRYPOINT_LOST_COPY_TIMEOUT expires: stop that task so that ECS starts one with another address"
     )]
     Occupied(PeerId),
-    /// The controller has been waiting for this for long.
-    #[display("repair of {_0} is stuck: `entrypoint plan` says why")]
+    /// The controller has been waiting on this subject for too long.
+    #[display("the controller is making no progress on {_0}: run `entrypoint plan` for the reason")]
     Stuck(ConcernSubject),
-    /// What the controller asks of Qdrant for this fails again and again.
+    /// The controller's requests to Qdrant for this subject keep failing.
     #[display(
-        "what the controller does about {_0} fails again and again: see its log for heal.failed"
+        "controller actions for {_0} keep failing: search the leader's log for heal.failed"
     )]
     Fails(ConcernSubject),
 }
 
-/// What concerns the controller, and for how long.
+/// The current problems and how long each has lasted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Concerns {
     all: BTreeMap<Concern, Lasting>,
@@ -102,8 +101,8 @@ struct Lasting {
 }
 
 impl Concerns {
-    /// Takes in what one round saw and planned, `step` after the one before it. `plans` are the one
-    /// that was made and, where only permissions are given, the one of these.
+    /// Records one iteration, `step` after the previous one. `plans` holds the repair plan and, when the controller
+    /// only grants permissions, the permission plan too.
     pub fn observe(
         &mut self,
         settings: &ControllerSettings,
@@ -115,7 +114,7 @@ impl Concerns {
         let ready = view.peers.iter().filter(|(_, peer)| peer.details.ready);
         let ready: BTreeSet<PeerId> = ready.map(|(peer, _)| *peer).collect();
         if !ready.is_subset(&self.ready) {
-            // A deployment comes on as long as tasks become ready.
+            // A deployment is making progress as long as new tasks become ready.
             self.all.retain(|concern, _| !is_of_deployments(concern));
         }
         self.ready = ready;
@@ -130,8 +129,8 @@ impl Concerns {
         );
         now.extend(transfers(view));
         now.extend(plans.iter().flat_map(|plan| occupied(view, plan)));
-        // Somebody wants it so; or a transfer is under way that moves, or whose progress nobody says,
-        // and what waits for it waits its turn. Its own age counts on.
+        // Stop the clock on stuck repairs during a pause, and while they are queued behind a transfer that is
+        // progressing or reports no progress data. The transfer's own clock only stops during a pause.
         let held = view.paused.is_some();
         let mut transfers = view.transfers();
         let busy = transfers.any(|(_, transfer)| transfer.stalled < settings.patience);
@@ -152,31 +151,31 @@ impl Concerns {
             }
             self.all.entry(concern).or_default().unseen = Duration::ZERO;
         }
-        // In the round that tries something it is not waited for, and an answer may be late once.
+        // Keep a problem through short gaps: the plan lists no wait while an action is attempted or a reply is late.
         self.all
             .retain(|_, lasting| lasting.unseen < settings.sight_timeout);
     }
 
-    /// Takes in a round in which the controller could not look, `step` after the one before it.
-    /// What it saw last holds.
+    /// Records an iteration in which the cluster state could not be read, `step` after the previous one. Problems
+    /// observed earlier remain.
     pub fn blind(&mut self, step: Duration) {
         let lasting = self.all.entry(Concern::Blind).or_default();
         lasting.age = lasting.age.saturating_add(step);
         lasting.unseen = Duration::ZERO;
     }
 
-    /// Those that a person must hear of.
+    /// The problems that have lasted long enough to raise an alarm.
     pub fn alarms(&self, settings: &ControllerSettings) -> Vec<Concern> {
         let heard = |(concern, lasting): &(&Concern, &Lasting)| match concern {
             Concern::Lost(_) | Concern::Fails(_) => true,
             Concern::Dark(_) | Concern::Blind | Concern::Occupied(_) => {
                 lasting.age >= settings.patience
             }
-            // Nobody says how far a transfer is, but for one kind of it.
+            // Qdrant reports progress for only one transfer method, so allow transfers much longer.
             Concern::Stuck(ConcernSubject::Transfer { .. }) => {
                 lasting.age >= settings.lost_copy_timeout.saturating_mul(4)
             }
-            // What is bounded by the time that a last copy is waited for has come to its end by then.
+            // Every wait that `lost_copy_timeout` bounds has ended by then.
             Concern::Stuck(_) => lasting.age >= settings.lost_copy_timeout.saturating_mul(2),
         };
         let all = self.all.iter().filter(heard);
@@ -193,7 +192,7 @@ fn concerns(plan: &RepairPlan) -> impl Iterator<Item = Concern> {
     lost.chain(dark).chain(stuck.map(Concern::Stuck))
 }
 
-/// Every transfer that is under way, whoever waits for it.
+/// A candidate problem for every transfer in progress, whether or not a repair is waiting for it.
 fn transfers(view: &ClusterView) -> impl Iterator<Item = Concern> {
     view.transfers().map(|(name, transfer)| {
         Concern::Stuck(ConcernSubject::Transfer {
@@ -207,7 +206,7 @@ fn transfers(view: &ClusterView) -> impl Iterator<Item = Concern> {
     })
 }
 
-/// Qdrant lets nobody in at the address of a peer that has copies.
+/// Qdrant rejects a new peer at the address of an existing peer that still has replicas.
 fn occupied(view: &ClusterView, plan: &RepairPlan) -> impl Iterator<Item = Concern> {
     let taken = |peer: PeerId| match view.liveness(peer) {
         Some(Liveness::Dead { witnesses, .. }) => witnesses.contains(&DeathWitness::AddressTaken),
@@ -231,7 +230,7 @@ fn is_of_deployments(concern: &Concern) -> bool {
     )
 }
 
-/// What this reason keeps the controller from; `None` when it is bounded, or somebody wants it so.
+/// The subject that this wait blocks; `None` if the wait is bounded or intentional.
 fn subject(waiting: &Waiting) -> Option<ConcernSubject> {
     match waiting {
         Waiting::Unseen { action, .. }
@@ -277,7 +276,7 @@ fn purpose(action: &RepairAction) -> ConcernSubject {
         | RepairAction::ForgetUnlisted { peer }
         | RepairAction::RemoveLearner { peer }
         | RepairAction::RemoveStoppingPeer { peer } => ConcernSubject::Peer(*peer),
-        // Whose turn it is not yet is refused the permission in every round.
+        // A task that is waiting for its turn is refused the permission in every iteration.
         RepairAction::Grant(_) => ConcernSubject::Readiness,
         RepairAction::Withdraw(_) => ConcernSubject::Orders,
         RepairAction::Drain(_)
@@ -291,7 +290,7 @@ fn purpose(action: &RepairAction) -> ConcernSubject {
 }
 
 impl Concern {
-    /// Its name in the list of alarms.
+    /// The alarm that this problem raises.
     pub fn name(&self) -> AlarmName {
         match self {
             Self::Blind => AlarmName::RepairBlind,

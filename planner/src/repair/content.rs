@@ -14,20 +14,20 @@ use serde::{Deserialize, Serialize};
 use crate::ids::PeerId;
 use crate::repair::missing_writes::{ComparedCopies, IncompleteCopies, MissingData, Ticks};
 
-/// A difference must be read this many times in a row.
+/// The number of consecutive reads that must show the same difference.
 pub const STABLE_READS: u32 = 3;
-/// Up to this many outvoted points of a replica are overwritten one by one. A transfer would move the whole
-/// shard, and with it any point that went wrong on its source since the scan read it.
+/// Up to this many outvoted points of a replica are overwritten one by one. A transfer would copy the whole
+/// shard, including any point that became corrupt on the source after the scan read it.
 pub const FEW_POINTS: u64 = 1000;
 /// Qdrant stores payloads as JSON and does not parse floats exactly, so each rewrite of a segment can move a
 /// float by a few units in the last place.
 const FLOAT_DRIFT: u64 = 64;
-/// How many points without a majority an alarm names.
+/// The maximum number of points without a majority that an alarm lists.
 const NAMED_UNDECIDED: usize = 20;
-/// How many outvoted points of each replica an alarm names.
+/// The maximum number of outvoted points that an alarm lists for each replica.
 const NAMED_OUTVOTED: usize = 3;
 
-/// What one replica holds for one point. Tasks send it to each other.
+/// A digest of one point on one replica. It is part of the wire format between tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PointDigest {
     /// A hash of everything that Qdrant preserves exactly, the id included.
@@ -70,7 +70,7 @@ impl Sketch {
     }
 }
 
-/// One point on every replica; `None` where it is absent.
+/// The digests of one point on every replica; `None` where the point is absent.
 pub type Values = BTreeMap<PeerId, Option<PointDigest>>;
 
 /// The replicas that do not hold this value.
@@ -98,8 +98,8 @@ pub struct Majority {
     pub outvoted: BTreeSet<PeerId>,
 }
 
-/// The majority on one point, if there is one. Marked replicas cannot form a majority by themselves: one may
-/// have been transferred from the other.
+/// The majority value of one point, if any. Replicas marked as incomplete cannot form a majority by themselves,
+/// because one may have been transferred from the other.
 pub fn vote(values: &Values, marks: &IncompleteCopies) -> Option<Majority> {
     let unmarked = values.iter().filter(|(peer, _)| !marks.contains_key(peer));
     let mut options = unmarked.map(|(peer, value)| Majority {
@@ -119,7 +119,7 @@ pub fn caught_up(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>
         })
 }
 
-/// Points that differed in one read, while they are read again.
+/// Points that differed in one read and are being re-read to confirm the difference.
 #[derive(Clone, Debug)]
 pub struct Candidates<Id> {
     points: BTreeMap<Id, Candidate>,
@@ -138,7 +138,7 @@ struct Candidate {
 pub struct Confirmed<Id> {
     /// The points that differ.
     pub differing: BTreeMap<Id, Values>,
-    /// The points that clients wrote so often that no read showed them equal or stable.
+    /// The points that clients updated so often that the reads showed them neither equal nor stably different.
     pub changing: BTreeSet<Id>,
 }
 
@@ -168,8 +168,8 @@ impl<Id: Ord> Candidates<Id> {
         Some((first, ids.next_back().unwrap_or(first)))
     }
 
-    /// Records the points that differ in another read of [`Self::open_range`]. `drained` says that since the
-    /// previous read every replica has applied all earlier writes, and hides no points.
+    /// Records the points that differ in another read of [`Self::open_range`]. `drained` means that every replica has
+    /// applied all earlier writes since the previous read, and hides no unoptimized points.
     pub fn reread(&mut self, mut differing: BTreeMap<Id, Values>, drained: bool) {
         self.points.retain(|id, point| {
             let Some(values) = differing.remove(id) else {
@@ -202,7 +202,7 @@ impl<Id: Ord> Candidates<Id> {
     }
 }
 
-/// Some points of a shard, in bounded memory.
+/// A bounded-size summary of a set of points.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Points {
     count: u64,
@@ -229,11 +229,11 @@ pub struct Tally {
     outvoted: BTreeMap<PeerId, Points>,
     undecided: Points,
     changing: usize,
-    /// A replica was found behind by its clocks after the scan had begun.
+    /// A replica's clocks showed it to be behind after the scan had started.
     outdated: bool,
 }
 
-/// For each replica that was sent to be replaced, a checksum of the points on which it was outvoted.
+/// For each replica scheduled for replacement, a checksum of the points on which it was outvoted.
 pub type Replaced = BTreeMap<PeerId, u64>;
 
 /// What to do about a shard after all of its points were compared.
@@ -243,7 +243,7 @@ pub enum Verdict {
     Equal,
     /// No point differs, but some were written too often to compare, or writes were missed during the scan.
     Inconclusive,
-    /// Many points differ, and another replica is in the majority on all of them: transfers replace these.
+    /// Many points differ, and another replica is in the majority on all of them. Transfers replace these replicas.
     Replace(Replaced),
     /// Few points differ, or a transfer would destroy a value that was not outvoted. This replica's outvoted
     /// points are overwritten one by one.
@@ -271,7 +271,7 @@ impl Tally {
         }
     }
 
-    /// Counts the votes on more points. `name` gives an id as users write it.
+    /// Counts the votes on more points. `name` formats a point id for display.
     pub fn add<Id>(&mut self, points: &Confirmed<Id>, name: impl Fn(&Id) -> String) {
         self.changing += points.changing.len();
         for (id, values) in &points.differing {
@@ -337,7 +337,7 @@ impl Tally {
         )
     }
 
-    /// The marks that carry out a verdict.
+    /// The replica marks to store in the cluster metadata to carry out a verdict.
     pub fn marks(&self, verdict: &Verdict) -> ComparedCopies {
         let replicas = self.replicas.iter().copied();
         match verdict {

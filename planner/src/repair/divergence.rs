@@ -13,7 +13,7 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::missing_writes::{self, Ticks};
 
-/// The same replicas must be behind this many times in a row.
+/// The number of consecutive comparisons in which the same replicas must be behind to count as diverged.
 pub const LOOKS: u32 = 3;
 
 /// The replicas that have not seen the newest writes.
@@ -28,7 +28,7 @@ pub enum DivergenceState {
     /// No replica is behind.
     #[default]
     Equal,
-    /// A replica was behind.
+    /// A replica was behind in a recent comparison.
     Suspect,
     /// The same replicas stay behind.
     Diverged,
@@ -38,7 +38,7 @@ pub enum DivergenceState {
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 #[display("shard {shard}: {difference}")]
 pub struct Change {
-    /// The shard.
+    /// The affected shard.
     pub shard: ShardRef,
     /// Its new state.
     pub verdict: DivergenceState,
@@ -103,13 +103,13 @@ impl Divergence {
         (watched.looks > 0).then_some(&watched.differing.behind)
     }
 
-    /// Whether a suspicion waits for further comparisons.
+    /// Whether any suspected divergence still needs further comparisons.
     pub fn is_undecided(&self) -> bool {
         let mut shards = self.shards.values();
         shards.any(|watched| (1..LOOKS).contains(&watched.looks))
     }
 
-    /// Makes the next comparison of these shards a first one. Their state stays.
+    /// Discards the previous ticks of these shards, so that comparison starts over. Their state is unchanged.
     pub fn interrupted(&mut self, which: impl Fn(&ShardRef) -> bool) {
         for (_, watched) in self.shards.iter_mut().filter(|(shard, _)| which(shard)) {
             watched.ticks = None;

@@ -1,10 +1,9 @@
-//! Counts the copies that the controller made in place of others that are back, and that are one too
-//! many now.
+//! Tracks the extra replicas that remain when a peer comes back after the controller has replaced its replicas.
 //!
-//! Qdrant does not say why a shard has more copies than its collection asks for. People make copies by
-//! hand, and give a shard key a factor of its own, so more than wanted may be just what they want. So it
-//! is counted how many we made too many, and no more than these are ever dropped. None goes before all
-//! copies of the shard were compared and agree: what came back may lack what was written meanwhile.
+//! Qdrant does not record why a shard has more replicas than its replication factor. Operators add replicas
+//! manually and give shard keys their own factor, so a surplus may be intentional. The controller therefore counts
+//! the extra replicas that it created and never drops more than that. It drops none until all replicas of the shard
+//! have been verified as identical, because the returning replica may have missed writes.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +15,7 @@ use crate::repair::shard_health::{ShardHealth, wanted_copies};
 
 pub use crate::repair::cluster_view::{ExtraCopies, ExtraCopyCount};
 
-/// Qdrant was asked for this, upon this view.
+/// Updates the counts after `action`, planned from `view`, was sent to Qdrant.
 pub fn begun(extra: &mut ExtraCopies, view: &ClusterView, action: &RepairAction) {
     match action {
         RepairAction::Replicate { shard, to, .. } => {
@@ -29,7 +28,7 @@ pub fn begun(extra: &mut ExtraCopies, view: &ClusterView, action: &RepairAction)
                 extra.entry(shard.clone()).or_default().copies += 1;
             }
         }
-        // Whichever copy goes, one that we made takes its place.
+        // Whichever replica is dropped, one that the controller created takes its place.
         RepairAction::DropReplica { shard, .. } => {
             if let Some(extra) = extra.get_mut(shard) {
                 extra.copies = extra.copies.saturating_sub(1);
@@ -40,8 +39,8 @@ pub fn begun(extra: &mut ExtraCopies, view: &ClusterView, action: &RepairAction)
     extra.retain(|_, extra| extra.copies > 0);
 }
 
-/// Takes in what the comparison found since the last round, and forgets those that went some other way. How
-/// many there are of what could not be read stays as it is.
+/// Records the comparison results since the last iteration, and forgets extra replicas that were removed by other
+/// means. Counts for unreadable collections are unchanged.
 pub fn observe(
     extra: &mut ExtraCopies,
     found: &BTreeMap<ShardRef, ComparedCopies>,
@@ -63,7 +62,7 @@ pub fn observe(
     });
 }
 
-/// How many copies the shard is to have when everybody answers who may.
+/// The shard's desired replica count once every peer that may come back has done so.
 fn wanted(view: &ClusterView, shard: &ShardRef) -> usize {
     let peers = view.peers.values().filter(|peer| may_stay(peer)).count();
     let collection = view.collection(&shard.collection);

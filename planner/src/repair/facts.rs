@@ -1,4 +1,4 @@
-//! Counts what every step of the repair plan needs, once a round.
+//! Per-peer and per-collection totals, computed once per iteration and shared by all planning steps.
 
 use std::collections::BTreeMap;
 
@@ -6,32 +6,32 @@ use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::repair::cluster_view::{ClusterView, Disk, needed};
 
-/// A peer that may be given copies, and what it carries.
+/// The load on a peer that may receive replicas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLoad<'a> {
     pub(crate) peer: PeerId,
     pub(crate) zone: Option<&'a Zone>,
     pub(crate) disk: Option<Disk>,
-    /// ECS does not stop its task.
+    /// The peer's task has ECS task protection.
     pub(crate) protected: bool,
-    /// Copies of all collections.
+    /// Replicas across all collections.
     pub(crate) copies: u32,
-    /// Bytes of all copies whose size is known.
+    /// The total size of the replicas whose size is known.
     pub(crate) bytes: u64,
 }
 
-/// The counts of one round.
+/// The totals for one iteration.
 #[derive(Debug)]
 pub(crate) struct ClusterCounts<'a> {
-    /// The peers that live, vote and stay, by id.
+    /// The live voters that are neither draining nor shutting down, by id.
     pub(crate) seats: BTreeMap<PeerId, PeerLoad<'a>>,
-    /// Copies of each collection on each peer.
+    /// The replica count of each collection on each peer.
     pub(crate) spread: BTreeMap<&'a CollectionName, BTreeMap<PeerId, u32>>,
-    /// What is listed on the peers that do not stay.
+    /// The replicas on all other peers: draining, stopping, unreachable, dead or no longer in Raft.
     pub(crate) elsewhere: BTreeMap<PeerId, Vec<ShardRef>>,
-    /// The size of every copy is known.
+    /// The size of every replica is known.
     pub(crate) sized: bool,
-    /// The most that any seat's disk has beyond its reserve.
+    /// The largest free disk space above the reserve on any eligible peer.
     pub(crate) room: u64,
 }
 
@@ -85,7 +85,7 @@ impl<'a> ClusterCounts<'a> {
         facts
     }
 
-    /// Counts a copy that is about to come.
+    /// Adds a planned replica to the totals.
     pub(crate) fn place(&mut self, view: &'a ClusterView, name: &ShardRef, peer: PeerId) {
         let all = view.collections.known();
         let collection = all.and_then(|all| all.get_key_value(&name.collection));
@@ -103,7 +103,7 @@ impl<'a> ClusterCounts<'a> {
         }
     }
 
-    /// How many copies of this collection a peer has.
+    /// The number of replicas of this collection on a peer.
     pub(crate) fn of_collection(&self, name: &CollectionName, peer: PeerId) -> u32 {
         let spread = self.spread.get(name);
         spread.and_then(|s| s.get(&peer)).copied().unwrap_or(0)

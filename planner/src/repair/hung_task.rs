@@ -1,5 +1,5 @@
-//! Decides which task whose Qdrant hangs may report unready. ECS then replaces it and its disk is
-//! lost, so only one may do so at a time, and only while nothing would be lost.
+//! Decides which task with a hung Qdrant may report unready. ECS then replaces the task and deletes its disk, so
+//! only one task may do so at a time, and only if no data would be lost.
 
 use crate::ids::{PeerId, TaskId};
 use crate::repair::cluster_view::{ClusterView, Peer};
@@ -7,7 +7,7 @@ use crate::repair::guard::{changes_allowed, holdings, replacing};
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 
-/// Whose Qdrant has hung for long enough to ask whether it may be unready; the first by its id.
+/// The peer with the lowest id whose Qdrant has been hung long enough to consider replacing its task.
 pub fn hung_task(settings: &ControllerSettings, view: &ClusterView) -> Option<(PeerId, TaskId)> {
     let mut peers = view.peers.iter();
     peers.find_map(|(peer, there)| match there.liveness {
@@ -18,8 +18,8 @@ pub fn hung_task(settings: &ControllerSettings, view: &ClusterView) -> Option<(P
     })
 }
 
-/// The one task that may be unready, as things are now: consensus commits, every copy on it has as many others as its
-/// collection is to have without it, on tasks that stay, and most of the voters live without it.
+/// The one task that may report unready now. Raft must be committing, each of the task's shards must have enough
+/// replicas on other eligible peers, and a majority of the voters must be alive without it.
 pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Option<TaskId> {
     let (peer, task) = hung_task(settings, view)?;
     if changes_allowed(view).is_err() || view.unknown().is_some() {
@@ -27,7 +27,7 @@ pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Opti
     }
     let stays = |peer: PeerId| view.peers.get(&peer).is_some_and(Peer::stays);
     let safe = |collection: u32, others: usize| {
-        // With one other copy the next death would lose it: this disk may go then.
+        // Require at least two other replicas: with only one, a single further failure would lose the shard.
         let wanted = collection.saturating_sub(1).max(2);
         others >= usize::try_from(wanted).unwrap_or(usize::MAX)
     };

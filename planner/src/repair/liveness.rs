@@ -1,6 +1,7 @@
-//! Whether a peer is alive, hung, unsure or dead. Nothing is taken from a peer that is unsure.
+//! Whether a peer is alive, hung, unsure or dead. The controller never removes a replica from an unsure peer.
 //!
-//! A peer is dead after `ENTRYPOINT_DEAD_TIMEOUT` of silence and a second witness; `liveness_tracker.rs` counts that.
+//! A peer is dead once it has been unreachable for `ENTRYPOINT_DEAD_TIMEOUT` and a second signal confirms it.
+//! `liveness_tracker.rs` does the timing.
 
 use core::fmt;
 use core::time::Duration;
@@ -10,75 +11,75 @@ use derive_more::Display;
 
 use crate::ids::PeerId;
 
-/// What is known of a peer's life.
+/// The failure detector's assessment of a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// Its Qdrant answers.
+    /// The peer's Qdrant responds.
     Alive,
-    /// Its PID 1 answers and its Qdrant does not. When it ends, PID 1 starts it again; while it only
-    /// hangs, that task calls for a person.
+    /// The peer's entrypoint responds but its Qdrant does not. The entrypoint restarts a Qdrant that exits, and raises
+    /// an alarm for one that hangs.
     Hung {
-        /// For how long its Qdrant has not answered.
+        /// How long Qdrant has been unresponsive.
         lasted: Duration,
     },
-    /// It does not answer, and that it is dead is not proven.
+    /// The peer is unreachable but not confirmed dead.
     Unsure {
-        /// What is missing.
+        /// Why the peer is not considered dead.
         why: UnsureReason,
-        /// For how long it has not answered.
+        /// How long the peer has been unreachable.
         lasted: Duration,
     },
-    /// It has been silent for long enough, a second witness says so in this round, and nobody
-    /// says otherwise.
+    /// The peer has been unreachable for the dead timeout, a second signal confirms it in this iteration, and nothing
+    /// contradicts it.
     Dead {
-        /// Who says so beside the silence.
+        /// The signals that confirm the failure.
         witnesses: BTreeSet<DeathWitness>,
-        /// For how long this has been proven without a gap.
+        /// How long the peer has been continuously confirmed dead.
         lasted: Duration,
     },
 }
 
 impl Liveness {
-    /// Proven, not supposed.
+    /// Whether the peer is confirmed dead, rather than merely unreachable.
     pub fn is_dead(&self) -> bool {
         matches!(self, Self::Dead { .. })
     }
 }
 
-/// A second witness of a peer's end, read in this round. The silence itself is the first.
+/// An independent signal, observed in this iteration, that confirms that an unreachable peer is dead.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DeathWitness {
     /// Its task's heartbeat in the store has stopped.
     #[display("its heartbeat has stopped")]
     HeartbeatStopped,
-    /// DNS lists its address no more.
-    #[display("DNS lists it no more")]
+    /// Its address is no longer in DNS.
+    #[display("it is no longer in DNS")]
     NotInDns,
-    /// Its address is another task's now.
-    #[display("its address is another task's now")]
+    /// Another task has taken over its address.
+    #[display("another task has taken over its address")]
     AddressTaken,
 }
 
-/// Why a silent peer is not called dead.
+/// Why an unreachable peer is not considered dead.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum UnsureReason {
-    /// It has not been silent for long enough.
-    #[display("not silent for long enough")]
+    /// The dead timeout has not expired yet.
+    #[display("ENTRYPOINT_DEAD_TIMEOUT has not expired yet")]
     TooSoon,
-    /// We could not ask: our own trouble.
-    #[display("it could not be asked: {_0}")]
+    /// The probe failed because of a local error.
+    #[display("this task could not probe it: {_0}")]
     CouldNotAsk(String),
-    /// Somebody answers at its address whom we cannot read.
-    #[display("somebody answers at its address whom we cannot read: {_0}")]
+    /// Something responds at the peer's address, but the response is not usable.
+    #[display("its address returns an unexpected response: {_0}")]
     Unreadable(String),
-    /// Its task's heartbeat in the store has moved lately.
-    #[display("it heartbeats in the store")]
+    /// The peer's task recently updated its heartbeat in the store.
+    #[display("it still writes heartbeats to the store")]
     HeartbeatMoves,
-    /// Another member says that it answers.
-    #[display("peer {_0} hears it")]
+    /// Another member reports that it can reach the peer.
+    #[display("peer {_0} can still reach it")]
     HeardBy(PeerId),
-    /// Nobody else says anything.
-    #[display("no second witness says that it is dead")]
+    /// No second signal confirms the failure.
+    #[display("neither its heartbeat nor DNS confirms that it is dead")]
     NoWitness,
 }
 
@@ -89,12 +90,12 @@ impl fmt::Display for Liveness {
             Self::Hung { lasted } => {
                 write!(
                     f,
-                    "hung for {} s: its PID 1 answers, Qdrant does not",
+                    "hung for {} s: the entrypoint responds but Qdrant does not",
                     lasted.as_secs()
                 )
             }
             Self::Unsure { why, lasted } => {
-                write!(f, "silent for {} s: {why}", lasted.as_secs())
+                write!(f, "unreachable for {} s: {why}", lasted.as_secs())
             }
             Self::Dead { witnesses, lasted } => {
                 write!(f, "dead for {} s", lasted.as_secs())?;

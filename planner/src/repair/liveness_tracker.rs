@@ -1,7 +1,7 @@
-//! Judges from what each round saw whether a peer is alive. Every member keeps these counts, so that
-//! a new controller does not begin at zero.
+//! The failure detector: derives each peer's liveness from successive observations. Every member runs it, so that a
+//! newly elected controller does not have to restart the timeouts.
 //!
-//! Durations are sums of the time between our own rounds; a round after a gap resets them.
+//! Durations add up the time between this task's own iterations, and reset if this task was itself suspended.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,51 +12,51 @@ use crate::repair::liveness::{DeathWitness, Liveness, UnsureReason};
 use crate::repair::settings::ControllerSettings;
 use crate::settings::DNS_ANSWERS;
 
-/// What one round saw of one peer.
+/// The observations of one peer in one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerObservation {
-    /// Its Qdrant, asked at its address. Only an answer that names this peer id is one.
+    /// The result of probing the peer's Qdrant. Only a response with this peer id counts.
     pub qdrant: PeerAnswer,
-    /// Its PID 1. Only an answer that names this peer id is one: a task that joined anew under
-    /// another id is not this peer any more.
+    /// The result of probing the peer's entrypoint. Only a response with this peer id counts: a task that rejoined
+    /// under another id is a different peer.
     pub pid1: PeerAnswer,
-    /// The number of its task's last heartbeat in the store; `Known(None)` when it has no record.
+    /// The sequence number of the task's latest heartbeat in the store; `Known(None)` if it has no record.
     pub heartbeat: Observed<Option<u64>>,
-    /// What this round's DNS answer says of its address.
+    /// Whether this iteration's DNS response lists the peer's address.
     pub dns: Observed<DnsListing>,
-    /// At its address another task, or another peer id of ours, has answered.
+    /// Whether another task, or another peer id of this cluster, responded at the peer's address.
     pub address_taken: Observed<bool>,
-    /// A member that says that this peer answers it.
+    /// A member that reports that it can reach this peer.
     pub heard_by: Option<PeerId>,
 }
 
-/// How a question to a peer ended.
+/// The result of probing a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerAnswer {
-    /// It answered.
+    /// The peer responded.
     Answers,
-    /// Nothing answered.
+    /// Nothing responded.
     Silent,
-    /// We could not ask; for people.
+    /// The probe failed because of a local error, described here.
     Unclear(String),
-    /// Somebody answers whom we cannot read: a stranger at an address that was given anew, or the peer
-    /// itself with another key; for people.
+    /// The response was not usable, as described here. It may come from an unrelated host that reused the address, or
+    /// from the peer itself with a different API key.
     Unreadable(String),
 }
 
-/// What a DNS answer says of an address.
+/// Whether a DNS response lists an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DnsListing {
-    /// It is there. No sign of life: the records of the dead stay for a while.
+    /// The address is listed. This does not prove liveness, because records of dead tasks linger.
     Listed,
-    /// It is not there.
+    /// The address is not listed.
     Absent {
-        /// The answer was shorter than Cloud Map's limit, hence not cut off.
+        /// The response had fewer records than Cloud Map's limit, so it was not truncated.
         complete: bool,
     },
 }
 
-/// The counts for every peer.
+/// The failure detector's timers for every peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LivenessTracker {
     peers: BTreeMap<PeerId, Counts>,
@@ -72,13 +72,13 @@ struct Counts {
     still: Duration,
     absent: usize,
     absent_complete: bool,
-    /// Since DNS last listed it.
+    /// The time since DNS last listed the peer.
     unnamed: Duration,
     liveness: Liveness,
 }
 
 impl Counts {
-    /// Every count begins when a peer is first seen, so that a new process is patient from there.
+    /// All timers start when a peer is first seen, so a restarted process waits the full timeouts.
     fn new() -> Self {
         Self {
             quiet: Duration::ZERO,
@@ -96,8 +96,8 @@ impl Counts {
 }
 
 impl LivenessTracker {
-    /// Takes in one round. `step` is the time since the last one, `None` when this task slept
-    /// between them: then every count begins again, for the silence was ours.
+    /// Records one iteration. `step` is the time since the previous one, or `None` if this task was suspended in
+    /// between. All timers then restart, because the gap says nothing about the peers.
     pub fn observe(
         &mut self,
         settings: &ControllerSettings,
@@ -114,8 +114,8 @@ impl LivenessTracker {
         }
     }
 
-    /// How long until the silence of some peer is long enough to be judged: worth a round of its own,
-    /// for until then its copies are missing and nobody may do anything about it.
+    /// The time until the next unreachable peer reaches the dead timeout. The caller should run an iteration at that
+    /// moment, because repair of the peer's replicas cannot start earlier.
     pub fn due(&self, settings: &ControllerSettings) -> Option<Duration> {
         let waits = |counts: &&Counts| {
             matches!(
@@ -131,7 +131,7 @@ impl LivenessTracker {
         left.min()
     }
 
-    /// What is known of this peer's life; never asked for means unsure.
+    /// This peer's liveness; unsure if it has never been probed.
     pub fn liveness(&self, peer: PeerId) -> Liveness {
         self.peers.get(&peer).map_or(
             Liveness::Unsure {
@@ -166,7 +166,7 @@ impl Counts {
                 self.absent = 0;
                 self.absent_complete = false;
             }
-            // No answer says nothing; and it is no witness in this round.
+            // A failed lookup leaves the counters unchanged, and confirms nothing in this iteration.
             Observed::Unknown(_) => {}
         }
         self.liveness = self.judge(settings, step, seen);
@@ -203,7 +203,7 @@ impl Counts {
         }
     }
 
-    /// The witnesses of its end, or what keeps us from believing in it.
+    /// The signals that confirm the peer is dead, or the reason why it cannot be declared dead.
     fn doubt(
         &mut self,
         settings: &ControllerSettings,
@@ -254,10 +254,9 @@ impl Counts {
             false => Ok(witnesses),
         }
     }
-    /// Whoever answers there may be the peer itself, which refuses our key or speaks another
-    /// version; or the address was given to somebody else after the peer's end. Only the second
-    /// stops the peer's heartbeat *and* takes it out of DNS, so both must say so, and for as long
-    /// as a last copy is waited for.
+    /// Handles an unusable response from the peer's address. It may come from the peer itself, with another API key
+    /// or version, or from a host that reused the address after the peer died. Only in the second case does the
+    /// heartbeat stop *and* the DNS record disappear, so both must hold for the whole of `lost_copy_timeout`.
     fn stranger(
         &self,
         settings: &ControllerSettings,
@@ -273,7 +272,7 @@ impl Counts {
         }
     }
 
-    /// Several answers in a row, the last in this round, do not list its address.
+    /// Whether several consecutive DNS responses, including the current one, omit the peer's address.
     fn absent_lately(&self, seen: &PeerObservation) -> bool {
         let now = matches!(seen.dns, Observed::Known(DnsListing::Absent { .. }));
         now && self.absent >= DNS_ANSWERS

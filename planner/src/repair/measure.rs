@@ -1,8 +1,7 @@
-//! How far the cluster is from rest. Every repair lowers this measure, so planning comes to an end.
+//! A termination measure: how far the cluster is from its desired state. Every repair action decreases it.
 //!
-//! The components stand in the order of their weight: an action lowers one of them and raises none
-//! before it. All are whole numbers from zero up, so with nothing happening from outside the
-//! controller comes to rest. Property-tested in `tests/repair`.
+//! The fields are compared lexicographically: an action decreases one field and increases none before it. All are
+//! non-negative integers, so without external events the controller converges. `tests/repair` property-tests this.
 
 use std::collections::BTreeMap;
 
@@ -19,66 +18,66 @@ use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{ShardHealth, crowd, wanted_copies};
 use crate::repair::transfer_method::is_too_new;
 
-/// How far the cluster is from rest.
+/// How far the cluster is from its desired state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Measure {
-    /// An order to empty a task that has no ground any more.
+    /// Drain orders that are no longer needed.
     baseless: u64,
-    /// Tasks that are one too many, or block a deployment, and were not told to leave.
+    /// Tasks that are surplus or block a deployment, and are not being drained yet.
     to_go: u64,
-    /// Tasks that wait to be admitted and have no permission.
+    /// Tasks that are waiting for permission to join.
     pub outside: u64,
-    /// Members that wait to be ready and have no permission.
+    /// Members that are waiting for permission to become ready.
     pub unready: u64,
-    /// Permissions that are out.
+    /// Outstanding permissions.
     grants: u64,
-    /// What the factors of collections are short of the wanted one.
+    /// The total shortfall of the collections' replication factors against the configured one.
     pub factors: u64,
-    /// Transfers that come to no end.
+    /// Transfers that must be aborted.
     doomed: u64,
-    /// Transfers that bring files to an older Qdrant.
+    /// Snapshot transfers to an older Qdrant version.
     too_new: u64,
-    /// Lost shards that are not on record.
+    /// Lost shards that are not recorded as lost yet.
     unrecorded: u64,
-    /// Copies listed on dead peers.
+    /// Replicas on dead peers.
     dead_copies: u64,
-    /// Copies listed on peers that are not in the address book.
+    /// Replicas on peers that are no longer Raft members.
     pub unlisted: u64,
-    /// dead peers.
+    /// Dead peers.
     pub dead: u64,
-    /// Copies on peers whose tasks are being stopped.
+    /// Replicas on peers that are shutting down.
     ending_copies: u64,
-    /// Peers whose tasks are being stopped.
+    /// Peers that are shutting down.
     pub ending: u64,
-    /// Shards with one living copy that should have more.
+    /// Under-replicated shards with only one healthy replica.
     pub single: u64,
-    /// Copies that are missing.
+    /// Missing replicas.
     pub missing: u64,
-    /// Copies that are not Active on a living peer.
+    /// Replicas on live peers that are not Active.
     pub recovering: u64,
-    /// Copies that were made for others that are back.
+    /// Extra replicas left after a replaced one came back.
     pub extra: u64,
-    /// Copies that are known to lack what others have.
+    /// Replicas that are proven to be missing data.
     pub incomplete: u64,
-    /// Tasks that were drained and hold copies.
+    /// Drained tasks that have received new replicas.
     exposed: u64,
-    /// Tasks that are being emptied and were not drained.
+    /// Draining tasks that ECS may not stop yet.
     unreleased: u64,
-    /// Copies on peers that were told to leave.
+    /// Replicas on draining peers.
     leaving_copies: u64,
-    /// Peers that were told to leave.
+    /// Draining peers.
     pub leaving: u64,
-    /// Sum over shards and zones of squared copies.
+    /// The sum of squared replica counts, per shard and zone.
     crowding: u64,
-    /// Sum over collections and peers of squared copies.
+    /// The sum of squared replica counts, per collection and peer.
     uneven_collections: u64,
-    /// Sum over peers of squared copies.
+    /// The sum of squared replica counts, per peer.
     uneven_counts: u64,
-    /// Sum over peers of squared bytes.
+    /// The sum of squared data sizes, per peer.
     uneven_bytes: u128,
 }
 
-/// Measures a view.
+/// Computes the measure of a cluster view.
 pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
     let facts = &ClusterCounts::of(view);
     let mut sum = Measure::default();

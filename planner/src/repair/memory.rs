@@ -1,8 +1,7 @@
-//! What the controller remembers between two rounds: what it asked for, what failed, and how long
-//! peers have been missing.
+//! The controller's state between iterations: pending actions, failures with their backoff, and timers.
 //!
-//! A new controller begins with an empty one: transfers under way it sees, and a pause too short
-//! after a failure costs one more try.
+//! A new controller starts with empty state. That is safe: it observes transfers in progress, and a forgotten
+//! backoff only costs one early retry.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -19,11 +18,11 @@ use crate::repair::progress::{Progress, progress};
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::short_shard;
 
-/// Qdrant confirms a transfer when it has applied it: one that does not show after so long has failed
-/// between two looks.
+/// Qdrant acknowledges a transfer only after applying it, so one that is still not visible after this long has
+/// failed between two observations.
 const TRANSFER_SHOWS: Duration = Duration::from_secs(5);
 
-/// Everything remembered.
+/// The controller's state between iterations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMemory {
     asked: Vec<Asked>,
@@ -32,7 +31,7 @@ pub struct ControllerMemory {
     since_loss: Duration,
     steady: Duration,
     away: Duration,
-    /// For how long each transfer has been seen, by its shard, source and target.
+    /// How long each transfer has been observed, by shard, source and target.
     transfers: BTreeMap<(ShardRef, PeerId, PeerId), Duration>,
     granted: Option<Granted>,
     leaving: Option<(DrainOrder, Duration, Duration)>,
@@ -42,7 +41,7 @@ pub struct ControllerMemory {
     kept_by_ecs: Vec<TaskId>,
 }
 
-/// The permission that is out.
+/// The outstanding permission and its timers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Granted {
     grant: Grant,
@@ -50,28 +49,28 @@ struct Granted {
     unseen: Duration,
 }
 
-/// An action that was asked for and has not come to its end.
+/// An action that was requested and has not finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Asked {
     action: RepairAction,
-    /// Since it was asked for, or its transfer was last seen.
+    /// The time since the request, or since its transfer was last observed.
     age: Duration,
-    /// Its transfer was seen.
+    /// The action's transfer has been observed.
     seen: bool,
 }
 
-/// How often an action has failed, and how long it pauses.
+/// The failure count and backoff of an action.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Failures {
-    /// Failures without a success between.
+    /// Consecutive failures.
     pub count: u32,
-    /// What is left of the pause.
+    /// The remaining backoff.
     pub left: Duration,
     idle: Duration,
 }
 
 impl ControllerMemory {
-    /// Takes in one round, `step` after the one before it.
+    /// Records one iteration, `step` after the previous one.
     pub fn observe(&mut self, settings: &ControllerSettings, step: Duration, view: &ClusterView) {
         let alive = view.peers.values().filter(|peer| peer.stays()).count();
         let mut stay = view.peers.values().filter(|peer| peer.stays());
@@ -112,13 +111,13 @@ impl ControllerMemory {
         self.observe_orders(step, view);
         let tried = self.tried();
         for (action, failures) in &mut self.failures {
-            // What is being tried is not idle, however long it takes to fail.
+            // An action that is being retried is not idle, however long it takes to fail.
             if failures.left.is_zero() && !tried.contains(action) {
                 failures.idle = failures.idle.saturating_add(step);
             }
             failures.left = failures.left.saturating_sub(step);
         }
-        // What was not tried for so long is not needed any more, or is tried as if for the first time.
+        // Forget the failures of an action that has not been retried for the maximum backoff.
         self.failures
             .retain(|_, failures| failures.idle < settings.backoff_longest);
         for asked in std::mem::take(&mut self.asked) {
@@ -127,7 +126,7 @@ impl ControllerMemory {
         }
     }
 
-    /// What is under way: a transfer, and a task that is being emptied or waits for its end.
+    /// The actions in progress: pending requests, and the current drain until its task has stopped.
     fn tried(&self) -> Vec<RepairAction> {
         let asked = self.asked.iter().map(|asked| asked.action.clone());
         let leaving = self.leaving.as_ref().map(|(leaving, ..)| {
@@ -203,26 +202,26 @@ impl ControllerMemory {
                 asked.age = Duration::ZERO;
                 Some(asked)
             }
-            // With an end of it gone it will never be seen, and nothing need wait for it.
+            // A transfer whose source or target is dead will never appear, so fail it without waiting.
             Progress::Unseen
                 if asked.seen || late || missed || end_is_gone(view, &asked.action) =>
             {
                 self.fail(settings, &asked.action);
                 None
             }
-            // Whether it failed cannot be told, so in the end it is neither counted nor waited for.
+            // The outcome cannot be determined, so eventually stop tracking the action without counting a failure.
             Progress::Unknown if late && (!asked.seen || stalled) => None,
             Progress::Unseen | Progress::Unknown => Some(asked),
         }
     }
 
-    /// This action was asked for, and Qdrant has not refused. It is followed to its end, beside others;
-    /// aborting a transfer of ours is its failure.
+    /// Starts tracking an action that Qdrant has accepted, alongside any others. Aborting one of the controller's own
+    /// transfers counts as a failure of the action that started it.
     pub fn begin(&mut self, settings: &ControllerSettings, action: RepairAction) {
         if let (RepairAction::Withdraw(grant), Some(granted)) = (&action, &self.granted)
             && granted.age >= settings.grant_timeout
         {
-            // It was not used: somebody else may have a turn first.
+            // The permission expired unused: back off so that another task gets a turn first.
             self.fail(settings, &RepairAction::Grant(grant.clone()));
         }
         if let RepairAction::EndDrain(leaving) = &action {
@@ -248,7 +247,7 @@ impl ControllerMemory {
         });
     }
 
-    /// This action was refused, or its end is not known: it pauses, twice as long each time.
+    /// Records that an action was rejected or its outcome is unknown, and applies exponential backoff.
     pub fn fail(&mut self, settings: &ControllerSettings, action: &RepairAction) {
         let failures = self.failures.entry(action.clone()).or_default();
         let doublings = failures.count.min(16);
@@ -260,39 +259,39 @@ impl ControllerMemory {
             .min(settings.backoff_longest);
     }
 
-    /// The actions that failed so often in a row, or more often.
+    /// The actions that have failed at least this many times in a row.
     pub(crate) fn failing(&self, often: u32) -> impl Iterator<Item = &RepairAction> {
         let all = self.failures.iter();
         all.filter(move |(_, failures)| failures.count >= often)
             .map(|(action, _)| action)
     }
 
-    /// What was asked for and cannot be seen in the view yet. Until then nothing else is begun.
+    /// A requested action whose effect is not visible yet. No new action starts until it is.
     pub fn unseen(&self) -> Option<(&RepairAction, Duration)> {
         let unseen = self.asked.iter().find(|asked| !asked.seen)?;
         Some((&unseen.action, unseen.age))
     }
 
-    /// Whether anything that was asked for has not come to its end.
+    /// Whether any requested action has not finished.
     pub fn is_busy(&self) -> bool {
         !self.asked.is_empty()
     }
 
-    /// Whether that is a transfer.
+    /// Whether any unfinished action is a transfer.
     pub fn has_transfer(&self) -> bool {
         let mut asked = self.asked.iter();
         asked.any(|asked| asked.action.transfer().is_some())
     }
 
-    /// The transfers of ours that were under way when they were last seen, and cannot be seen in this round.
+    /// The controller's transfers that were running when last observed but could not be observed in this iteration.
     pub fn hidden(&self) -> impl Iterator<Item = (&RepairAction, Duration)> {
         let asked = self.asked.iter();
         let hidden = asked.filter(|asked| asked.seen && !asked.age.is_zero());
         hidden.map(|asked| (&asked.action, asked.age))
     }
 
-    /// Whether this peer takes part in a transfer that has been under way for so long that copies which
-    /// wait for the peer go elsewhere: for as long as they would wait for a replacement task.
+    /// Whether this peer has been in one transfer for `replacement_wait`, after which replicas that are queued for
+    /// it are placed elsewhere.
     pub(crate) fn is_slow(&self, settings: &ControllerSettings, peer: PeerId) -> bool {
         let mut transfers = self.transfers.iter();
         transfers.any(|((_, from, to), age)| {
@@ -300,61 +299,61 @@ impl ControllerMemory {
         })
     }
 
-    /// Why this action pauses; `None` when it does not.
+    /// The failure record of this action while it is backing off; otherwise `None`.
     pub fn resting(&self, action: &RepairAction) -> Option<Failures> {
         let failures = self.failures.get(action)?;
         (!failures.left.is_zero()).then_some(*failures)
     }
 
-    /// How long the permission that is out has been, and how long its task has not been seen.
+    /// The age of the outstanding permission, and the time since its task was last seen.
     pub(crate) fn grant(&self) -> (Duration, Duration) {
         let granted = self.granted.as_ref();
         granted.map_or_else(Default::default, |granted| (granted.age, granted.unseen))
     }
 
-    /// How long the order to leave has stood as it is, and how long its task has not been seen.
+    /// The time since the drain order last changed, and the time since its task was last seen.
     pub(crate) fn leaving(&self) -> (Duration, Duration) {
         let leaving = self.leaving.as_ref();
         leaving.map_or_else(Default::default, |(_, age, unseen)| (*age, *unseen))
     }
 
-    /// The tasks that ECS did not stop after their drain, the latest last, since there are too many tasks.
+    /// The drained tasks that ECS did not stop, most recent last. Cleared once the service has no surplus tasks.
     pub(crate) fn kept_by_ecs(&self) -> &[TaskId] {
         &self.kept_by_ecs
     }
 
-    /// For how long copies have been missing and nothing was under way for them.
+    /// How long a task has been waiting to become ready while replicas are missing and no repair is in progress.
     pub(crate) fn wedged(&self) -> Duration {
         self.wedged
     }
 
-    /// For how long more tasks have been here than wanted.
+    /// How long the cluster has had more tasks than desired.
     pub fn surplus(&self) -> Duration {
         self.surplus.unwrap_or_default()
     }
 
-    /// For how long tasks have said that they block a deployment, while no peer came or went.
+    /// How long tasks have reported that they block a deployment, with no change in the number of eligible peers.
     pub fn blocked(&self) -> Duration {
         self.blocked.unwrap_or_default()
     }
 
-    /// For how long as many peers have stayed as now, with no copy on its way.
+    /// How long the number of eligible peers has been stable with no transfer in progress.
     pub fn steady(&self) -> Duration {
         self.steady
     }
 
-    /// For how long in all somebody has not answered.
+    /// The total time during which at least one peer was not alive.
     pub(crate) fn away(&self) -> Duration {
         self.away
     }
 
-    /// How long ago a peer was last lost.
+    /// The time since the number of eligible peers last decreased.
     pub fn since_loss(&self) -> Duration {
         self.since_loss
     }
 }
 
-/// What is so now and was so before has lasted for the step between; what is new begins to last.
+/// Advances a timer by `step`, or starts it at zero if it was not running.
 fn lasted(before: Option<Duration>, step: Duration) -> Duration {
     before.map_or(Duration::ZERO, |before| before.saturating_add(step))
 }
@@ -365,7 +364,7 @@ fn end_is_gone(view: &ClusterView, action: &RepairAction) -> bool {
     transfer.is_some_and(|(_, from, to)| view.dead(from) || view.dead(to))
 }
 
-/// Whether the first ends the transfer that the second began.
+/// Whether `action` aborts the transfer that `transfer` started.
 fn aborts(action: &RepairAction, transfer: &RepairAction) -> bool {
     match action {
         RepairAction::AbortTransfer { shard, from, to } => {

@@ -1,16 +1,16 @@
-//! Finds copies of a shard that lack writes which others have.
+//! Detects replicas that are missing writes, by comparing their clocks.
 //!
-//! Qdrant numbers the writes of each writer, and each copy remembers the newest number that it has seen: a
-//! *tick* (its recovery point; lib/collection/src/shards/local_shard/clock_map.rs). A copy with an older
-//! tick lacks writes. That it is so cannot be harmless:
-//! * A copy that is made has the ticks of its source, whichever way it is made (local_shard/snapshot.rs,
+//! Qdrant numbers the writes of each writer, and each replica stores the newest number that it has seen: a *tick*
+//! (its recovery point; lib/collection/src/shards/local_shard/clock_map.rs). A replica with an older tick is missing
+//! writes. There is no harmless explanation:
+//! * A new replica inherits the ticks of its source with every transfer method (local_shard/snapshot.rs,
 //!   transfer/stream_records.rs: the cutoff).
-//! * After a restart the log is read again, and the ticks with it. Tick 0 is refused, and never remembered.
-//! * A write that a holder did not take makes its copy Dead, or was not acknowledged. The exception is an ordered
-//!   write that was repeated: [`without_interrupted_writes`].
+//! * A restart replays the WAL, which restores the ticks. Tick 0 is rejected and never stored.
+//! * If a replica misses a write, it is marked Dead or the write is not acknowledged. The exception is an ordered
+//!   write that was retried: [`without_interrupted_writes`].
 //!
-//! Equal ticks prove nothing: the next write of the same writer hides the ones before it. [`content`](super::content)
-//! finds what they hide.
+//! Equal ticks prove nothing, because a writer's next write hides an earlier gap. [`content`](super::content) finds
+//! such hidden differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,34 +21,34 @@ use crate::ids::PeerId;
 /// The newest tick of each clock; a writer has several.
 pub type Ticks = BTreeMap<(PeerId, u32), u64>;
 
-/// What a copy lacks.
+/// The kind of data that a replica is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingData {
-    /// It must not be a source, but there is no proof that another replica may replace it.
+    /// The replica must not be a source, but there is not enough evidence to replace it.
     Unclear,
-    /// The majority outvotes it on some points.
+    /// The replica differs from the majority on some points.
     Points,
-    /// Writes that others have.
+    /// The replica's clocks show that it missed writes.
     Writes,
 }
 
-/// The copies that lack something.
+/// The replicas that are marked as missing data.
 pub type IncompleteCopies = BTreeMap<PeerId, MissingData>;
 
-/// The result of one comparison of a shard: what a replica is missing, or `None` if its content is verified.
-/// A replica about which the comparison proves nothing is absent.
+/// The result of one comparison of a shard: the data that each replica is missing, or `None` if its content is
+/// verified. Replicas for which the comparison was inconclusive are omitted.
 pub type ComparedCopies = BTreeMap<PeerId, Option<MissingData>>;
 
 impl MissingData {
-    /// It is known well enough to make the copy anew.
+    /// Whether the evidence is strong enough to rebuild the replica.
     pub(crate) fn is_proven(self) -> bool {
         self != Self::Unclear
     }
 }
 
-/// The copies that have an older tick than another. A clock that moved on any copy between the two looks
-/// says nothing; the others do, also while there are writes.
+/// The replicas that have an older tick than another. A clock that advanced on any replica between the two reads
+/// is ignored; the other clocks are conclusive even under write load.
 pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -> BTreeSet<PeerId> {
     let clocks: BTreeSet<_> = now.values().flat_map(BTreeMap::keys).collect();
     let mut behind = BTreeSet::new();
@@ -69,9 +69,9 @@ pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -
 
 /// The ticks without the differences that an interrupted ordered write explains.
 ///
-/// A clock carries one write at a time. When the first replica or its term changes, that write can be on some
-/// replicas, and is repeated on all with another clock. The replicas then hold the same points and stay one tick
-/// apart, so that is no reason to replace one. If the write was not repeated, content verification finds it.
+/// A clock carries one write at a time. When the ordering replica or its term changes, that write may have reached
+/// only some replicas, and is retried on all of them with another clock. The replicas then hold the same points but
+/// stay one tick apart, which is no reason to replace one. If the write was not retried, content comparison finds it.
 pub fn without_interrupted_writes(
     mut replicas: BTreeMap<PeerId, Ticks>,
 ) -> BTreeMap<PeerId, Ticks> {
@@ -96,8 +96,8 @@ pub fn needs_counts(behind: &BTreeSet<PeerId>, replicas: usize) -> bool {
     behind.len() * 2 >= replicas && behind.len() < replicas
 }
 
-/// What each replica is missing. `counts` are the numbers of points at rest, where they are known. If every
-/// replica is behind another, none is named: there is no complete one to replace them from.
+/// The data that each replica is missing. `counts` holds the point counts without pending writes, where known. If
+/// every replica is behind another, none is returned, because no complete replica exists to rebuild them from.
 pub fn lacking(
     behind: &BTreeSet<PeerId>,
     counts: &BTreeMap<PeerId, u64>,
@@ -108,7 +108,7 @@ pub fn lacking(
     }
     let holders = |count: u64| counts.values().filter(|other| **other == count).count();
     let most = (counts.values().copied()).find(|count| holders(*count) * 2 > replicas);
-    // The newest tick may be of a write that only this replica took, beside a hole of its own.
+    // A replica with the newest tick may be the only one that took that write, and still be missing other points.
     let fewer = counts.iter().filter(|(_, count)| Some(**count) < most);
     let fewer = fewer.map(|(peer, _)| (*peer, MissingData::Unclear));
     let older = behind.iter().map(|peer| (*peer, MissingData::Writes));
@@ -116,7 +116,7 @@ pub fn lacking(
 }
 
 /// The marks after a comparison. Later writes hide missing ones, so only a transfer clears
-/// [`MissingData::Writes`]. The other marks also end when the replica's content is verified.
+/// [`MissingData::Writes`]. The other marks are also cleared when the replica's content is verified.
 pub fn remember(known: &IncompleteCopies, found: &ComparedCopies) -> IncompleteCopies {
     let mut all = known.clone();
     all.retain(|peer, lack| *lack == MissingData::Writes || found.get(peer) != Some(&None));

@@ -1,30 +1,30 @@
-//! The repair plan: what the controller does next to remove dead peers, replace missing copies and
-//! spread them over zones.
+//! The repair planner: decides how the controller removes dead peers, replaces missing replicas and spreads them
+//! across zones.
 //!
-//! [`plan_repairs`] takes what the member beside the Raft leader observed and returns at most one action,
-//! the reasons for everything that was not done, and a report. It changes nothing itself, and the
-//! order of its steps is the order of urgency; see [`mod@plan`] for the list.
+//! [`plan_repairs`] takes the cluster state observed by the Raft leader's task and returns the next actions, the
+//! reasons why others must wait, and a report. It has no side effects. Its steps run in order of urgency; see
+//! [`mod@plan`] for the list.
 //!
-//! | module | owns |
+//! | module | responsibility |
 //! |---|---|
-//! | [`cluster_view`] | what was observed: peers, collections, copies, transfers |
-//! | [`liveness`], [`liveness_tracker`] | is a peer alive, hung, unsure or dead: two witnesses and none against |
-//! | [`guard`] | the precondition of every action; asked when planning and again when acting |
-//! | [`action`] | what can be done, and what for |
-//! | [`mod@transfer_method`] | how a shard goes from one peer to another |
-//! | [`mod@plan`] | which of it is done now |
-//! | [`waiting`] | why something is not done |
-//! | [`memory`] | what is under way, back-off after failures, how long a peer has been missing |
-//! | [`measure`] | what every action lowers, so that planning comes to an end |
-//! | [`concerns`] | what a person must look at: lost shards, and what is waited for too long |
+//! | [`cluster_view`] | the observed peers, collections, replicas and transfers |
+//! | [`liveness`], [`liveness_tracker`] | failure detection: whether a peer is alive, hung, unsure or dead |
+//! | [`guard`] | the precondition of every action, checked when planning and again before execution |
+//! | [`action`] | the possible actions and their reasons |
+//! | [`mod@transfer_method`] | the choice of shard transfer method |
+//! | [`mod@plan`] | the choice of the next actions |
+//! | [`waiting`] | the reasons why an action must wait |
+//! | [`memory`] | pending actions, backoff after failures, and timers |
+//! | [`measure`] | the termination measure that every action decreases |
+//! | [`concerns`] | alarms for lost shards and stuck repairs |
 //! | [`divergence`], [`content`] | Active replicas that differ in their clocks, or in their points |
-//! | [`missing_writes`] | which of them lacks writes that others have |
-//! | [`extra_copies`] | copies that were made for others that are back |
-//! | [`may_be_unready()`] | who may say so while its Qdrant hangs |
-//! | [`report`] | the figures of one round, for people and metrics |
+//! | [`missing_writes`] | which replicas are missing writes |
+//! | [`extra_copies`] | extra replicas left after a replaced one came back |
+//! | [`may_be_unready()`] | which task with a hung Qdrant may report unready |
+//! | [`report`] | the summary of one iteration, for status output and metrics |
 //!
-//! What it must never do: act on what is unknown, drop a last copy, remove a peer that may live, change
-//! a shard twice at once. The invariants are in `tests/repair`.
+//! The planner must never act on unknown state, drop a last replica, remove a peer that may be alive, or make two
+//! concurrent changes to one shard. `tests/repair` checks these invariants.
 
 pub mod action;
 pub mod cluster_view;

@@ -1,9 +1,8 @@
-//! Chooses the peer that gets a new copy of a shard.
+//! Chooses the target peer for a new replica.
 //!
-//! A zone without a copy first, and in general the least crowded zone; then the peer with the
-//! fewest copies of the collection, then of all; then the fewest bytes; then one that ECS protects;
-//! then the lowest id. A peer
-//! whose zone is unknown may be in any, so it never counts as a zone without a copy.
+//! The criteria, in order: the zone with the fewest replicas of the shard, the fewest replicas of the collection, the
+//! fewest replicas overall, the fewest bytes, ECS task protection, and the lowest peer id. A peer with an unknown
+//! zone could be in any zone, so it never counts as being in a zone without a replica.
 
 use core::cmp::Reverse;
 
@@ -13,26 +12,25 @@ use crate::repair::cluster_view::{ClusterView, Disk, Shard, needed};
 use crate::repair::facts::{ClusterCounts, PeerLoad};
 use crate::repair::shard_health::crowd;
 
-/// A place for a copy.
+/// A candidate peer for a new replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
     pub(crate) peer: PeerId,
-    /// Copies of the shard that are in its zone already.
+    /// Replicas of the shard already in the peer's zone.
     crowd: u32,
-    /// Copies of the collection that the peer has already.
+    /// Replicas of the collection already on the peer.
     here: u32,
 }
 
 impl Place {
-    /// Neither its zone has a copy of the shard nor the peer one of the collection: a copy that goes
-    /// there stays there.
+    /// Whether the zone has no replica of the shard and the peer has none of the collection. Rebalancing will not
+    /// move a replica that is placed there.
     pub(crate) fn is_free(self) -> bool {
         self.crowd == 0 && self.here == 0
     }
 }
 
-/// All peers that can take a copy of this shard, the best first. `without` is a holder whose copy
-/// will go.
+/// All peers that can take a replica of this shard, best first. `without` is a peer whose replica will be removed.
 pub(crate) fn places(
     view: &ClusterView,
     facts: &ClusterCounts<'_>,
@@ -41,7 +39,7 @@ pub(crate) fn places(
     without: Option<PeerId>,
 ) -> Vec<Place> {
     if facts.room < needed(shard) {
-        // Looking for one seat after the other would take long where all disks are full.
+        // Fast path: checking every peer for every shard is slow when all disks are full.
         return Vec::new();
     }
     let crowd = crowd(view, shard, without);
@@ -70,8 +68,8 @@ pub(crate) fn places(
     places.into_iter().map(|(_, _, _, place)| place).collect()
 }
 
-/// The peers that can give a copy to this one. A copy that lacks what another has gives none; then from
-/// within the zone first, for traffic between zones costs; then the lowest id.
+/// The candidate sources for a transfer to `to`, best first: complete replicas, then those in the same zone
+/// (cross-zone traffic is billed), then the lowest peer id.
 pub(crate) fn sources(
     view: &ClusterView,
     shard: &Shard,
@@ -87,8 +85,8 @@ pub(crate) fn sources(
     sources
 }
 
-/// Whether a disk keeps its reserve with a copy of this shard. What was not measured does not
-/// stand in the way of a copy that is missing.
+/// Whether a disk keeps its reserve after receiving a replica of this shard. An unmeasured disk is accepted, so that
+/// it does not block a repair.
 pub(crate) fn has_room_for(disk: Option<Disk>, shard: &Shard) -> bool {
     disk.is_none_or(|disk| disk.free >= disk.reserve.saturating_add(needed(shard)))
 }

@@ -1,36 +1,33 @@
-//! Makes the repair plan: tries the steps in their order and takes the first that can act now.
+//! Builds the repair plan by running the steps in priority order.
 //!
-//! The first step that has an action which can be done *now* ends the round; one that can only
-//! wait says so and lets the next one have its turn.
+//! The first step that can act *now* ends the iteration. A step that has to wait records its reason, and the next
+//! step runs.
 //!
-//! 1. Somebody paused us, or consensus does not commit: nothing, but what would be done is said.
-//! 2. A transfer whose source or target is dead, or in which nothing moves: abort it. One that
-//!    brings files to an older Qdrant: begin it anew, point by point.
-//! 3. A dead peer: drop its copies where another one lives, then remove it. Its last copies protect
-//!    it until they are lost for good and on record. dead learners come here too, not at the end:
-//!    each dead address costs every transfer ten seconds (docs/qdrant.md).
-//! 4. Copies listed on a peer that a quorum recovery went on without: forget them, by the same
-//!    rule.
-//! 5. A peer whose task is being stopped: drop its copies where another one stays, then release it.
-//! 6. Orders: end that of an emptied task that has gone or has no reason; take back a permission
-//!    that was used or is in vain; let the next newcomer join, or quarantined data with which it
-//!    cannot run. The permission to be ready comes after the copies that are missing (9), and after
-//!    it the choice of who is emptied next.
-//! 7. A shard with one living copy that should have more: replicate, at once.
-//! 8. A peer that was told to leave: move its copies away, then let ECS end its task.
-//! 9. Other missing copies: replicate, into a zone without a copy first. A copy that Qdrant does
-//!    not bring back by itself is made again. What we made for a copy that is back is dropped. Then a
-//!    copy that is known to lack what others have is made again.
-//! 10. Zones: two copies of a shard in one, while another has two fewer: move one.
-//! 11. Balance: copies of each collection, then of all, then bytes. Not while a replacement task
-//!     is to come.
-//! 12. Collections whose factor is too low: raise it.
+//! 1. If the controller is paused or Raft is not committing, do nothing, but report the action that was withheld.
+//! 2. Abort transfers that have stalled or whose source or target is dead. Restart snapshot transfers to an older
+//!    Qdrant version with `stream_records`.
+//! 3. For each dead peer, drop the replicas that exist elsewhere, then remove the peer. A peer with a shard's last
+//!    replica stays until the loss is final and recorded. Dead learners are removed this early too, because each
+//!    dead address delays every transfer by ten seconds (docs/qdrant.md).
+//! 4. Remove the replicas of peers that quorum recovery excluded, by the same rule.
+//! 5. For each peer that is shutting down, drop the replicas that exist on an eligible peer, then remove the peer.
+//! 6. Update the orders: clear a drain that has finished or is no longer needed, clear a used or obsolete
+//!    permission, and allow the next task to join.
+//! 7. Replicate shards that have only one healthy replica, without delay. Then allow a task whose Qdrant cannot run
+//!    to quarantine its data.
+//! 8. Move the replicas off the draining peer, then allow ECS to stop its task.
+//! 9. Replace other missing replicas, preferring zones without one. Resynchronise replicas that Qdrant does not
+//!    recover by itself, drop extra replicas, and rebuild those known to be missing data. Only then allow the next
+//!    task to become ready, and choose the next task to drain.
+//! 10. Move a replica if one zone has at least two more replicas of a shard than another.
+//! 11. Rebalance by replicas per collection, then by total replicas, then by bytes, unless a replacement task is
+//!     expected.
+//! 12. Raise replication factors that are too low.
 //!
-//! Nothing is begun until what was asked for last can be seen. A step may choose several changes
-//! that do not touch each other: the copies of one dead peer are dropped in one go, and missing
-//! ones are made beside each other as far as [`crate::repair::transfer_limits`] allows. All other
-//! transfers wait until none is under way, whoever began it. Dropping the copies of a dead peer and
-//! removing it do not touch a transfer between two others, so they wait for none.
+//! No new action starts until the previous one is visible in the cluster state. A step may choose several
+//! independent actions: the replicas of one dead peer are dropped together, and missing replicas are created in
+//! parallel as far as [`crate::repair::transfer_limits`] allows. Every other transfer waits until no transfer at all
+//! is in progress. Cleaning up a dead peer does not affect transfers between other peers, so it does not wait.
 
 use std::collections::BTreeSet;
 
@@ -45,20 +42,20 @@ use crate::repair::settings::ControllerSettings;
 use crate::repair::steps;
 use crate::repair::waiting::Waiting;
 
-/// What one round decided.
+/// The decisions of one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RepairPlan {
-    /// What to do now, beside each other: one change, or several of one kind that do not touch each other.
+    /// The actions to run now, concurrently: a single action, or several independent ones of the same kind.
     pub actions: Vec<PlannedAction>,
-    /// What would be done, were it not forbidden to do anything.
+    /// The action that would run if changes were not blocked, and the reason why they are.
     pub withheld: Option<(PlannedAction, Refusal)>,
-    /// Why everything else that could be wished for is not done.
+    /// The reasons why other actions must wait.
     pub waiting_on: Vec<Waiting>,
-    /// The state of the cluster in figures.
+    /// A summary of the cluster's health.
     pub report: ClusterReport,
 }
 
-/// Decides what to do now. Equal arguments give equal plans.
+/// Decides the next actions. The result depends only on the arguments.
 pub fn plan_repairs(
     settings: &ControllerSettings,
     memory: &ControllerMemory,
@@ -67,8 +64,8 @@ pub fn plan_repairs(
     planned(settings, memory, view, &steps::ALL, false)
 }
 
-/// Decides on permissions alone. They touch no copy and no peer, so they are given also where
-/// nothing is to be changed: otherwise a task that waits would wait for ever.
+/// Plans permissions only. They change no replica or peer, so they are granted even when repairs are disabled;
+/// otherwise new tasks would wait forever.
 pub fn plan_permissions(
     settings: &ControllerSettings,
     memory: &ControllerMemory,

@@ -1,4 +1,4 @@
-//! The repair plan while it is made: what is known, what was chosen, and what is waited for.
+//! The repair plan under construction: its inputs, the actions chosen so far, and the reasons for waiting.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -19,23 +19,22 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) memory: &'a ControllerMemory,
     pub(crate) view: &'a ClusterView,
     pub(crate) facts: ClusterCounts<'a>,
-    /// No copy is to be touched, so none that is missing is waited for.
+    /// Repairs are disabled, so readiness does not wait for missing replicas.
     pub(crate) copies_rest: bool,
     pub(crate) waiting: Vec<Waiting>,
     pub(crate) chosen: Vec<PlannedAction>,
-    /// The view once all that was chosen is under way.
+    /// The expected cluster view once all chosen actions have started.
     pub(crate) after: Option<ClusterView>,
-    /// Peers with an only copy that waits until they are less busy: those that can wait longer do not
-    /// overtake it.
+    /// Busy peers that hold a shard's only replica. They are reserved, so that less urgent transfers cannot overtake
+    /// that shard.
     pub(crate) awaited: BTreeSet<PeerId>,
 }
 
-/// So many changes are begun at once at most: what they are based upon must not grow old meanwhile.
+/// The maximum number of actions per plan, so that the cluster view does not go stale while they are submitted.
 const AT_ONCE: usize = 64;
 
 impl PlanBuilder<'_> {
-    /// Chooses this action when it can be done now; else says why not. True ends the round, unless others
-    /// can be done beside it.
+    /// Adds the action to the plan and returns true if it can run now; otherwise records why it must wait.
     pub(crate) fn offer(&mut self, action: RepairAction, purpose: Purpose) -> bool {
         if let Some(failures) = self.memory.resting(&action) {
             self.wait(Waiting::Resting {
@@ -63,7 +62,7 @@ impl PlanBuilder<'_> {
         }
     }
 
-    /// Drops as many of these copies of one peer as may go together; says whether there is one.
+    /// Plans to drop as many of a peer's replicas as can be dropped together. Returns whether any drop was planned.
     pub(crate) fn drop_copies(&mut self, shards: &[ShardRef], peer: PeerId, why: &Purpose) -> bool {
         let mut chosen = false;
         for shard in shards.iter().cloned() {
@@ -73,12 +72,12 @@ impl PlanBuilder<'_> {
         chosen
     }
 
-    /// Whether another change may be begun beside those that were chosen.
+    /// Whether the plan can take another action.
     pub(crate) fn has_room(&self) -> bool {
         self.chosen.len() < AT_ONCE
     }
 
-    /// Whether a missing copy may go from here to there beside what is under way; if not, that is named.
+    /// Whether this transfer can run alongside those in progress. If not, records the one that blocks it.
     pub(crate) fn has_way(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) -> bool {
         let meets = |peer: PeerId| peer == from || peer == to;
         if self.awaited.iter().copied().any(meets) {
@@ -110,7 +109,7 @@ impl PlanBuilder<'_> {
         self.waiting.push(why);
     }
 
-    /// Whether a transfer may begin in this round; if not, the one that is under way is named.
+    /// Whether no transfer is in progress. Otherwise records one of them as the reason for waiting.
     pub(crate) fn no_transfer_runs(&mut self) -> bool {
         let why = match (self.view.transfers().next(), self.memory.hidden().next()) {
             (Some((name, transfer)), _) => Waiting::Transfer {
@@ -133,10 +132,9 @@ impl PlanBuilder<'_> {
         false
     }
 
-    /// Whether a task is being emptied, waits for its end, or is soon to go because more are here than
-    /// wanted. Nothing is moved for the sake of an even load meanwhile: with every task that goes the
-    /// load changes, and a transfer that is under way when a peer ends waits for it for ten seconds
-    /// and more (docs/qdrant.md).
+    /// Whether a task is draining, is drained but not stopped yet, or is about to be drained for a scale-in.
+    /// Rebalancing waits meanwhile: each departing task changes the load, and a transfer that is running when a peer
+    /// stops waits ten seconds or more for that peer (docs/qdrant.md).
     pub(crate) fn somebody_goes(&mut self) -> bool {
         let leaving = self.view.service.orders.leaving.as_ref();
         let leaving = leaving.map(|leaving| leaving.task.clone());
@@ -152,13 +150,13 @@ impl PlanBuilder<'_> {
         true
     }
 
-    /// Whether enough is known to empty a task that is not wanted.
+    /// Whether the controller may drain tasks: the cluster has formed and the target revision is known.
     pub(crate) fn empties(&self) -> bool {
         let service = &self.view.service;
         service.complete && service.wanted_revision.is_some()
     }
 
-    /// How much longer a replacement task is waited for; `None` when none is to come.
+    /// The remaining time to wait for a replacement task; `None` if none is expected.
     pub(crate) fn replacement_due(&self) -> Option<Duration> {
         let here = self.facts.seats.len();
         if self.view.wanted_tasks.is_some_and(|wanted| here >= wanted) {

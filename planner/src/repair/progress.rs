@@ -1,4 +1,4 @@
-//! How far a repair is, as the cluster shows it.
+//! Derives the progress of a requested action from the observed cluster state.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
@@ -6,16 +6,15 @@ use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::{ClusterView, Copy, Transfer};
 use crate::repair::guard::holdings;
 
-/// How far an action has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// What it was for can be seen.
+    /// The action's result is visible.
     Done,
-    /// Its transfer can be seen.
+    /// The action's transfer is in progress.
     Running,
-    /// Nothing can be seen of it.
+    /// The action has no visible effect.
     Unseen,
-    /// What it is about could not be read.
+    /// The affected collection could not be read.
     Unknown,
 }
 
@@ -73,7 +72,7 @@ fn read(view: &ClusterView, shard: &ShardRef, what: impl FnOnce() -> bool) -> Op
     let all = view.collections.known()?;
     match all.get(&shard.collection) {
         Some(there) => there.known().map(|_| what()),
-        // It was deleted, and there is nothing left to be done.
+        // The collection was deleted, so there is nothing left to do.
         None => Some(true),
     }
 }

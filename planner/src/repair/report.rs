@@ -1,4 +1,4 @@
-//! The state of the cluster in figures, for people and metrics.
+//! A summary of the cluster's health, for status output and metrics.
 
 use crate::names::{CollectionName, ShardRef};
 use crate::repair::cluster_view::ClusterView;
@@ -7,50 +7,49 @@ use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::shard_health::{ShardHealth, crowd, kept_copies, wanted_copies};
 
-/// The state of the cluster in figures.
+/// Peer and shard counts by health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterReport {
     /// The list of collections could be read.
     pub collections_read: bool,
-    /// Peers whose Qdrant answers.
+    /// Peers whose Qdrant responds.
     pub alive: usize,
-    /// Peers whose PID 1 alone answers.
+    /// Peers whose entrypoint responds but whose Qdrant does not.
     pub hung: usize,
-    /// Silent peers that are not proven dead.
+    /// Unreachable peers that are not confirmed dead.
     pub unsure: usize,
-    /// dead peers that are still listed.
+    /// Dead peers that are still Raft members.
     pub dead: usize,
-    /// Peers that do not vote.
+    /// Raft learners.
     pub learners: usize,
-    /// Peers that were told to leave.
+    /// Peers that are being drained.
     pub leaving: usize,
     /// Shards of collections that could be read.
     pub shards: usize,
-    /// Of them, those with all wanted copies living.
+    /// Shards with the desired number of healthy replicas.
     pub complete: usize,
-    /// Of them, those with all copies that every peer which is not dead could hold, all living.
+    /// Shards that are fully replicated even counting unreachable peers, with no recovering or unreachable replica.
     pub settled: usize,
-    /// Of them, those with one living copy that should have more.
+    /// Under-replicated shards with only one healthy replica.
     pub single: usize,
-    /// Of them, those with more living copies than wanted.
+    /// Shards with more healthy replicas than desired.
     pub spare: usize,
-    /// Of them, those with two copies in one zone while another has two fewer.
+    /// Shards that have at least two more replicas in one zone than in another.
     pub crowded: usize,
-    /// Shards without a living copy.
+    /// Shards without a healthy replica.
     pub dark: Vec<ShardRef>,
-    /// Of them, those whose loss is on record: the collection needs a restore.
+    /// The shards in `dark` that are recorded as lost; their collections need a restore.
     pub broken: Vec<ShardRef>,
     /// Collections that could not be read.
     pub unread: Vec<CollectionName>,
-    /// Collections whose factor is lower than this service wants.
+    /// Collections whose replication factor is below the one configured for the service.
     pub low_factor: Vec<CollectionName>,
 }
 
 impl ClusterReport {
-    /// Everything could be read, and every shard has all the copies that it should have, of which
-    /// none is still coming or merely absent. Stricter than [`ClusterReport::whole`]: on this word
-    /// a removed peer quarantines its own data, so a peer that missed a single question must not
-    /// lower it.
+    /// Whether every collection was read and every shard is fully replicated, with no recovering or unreachable
+    /// replica. This is stricter than [`ClusterReport::complete`]: a removed peer quarantines its data based on it, so
+    /// a peer that misses a single probe must not lower the required replica count.
     pub fn is_complete(&self) -> bool {
         self.collections_read && self.unread.is_empty() && self.settled == self.shards
     }
@@ -102,7 +101,7 @@ pub(crate) fn report(
             let fewest = zones.iter().map(|zone| of(zone)).min();
             let most = zones.iter().map(|zone| of(zone)).max();
             report.crowded += usize::from(most > fewest.map(|fewest| fewest + 1));
-            // A shard that resharding fills has no Active copy before its end.
+            // A shard that resharding is filling has no Active replica until resharding finishes.
             if living == 0 && !collection.resharding {
                 let name = ShardRef {
                     collection: name.clone(),

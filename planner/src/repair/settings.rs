@@ -1,50 +1,49 @@
-//! The time limits and thresholds of the controller.
+//! The controller's timeouts and thresholds.
 
 use core::time::Duration;
 
-/// How patient the controller is, and what it calls even.
+/// The controller's timeouts and rebalancing thresholds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerSettings {
-    /// What cannot be undone is done only while what is known of the peers is no older: one
-    /// heartbeat.
+    /// The maximum age of the peer status on which an irreversible action may be based: one heartbeat interval.
     pub fresh: Duration,
-    /// A peer that does not answer for so long is dead, when a second witness says so.
+    /// A peer that is unreachable for this long is dead, if a second signal confirms it.
     pub dead_timeout: Duration,
-    /// For so long after the end of its task a peer is kept for the sake of a last copy.
+    /// How long a dead peer stays in Raft if it holds a shard's last replica.
     pub lost_copy_timeout: Duration,
-    /// Copies on a peer that is not in the address book are left alone for so long: the address book
-    /// and the copies are read one after the other.
+    /// The grace period for replicas on a peer that is not a Raft member. It is needed because the peer list and the
+    /// replicas are read in separate requests.
     pub unlisted_timeout: Duration,
-    /// For so long after a loss a missing copy waits for the replacement task, unless only one lives.
+    /// How long a missing replica waits for the replacement task after a peer is lost, unless only one is left.
     pub replacement_wait: Duration,
-    /// A peer that neither answers nor is dead stops counting for a shard with one living copy
-    /// after so long.
+    /// The grace period for hung or unreachable peers. After it, their replicas no longer count for a shard that has
+    /// only one healthy replica.
     pub patience: Duration,
-    /// A transfer in which nothing has moved for so long is stuck.
+    /// A transfer without progress for this long is aborted.
     pub stall_timeout: Duration,
-    /// A copy on a living peer that has not become Active in so long is synchronised again. Qdrant
-    /// does that by itself within seconds, so this is for what it has given up.
+    /// A replica on a live peer that has not become Active in this long is resynchronised. Qdrant normally does that
+    /// within seconds, so this only covers the cases that it has abandoned.
     pub resync_timeout: Duration,
-    /// What was asked of Qdrant must show within so long, else the request was lost. A transfer has less.
+    /// A request to Qdrant that has no visible effect after this long counts as failed. Transfers get less time.
     pub appear_timeout: Duration,
-    /// A permission that is not used in so long is taken back.
+    /// A permission that is unused for this long is revoked.
     pub grant_timeout: Duration,
-    /// A task that was drained and that ECS has not ended in so long takes copies again.
+    /// A drained task that ECS has not stopped in this long becomes eligible for replicas again.
     pub release_timeout: Duration,
-    /// So long must there be more tasks than wanted, or tasks that block a deployment, before one of
-    /// them is emptied: longer than what ECS has told may be out of date.
+    /// How long tasks must be surplus, or block a deployment, before one is drained. It exceeds the time for which
+    /// data from ECS can be stale.
     pub surplus_delay: Duration,
-    /// A task that has not been seen for so long does not wait for anything any more.
+    /// The orders for a task that has not been seen for this long are cleared.
     pub sight_timeout: Duration,
-    /// The pause after the first failure of an action; it doubles with each further one.
+    /// The backoff after the first failure of an action; it doubles with each further failure.
     pub backoff_first: Duration,
-    /// The longest pause after failures.
+    /// The maximum backoff.
     pub backoff_longest: Duration,
-    /// Two peers' sizes are out of balance when the larger is so many percent of the smaller …
+    /// Rebalancing by size requires the larger peer to hold at least this percentage of the smaller peer's bytes.
     pub balance_percent: u64,
-    /// … and they are this many bytes apart.
+    /// Rebalancing by size also requires the two peers to differ by at least this many bytes.
     pub balance_bytes: u64,
-    /// Collections with a lower factor are raised to it; `None` leaves them as they are.
+    /// Lower replication factors are raised to this one; `None` leaves them unchanged.
     pub wanted_factor: Option<u32>,
 }
 

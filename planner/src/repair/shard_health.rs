@@ -1,4 +1,4 @@
-//! The health of one shard: which of its copies are alive, recovering, absent or lost.
+//! The health of one shard: which of its replicas are healthy, recovering, unreachable or lost.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -11,17 +11,17 @@ use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 use crate::repair::waiting::MissingCopies;
 
-/// The holders of one shard, by how their copy is.
+/// The peers that hold a shard, grouped by the health of their replica.
 #[derive(Debug, Default)]
 pub(crate) struct ShardHealth {
-    /// Active, and the peer answers.
+    /// Active replicas on live peers.
     pub(crate) living: Vec<PeerId>,
-    /// Not Active, and the peer answers: Qdrant synchronises it.
+    /// Replicas on live peers that are not Active; Qdrant is recovering them.
     pub(crate) coming: Vec<PeerId>,
-    /// The peer does not answer, and may return.
+    /// Replicas on hung or unreachable peers, which may come back.
     pub(crate) absent: Vec<PeerId>,
-    /// The peer is dead, or not even in the address book; or it was told to leave, and what is not
-    /// Active there, or lacks what others have, will not be waited for.
+    /// Replicas on dead peers or former Raft members, and replicas on draining peers that are not Active or are
+    /// missing data. The controller does not wait for any of them.
     pub(crate) lost: Vec<PeerId>,
 }
 
@@ -46,16 +46,16 @@ impl ShardHealth {
         health
     }
 
-    /// Copies that need no replacement, at least not yet. One on a peer that has not answered for
-    /// as long as a last copy is waited for gets one elsewhere, also while that peer is not dead:
-    /// its PID 1 may answer for ever beside a Qdrant that hangs. Nothing is taken from it for that.
+    /// The number of replicas that do not need replacing yet. A replica on a peer that has been unresponsive for
+    /// `lost_copy_timeout` is replaced even if the peer is not dead, because an entrypoint can keep responding forever
+    /// next to a hung Qdrant. The original replica is kept.
     pub(crate) fn present(&self, settings: &ControllerSettings, view: &ClusterView) -> usize {
         let waited_for = |peer: &&PeerId| away_for(view, **peer) < settings.lost_copy_timeout;
         let absent = self.absent.iter().filter(waited_for).count();
         self.living.len() + self.coming.len() + absent
     }
 
-    /// Every copy lives.
+    /// Whether the shard has replicas and all of them are healthy.
     pub(crate) fn is_complete(&self) -> bool {
         !self.living.is_empty()
             && self.coming.is_empty()
@@ -65,7 +65,7 @@ impl ShardHealth {
 }
 
 impl ShardHealth {
-    /// One copy lives, more are wanted, and nothing else comes, or may be expected to return soon.
+    /// Whether the shard is under-replicated with one healthy replica, and no other is recovering or expected soon.
     pub(crate) fn is_single(
         &self,
         settings: &ControllerSettings,
@@ -79,7 +79,7 @@ impl ShardHealth {
     }
 }
 
-/// For how long a peer that is neither alive nor dead has not answered; for ever when it is either.
+/// How long a hung or unsure peer has been unresponsive; `Duration::MAX` for any other peer.
 fn away_for(view: &ClusterView, peer: PeerId) -> Duration {
     match view.liveness(peer) {
         Some(Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }) => *lasted,
@@ -87,9 +87,8 @@ fn away_for(view: &ClusterView, peer: PeerId) -> Duration {
     }
 }
 
-/// What is missing of the copies that could be there: the first shard with fewer copies on peers that
-/// stay than it should have whose loss is not on record, or what could not be read. A copy on a task
-/// that is being stopped is as good as gone. Collections in resharding are their owner's.
+/// The first under-replicated shard that is not recorded as lost, or the first read error. Only Active replicas on
+/// eligible peers count, so one on a stopping task does not. Collections that are being resharded are skipped.
 pub(crate) fn short_shard(view: &ClusterView, facts: &ClusterCounts<'_>) -> Option<MissingCopies> {
     if let Some((name, _)) = view.unknown() {
         return Some(MissingCopies::Unread(name.cloned()));
@@ -115,14 +114,13 @@ pub(crate) fn short_shard(view: &ClusterView, facts: &ClusterCounts<'_>) -> Opti
     None
 }
 
-/// How many copies a shard should have, with so many peers to hold them.
+/// The desired replica count: the replication factor, capped at the number of peers.
 pub(crate) fn wanted_copies(factor: u32, staying: usize) -> usize {
     usize::try_from(factor).unwrap_or(usize::MAX).min(staying)
 }
 
-/// How many copies must be left on others before one on a peer that leaves is dropped: as many as
-/// are wanted once everybody answers again who may and nobody is here who is not wanted, and never
-/// none.
+/// The number of replicas that must remain elsewhere before one on a draining peer is dropped. It is the desired
+/// count after unreachable peers have come back and surplus tasks have left, and at least one.
 pub(crate) fn kept_copies(factor: u32, view: &ClusterView) -> usize {
     let may_stay = |peer: &&Peer| !peer.leaving && !peer.liveness.is_dead();
     let peers = view.peers.values().filter(may_stay).count();
@@ -130,8 +128,8 @@ pub(crate) fn kept_copies(factor: u32, view: &ClusterView) -> usize {
     wanted_copies(factor, peers).max(1)
 }
 
-/// How many copies of a shard each zone has, the one on `without` and the lost ones not counted.
-/// Peers without a known zone are one place of their own.
+/// The shard's replica count in each zone, excluding lost replicas and the one on `without`. Peers with an unknown
+/// zone are grouped under `None`.
 pub(crate) fn crowd<'a>(
     view: &'a ClusterView,
     shard: &Shard,

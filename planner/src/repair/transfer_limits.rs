@@ -1,19 +1,19 @@
-//! Limits how many copies are transferred at the same time.
+//! Limits the number of concurrent shard transfers.
 //!
-//! Qdrant begins whatever it is asked for, all at once. Each copy on its way costs its source an archive of
-//! the shard, and its target that archive and the room to unpack it. So a peer takes part in one transfer at
-//! a time, and in several where all of them are known to be small. No shard is on its way twice.
+//! Qdrant starts every requested transfer immediately. Each one needs disk space for a snapshot on the source, and
+//! for the snapshot and its unpacked files on the target. A peer therefore takes part in one transfer at a time, or
+//! in several if all of them are known to be small. A shard never has two concurrent transfers.
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{Refusal, under_way};
 
-/// In so many transfers of small shards a peer takes part at a time. 64 are no faster (`bench-many`): the
-/// target falls so far behind in Raft that Qdrant's waits of ten seconds run out.
+/// The maximum number of concurrent small transfers per peer. 64 is no faster (`bench-many`): the target lags so far
+/// behind in Raft that Qdrant's ten-second waits time out.
 const SMALL_AT_ONCE: usize = 16;
 
-/// May this shard go from here to there beside everything that is under way?
+/// Checks that this transfer may run alongside those in progress.
 pub(crate) fn may_transfer(
     view: &ClusterView,
     shard: &ShardRef,

@@ -1,7 +1,7 @@
-//! Chooses how a shard is transferred: as files, or point by point.
+//! Chooses the shard transfer method: snapshot or `stream_records`.
 //!
-//! Qdrant's usual way is to copy files, which an older Qdrant may not be able to open. Points it can always
-//! take, so they go one by one wherever the target is not known to be as new as the source.
+//! By default Qdrant transfers a snapshot, whose files an older version may be unable to open. Every version accepts
+//! streamed points, so they are used unless the target is known to be at least as new as the source.
 
 use crate::ids::PeerId;
 use crate::release::is_older;
@@ -10,13 +10,13 @@ use crate::repair::cluster_view::{ClusterView, Transfer};
 /// How a shard is transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferMethod {
-    /// As Qdrant is configured: by files, unless somebody has set it otherwise.
+    /// The method configured in Qdrant, which is a snapshot transfer by default.
     Usual,
-    /// Point by point; the target builds its indexes itself.
+    /// Streams the points; the target builds its own indexes.
     StreamRecords,
 }
 
-/// How a shard goes from one of these peers to the other.
+/// The method to use for a transfer between these peers.
 pub fn transfer_method(view: &ClusterView, from: PeerId, to: PeerId) -> TransferMethod {
     match is_older(runs(view, to), runs(view, from)) {
         Some(false) => TransferMethod::Usual,
@@ -24,14 +24,13 @@ pub fn transfer_method(view: &ClusterView, from: PeerId, to: PeerId) -> Transfer
     }
 }
 
-/// Whether this transfer, which Qdrant began by itself or for somebody else, brings files to a Qdrant that is
-/// known to be older than their source.
+/// Whether a transfer, started by Qdrant or by a user, sends a snapshot to a version known to be older than the source.
 pub(crate) fn is_too_new(view: &ClusterView, transfer: &Transfer) -> bool {
     let (from, to) = (runs(view, transfer.from), runs(view, transfer.to));
     transfer.files && is_older(to, from) == Some(true)
 }
 
-/// The release of a peer's Qdrant, as its task says.
+/// The Qdrant version that the peer's task reports.
 fn runs(view: &ClusterView, peer: PeerId) -> Option<&str> {
     view.peers.get(&peer)?.details.qdrant.as_deref()
 }

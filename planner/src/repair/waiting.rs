@@ -10,138 +10,136 @@ use crate::repair::action::RepairAction;
 use crate::repair::guard::Refusal;
 use crate::repair::liveness::Liveness;
 
-/// What is missing of the copies.
+/// Why the cluster is not known to be fully replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MissingCopies {
-    /// A shard has fewer living copies than it should have.
+    /// A shard is under-replicated.
     Shard(ShardRef),
-    /// A collection could not be read; `None`: not even their list.
+    /// A collection could not be read; `None` means the collection list.
     Unread(Option<CollectionName>),
 }
 
-/// One reason for doing nothing, or less.
+/// A reason why the controller is holding back an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Waiting {
-    /// Nothing at all may be changed.
+    /// All changes are blocked.
     Closed(Refusal),
-    /// What was asked for last cannot be seen yet.
+    /// A requested action is not visible in the cluster state yet.
     Unseen {
-        /// What.
+        /// The requested action.
         action: RepairAction,
-        /// Since when.
+        /// The time since the request.
         age: Duration,
     },
-    /// An action was refused by its own precondition.
+    /// An action's precondition does not hold.
     Refused {
-        /// What.
+        /// The refused action.
         action: RepairAction,
-        /// Why.
+        /// The precondition that failed.
         why: Refusal,
     },
-    /// An action has failed and pauses.
+    /// An action has failed and is backing off.
     Resting {
-        /// What.
+        /// The failed action.
         action: RepairAction,
-        /// How often it has failed.
+        /// Consecutive failures.
         failures: u32,
-        /// What is left of the pause.
+        /// The remaining backoff.
         left: Duration,
     },
-    /// A transfer is under way beside which nothing else is begun there.
+    /// A transfer in progress blocks other transfers.
     Transfer {
-        /// Of this shard.
+        /// The shard being transferred.
         shard: ShardRef,
-        /// From this peer.
+        /// The source peer.
         from: PeerId,
-        /// To this peer.
+        /// The target peer.
         to: PeerId,
     },
-    /// A collection could not be read; `None`: not even their list.
+    /// A collection could not be read; `None` means the collection list.
     Unread(Option<CollectionName>, String),
-    /// A collection is being resharded and is left alone.
+    /// A collection is skipped because it is being restored or resharded.
     Resharding(CollectionName),
-    /// A peer does not answer.
+    /// A peer is hung or unreachable.
     Peer {
-        /// Which.
+        /// The affected peer.
         peer: PeerId,
-        /// What is known of it.
+        /// The failure detector's assessment.
         liveness: Liveness,
-        /// Copies that may return with it.
+        /// The number of replicas that it holds.
         copies: usize,
     },
-    /// A peer's zone is not known, so nothing is spread onto it.
+    /// A peer's zone is unknown, so zone balancing skips it.
     ZoneUnknown(PeerId),
-    /// Copies are listed on a peer that is not in the address book: a majority was lost there.
+    /// Qdrant still lists replicas on a peer that quorum recovery excluded from Raft.
     Unlisted {
-        /// The peer.
+        /// The former member.
         peer: PeerId,
-        /// How many copies.
+        /// The number of replicas listed on it.
         copies: usize,
     },
-    /// A dead peer is kept for the copies that nobody else has.
+    /// A dead peer stays in Raft because it holds the last replica of some shards.
     LastCopies {
-        /// The peer.
+        /// The dead peer.
         peer: PeerId,
-        /// The shards.
+        /// The shards that have no other healthy replica.
         shards: Vec<ShardRef>,
-        /// Until they are given up.
+        /// The time until the shards are declared lost.
         left: Duration,
     },
-    /// Nobody who answers has an Active copy.
+    /// No live peer has an Active replica of the shard.
     NoSource(ShardRef),
-    /// No peer can take a copy.
+    /// No peer can take another replica of the shard.
     NoPlace(ShardRef),
-    /// The replacement task is waited for rather than making a copy that is moved again.
+    /// Replication waits for the replacement task, to avoid creating a replica that would have to move again.
     Replacement {
-        /// The shard.
+        /// The under-replicated shard.
         shard: ShardRef,
-        /// For so long at most.
+        /// The maximum remaining wait.
         left: Duration,
     },
-    /// The load is uneven, and a replacement task is to come that takes its share.
+    /// Rebalancing waits for a replacement task, which will take its share of the load.
     BalanceLater {
-        /// For so long at most.
+        /// The maximum remaining wait.
         left: Duration,
     },
-    /// The orders in the key map cannot be read, so none is given.
+    /// The orders in the cluster metadata cannot be read, so no new order is written.
     OrdersUnread(String),
-    /// A permission is out, and there is one at a time.
+    /// A permission is outstanding, and only one is granted at a time.
     Granted(Grant),
-    /// Nobody becomes ready for the first time while this is so.
+    /// New tasks may not become ready until the cluster is fully replicated.
     ReadyWaits {
-        /// What is missing.
+        /// The under-replicated shard or unreadable collection.
         what: MissingCopies,
-        /// For so long at most, while nothing can be done for it.
+        /// The maximum remaining wait if no repair makes progress.
         left: Duration,
     },
-    /// The load is evened out when this task, which is being emptied, has gone; or, while none is, when
-    /// no more tasks are here than wanted.
+    /// Rebalancing waits until this draining task has stopped or, with `None`, until there are no surplus tasks.
     Goes(Option<TaskId>),
-    /// We made copies for others that are back; that has to last, and all copies have to be compared,
-    /// before one is dropped.
+    /// Extra replicas are dropped only after the cluster has been stable and the replicas have been compared.
     ExtraCopies {
-        /// So long at least.
+        /// The minimum remaining wait.
         left: Duration,
     },
-    /// There are more tasks than wanted; that has to last before one of them goes.
+    /// There are more tasks than desired, but not yet for long enough to drain one.
     Surplus {
-        /// So long.
+        /// The remaining wait.
         left: Duration,
     },
-    /// A task blocks a deployment, and a task is missing, on its way in, or not ready yet.
+    /// A task blocks a deployment, but another task is missing, still joining or not ready yet.
     Successor,
-    /// Tasks say that they block a deployment; that has to last before one of them goes.
+    /// Tasks report that they block a deployment, but not yet for long enough to drain one.
     Blocked {
-        /// So long.
+        /// The remaining wait.
         left: Duration,
     },
-    /// A copy is not Active on a peer that answers: a transfer brings it, or Qdrant will begin one.
+    /// A replica on a live peer is not Active: a transfer is recovering it, or Qdrant will start one.
     Recovering {
-        /// The shard.
+        /// The affected shard.
         shard: ShardRef,
-        /// Where.
+        /// The peer that holds the replica.
         peer: PeerId,
-        /// For so long it has.
+        /// How long the replica has not been Active.
         unwell: Duration,
     },
 }
@@ -149,9 +147,9 @@ pub enum Waiting {
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Closed(why) => write!(f, "no changes: {why}"),
+            Self::Closed(why) => write!(f, "all changes are blocked: {why}"),
             Self::Unseen { action, age } => {
-                write!(f, "asked {} s ago, not seen yet: {action}", age.as_secs())
+                write!(f, "requested {} s ago and not visible yet: {action}", age.as_secs())
             }
             Self::Refused { action, why } => write!(f, "cannot {action}: {why}"),
             Self::Resting {
@@ -160,12 +158,12 @@ impl fmt::Display for Waiting {
                 left,
             } => write!(
                 f,
-                "failed {failures} times, tried again in {} s: {action}",
+                "failed {failures} times, retrying in {} s: {action}",
                 left.as_secs()
             ),
             Self::Transfer { shard, from, to } => write!(
                 f,
-                "others wait for {shard}, which is on its way from peer {from} to {to}"
+                "waiting for the transfer of {shard} from peer {from} to {to} to finish"
             ),
             Self::Unread(Some(name), why) => {
                 write!(f, "collection {name} could not be read: {why}")
@@ -174,7 +172,7 @@ impl fmt::Display for Waiting {
             Self::Resharding(name) => {
                 write!(
                     f,
-                    "collection {name} is being restored or resharded and is left alone"
+                    "collection {name} is left alone while it is being restored or resharded"
                 )
             }
             Self::Peer {
@@ -182,83 +180,83 @@ impl fmt::Display for Waiting {
                 liveness,
                 copies,
             } => {
-                write!(f, "peer {peer} is {liveness}")?;
+                write!(f, "peer {peer} has been {liveness}")?;
                 match copies {
                     0 => Ok(()),
-                    1 => f.write_str("; one copy may return with it"),
-                    copies => write!(f, "; {copies} copies may return with it"),
+                    1 => f.write_str("; it holds 1 replica"),
+                    copies => write!(f, "; it holds {copies} replicas"),
                 }
             }
             Self::ZoneUnknown(peer) => {
                 write!(
                     f,
-                    "the zone of peer {peer} is unknown: nothing is spread onto it"
+                    "the zone of peer {peer} is unknown, so zone balancing skips it"
                 )
             }
             Self::Unlisted { peer, copies } => write!(
                 f,
-                "{copies} copies are listed on peer {peer}, which is not in the address book"
+                "{copies} replicas are still listed on peer {peer}, which is no longer a Raft member"
             ),
             Self::LastCopies { peer, shards, left } => {
-                write!(f, "peer {peer} is dead with the last copies of")?;
+                write!(f, "peer {peer} is dead and held the last replica of")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))?;
-                write!(f, "; given up in {} s", left.as_secs())
+                write!(f, "; the data will be declared lost in {} s", left.as_secs())
             }
             Self::NoSource(shard) => {
-                write!(f, "no peer that answers has an Active copy of {shard}")
+                write!(f, "shard {shard} has no Active replica on a reachable peer")
             }
-            Self::NoPlace(shard) => write!(f, "no peer can take another copy of {shard}"),
+            Self::NoPlace(shard) => write!(f, "no peer can take another replica of {shard}"),
             Self::Replacement { shard, left } => write!(
                 f,
-                "{shard} waits for the replacement task, {} s at most",
+                "replication of {shard} waits up to {} s for the replacement task",
                 left.as_secs()
             ),
             Self::BalanceLater { left } => write!(
                 f,
-                "the load is evened out when the replacement task is here, in {} s at most",
+                "rebalancing waits up to {} s for the replacement task",
                 left.as_secs()
             ),
-            Self::OrdersUnread(why) => write!(f, "no permission is given: {why}"),
+            Self::OrdersUnread(why) => write!(f, "task admission is suspended because the controller's orders cannot be read: {why}"),
             Self::Granted(grant) => {
-                write!(f, "task {} may {}, one at a time", grant.task.0, grant.kind)
+                write!(f, "task {} has permission to {}; other tasks wait their turn", grant.task.0, grant.kind)
             }
             Self::ReadyWaits { what, left } => {
-                f.write_str("nobody becomes ready for the first time: ")?;
+                f.write_str("new tasks cannot become ready yet: ")?;
                 match what {
-                    MissingCopies::Shard(shard) => write!(f, "copies of {shard} are missing")?,
-                    MissingCopies::Unread(Some(name)) => write!(f, "{name} could not be read")?,
+                    MissingCopies::Shard(shard) => write!(f, "shard {shard} is under-replicated")?,
+                    MissingCopies::Unread(Some(name)) => write!(f, "collection {name} could not be read")?,
                     MissingCopies::Unread(None) => {
                         f.write_str("the collections could not be listed")?
                     }
                 }
                 write!(
                     f,
-                    "; {} s at most if nothing can be done for it",
+                    "; they are admitted anyway after another {} s without repair progress",
                     left.as_secs()
                 )
             }
             Self::Goes(Some(task)) => {
-                write!(f, "the load is evened out when task {} has gone", task.0)
+                write!(f, "rebalancing waits until drained task {} has stopped", task.0)
             }
             Self::Goes(None) => {
-                f.write_str("the load is evened out when no more tasks are here than wanted")
+                f.write_str("rebalancing waits until the service has scaled in to its desired count")
             }
             Self::ExtraCopies { left } => write!(
                 f,
-                "copies were made for others that are back; what is too much goes if all stay for another {} s and the copies were compared twice and are the same",
+                "extra replicas will be dropped once the cluster has been stable for another {} s and two comparisons in a row find the replicas identical",
                 left.as_secs()
             ),
             Self::Surplus { left } => write!(
                 f,
-                "more tasks are here than wanted; one of them goes if that lasts another {} s",
+                "the service has more tasks than desired; one will be drained if that lasts another {} s",
                 left.as_secs()
             ),
             Self::Successor => f.write_str(
-                "a task blocks a deployment and goes when nobody is missing and all are ready",
+                "a protected task blocks the deployment; it will be drained once all desired tasks have joined and are ready",
             ),
             Self::Blocked { left } => write!(
                 f,
-                "protected tasks block a deployment; one of them goes if that lasts another {} s",
+                "protected tasks block the deployment; one will be drained if that lasts another {} s",
                 left.as_secs()
             ),
             Self::Recovering {
@@ -267,7 +265,7 @@ impl fmt::Display for Waiting {
                 unwell,
             } => write!(
                 f,
-                "{shard} on peer {peer} is being made Active, for {} s so far",
+                "the replica of {shard} on peer {peer} has been recovering for {} s",
                 unwell.as_secs()
             ),
         }

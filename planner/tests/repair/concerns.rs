@@ -1,4 +1,4 @@
-//! What a person hears of although the controller does what it can.
+//! The alarms that the controller raises when it cannot repair a problem by itself.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::sim::{Sim, Task};
 
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Three peers in three zones; `c/0` on all of them.
+/// Three peers in three zones, each with a replica of `c/0`.
 fn three() -> Sim {
     let mut sim = Sim::new(ControllerSettings::default());
     for zone in ["a", "b", "c"] {
@@ -49,7 +49,7 @@ impl Watched {
         }
     }
 
-    /// So many seconds with this in sight; gives what a person hears at their end.
+    /// Observes the simulated cluster for this many seconds and returns the resulting alarms.
     fn see(&mut self, sim: &Sim, seconds: u64) -> Vec<Concern> {
         self.see_view(&sim.settings, &sim.view(PeerId(1)), seconds)
     }
@@ -71,16 +71,16 @@ impl Watched {
 }
 
 #[test]
-fn at_rest_nothing_concerns_anybody() {
+fn a_healthy_cluster_raises_no_alarm() {
     assert_eq!(Watched::new().see(&three(), 10_000), []);
 }
 
 #[test]
-fn who_cannot_join_at_the_address_of_a_last_copy_is_heard_of() {
+fn a_new_task_at_the_address_of_a_dead_last_replica_raises_an_alarm() {
     let mut sim = three();
     sim.collection("d", 1, &[vec![PeerId(3)]]);
     let mut view = sim.view(PeerId(1));
-    // Else its copy of that would be dropped first.
+    // Otherwise the plan would first drop the dead peer's replica of `c`.
     if let Observed::Known(all) = &mut view.collections {
         all.remove(&CollectionName::from("c"));
     }
@@ -100,7 +100,7 @@ fn who_cannot_join_at_the_address_of_a_last_copy_is_heard_of() {
 }
 
 #[test]
-fn a_peer_that_stays_silent_without_a_witness_is_heard_of_and_forgotten_when_it_is_back() {
+fn an_unreachable_peer_not_confirmed_dead_raises_an_alarm_until_it_returns() {
     let mut sim = three();
     let mut watched = Watched::new();
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
@@ -116,19 +116,19 @@ fn a_peer_that_stays_silent_without_a_witness_is_heard_of_and_forgotten_when_it_
 }
 
 #[test]
-fn while_a_pause_holds_nobody_is_told_to_hurry() {
+fn no_stuck_alarm_is_raised_while_paused() {
     let mut sim = three();
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
     (0..60).for_each(|_| drop(sim.tick()));
     sim.paused = Some(Pause {
         owner: "on call".to_owned(),
-        reason: "the peer is being looked at".to_owned(),
+        reason: "investigating the peer".to_owned(),
     });
     assert_eq!(Watched::new().see(&sim, 10_000), []);
 }
 
 #[test]
-fn what_waits_for_a_transfer_that_moves_is_not_stuck_and_a_transfer_of_hours_is() {
+fn only_the_transfer_itself_is_reported_as_stuck_while_it_makes_progress() {
     let mut sim = three();
     sim.collection("d", 3, &[vec![PeerId(1), PeerId(2)]]);
     let shard = ShardRef {
@@ -150,7 +150,7 @@ fn what_waits_for_a_transfer_that_moves_is_not_stuck_and_a_transfer_of_hours_is(
 }
 
 #[test]
-fn a_controller_that_cannot_look_is_heard_of_after_the_patience() {
+fn an_unreadable_cluster_raises_an_alarm_after_the_grace_period() {
     let sim = three();
     let mut watched = Watched::new();
     watched.see(&sim, 1);
@@ -164,7 +164,7 @@ fn a_controller_that_cannot_look_is_heard_of_after_the_patience() {
 }
 
 #[test]
-fn what_takes_longer_to_fail_than_the_longest_pause_is_counted_all_the_same() {
+fn a_failure_that_takes_longer_than_the_maximum_backoff_still_counts() {
     let mut sim = three();
     sim.collection("d", 3, &[vec![PeerId(1), PeerId(2)]]);
     let action = RepairAction::Replicate {
@@ -179,7 +179,7 @@ fn what_takes_longer_to_fail_than_the_longest_pause_is_counted_all_the_same() {
     for failures in 1..=3 {
         memory.begin(&sim.settings, action.clone());
         sim.request(&action).unwrap();
-        // Twenty minutes under way, then it is dead without a copy.
+        // The transfer runs for twenty minutes, then ends without creating a replica.
         let under_way = sim.view(PeerId(1));
         for _ in 0..1200 {
             memory.observe(&sim.settings, ROUND, &under_way);
@@ -197,7 +197,7 @@ fn what_takes_longer_to_fail_than_the_longest_pause_is_counted_all_the_same() {
 }
 
 #[test]
-fn a_shard_that_nobody_serves_is_heard_of_after_the_patience_with_a_silent_peer() {
+fn an_unavailable_shard_raises_an_alarm_after_the_grace_period() {
     let mut sim = three();
     sim.collection("lone", 1, &[vec![PeerId(3)]]);
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
@@ -210,13 +210,13 @@ fn a_shard_that_nobody_serves_is_heard_of_after_the_patience_with_a_silent_peer(
         shard: ShardId(0),
     };
     assert_eq!(watched.see(&sim, 1), [Concern::Dark(lone.clone())]);
-    // Its loss on record is heard of at once, and is said once.
+    // A recorded loss raises its alarm immediately and replaces the alarm for the unavailable shard.
     sim.losses.insert(lone.clone());
     assert_eq!(watched.see(&sim, 1), [Concern::Lost(lone)]);
 }
 
 #[test]
-fn what_fails_six_times_in_a_row_is_heard_of() {
+fn six_consecutive_failures_raise_an_alarm() {
     let mut sim = three();
     let there = sim.collections.get_mut(&shard().collection).unwrap();
     let copies = there.shards.get_mut(&shard().shard).unwrap();

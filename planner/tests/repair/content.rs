@@ -12,7 +12,7 @@ use proptest::prelude::*;
 
 use crate::guards::{ONE, THREE, TWO};
 
-/// One point on the peers 1, 2, …; 0 is absent.
+/// One point's hashes on peers 1, 2, …; 0 means that the point is absent.
 fn values(hashes: &[u64]) -> Values {
     let digest = |hash: &u64| {
         (*hash > 0).then(|| PointDigest {
@@ -24,7 +24,7 @@ fn values(hashes: &[u64]) -> Values {
     (1..).map(PeerId).zip(hashes.iter().map(digest)).collect()
 }
 
-/// One read of the points 0, 1, …
+/// The points that differ in one read of points 0, 1, …
 fn read(points: &[&[u64]]) -> BTreeMap<u64, Values> {
     let all = (0..).zip(points.iter().map(|hashes| values(hashes)));
     all.filter(|(_, values)| !agree(values)).collect()
@@ -47,7 +47,7 @@ fn tally(points: &[&[u64]], marks: &[(PeerId, MissingData)]) -> Tally {
     tally
 }
 
-/// Each of these points so often that a transfer is worth it.
+/// Repeats these points often enough to exceed the threshold for replacing a replica by transfer.
 fn many<'a>(points: &[&'a [u64]]) -> Vec<&'a [u64]> {
     points.repeat(usize::try_from(FEW_POINTS).unwrap() + 1)
 }
@@ -58,7 +58,7 @@ fn verdict(points: &[&[u64]], marks: &[(PeerId, MissingData)]) -> Verdict {
 
 #[test]
 fn only_a_stable_difference_is_confirmed() {
-    // Point 0 is stale, a write to point 1 is in flight, and point 2 is written all the time.
+    // Point 0 is stale, a write to point 1 is in flight, and point 2 is written continuously.
     let mut candidates = Candidates::new(read(&[&[1, 1, 2], &[1, 2, 2], &[1, 2, 2]]));
     assert_eq!(candidates.open_range(), Some((&0, &2)));
     for n in 2..9 {
@@ -163,7 +163,7 @@ fn clocks_win_over_the_majority() {
 }
 
 #[test]
-fn a_marked_replica_and_its_transferred_twin_outvote_no_other() {
+fn marked_replicas_alone_cannot_outvote_another() {
     let marks = [(ONE, MissingData::Unclear), (TWO, MissingData::Unclear)];
     assert_eq!(verdict(&[&[1, 1, 2]], &marks), Verdict::Alarm);
 }
@@ -210,7 +210,7 @@ fn replicas_are_equal_only_if_every_point_was_seen_equal() {
 }
 
 #[test]
-fn a_scan_that_began_before_writes_were_missed_clears_no_mark() {
+fn a_scan_that_started_before_writes_were_missed_clears_no_mark() {
     let marks = IncompleteCopies::from([(ONE, MissingData::Writes), (TWO, MissingData::Unclear)]);
     let verdict =
         |at_scan| Tally::new([ONE, TWO].into(), marks.clone(), at_scan).verdict(&Replaced::new());

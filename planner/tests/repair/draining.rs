@@ -1,4 +1,4 @@
-//! Whom ECS may end: the precondition of emptying a task, and what its copies may move onto.
+//! The preconditions for draining a task, and the allowed targets for its replicas.
 
 use planner::ids::{PeerId, TaskId};
 use planner::records::{
@@ -22,8 +22,7 @@ fn task(peer: PeerId) -> TaskId {
     TaskId(format!("t{peer}"))
 }
 
-/// Five peers that serve, three of them wanted beside the one that goes; `c/0` and `c/1` on 1 and 2.
-/// Peer 2 is of an old revision.
+/// Five ready peers with a desired count of four, and `c/0` and `c/1` on peers 1 and 2. Peer 2 runs an old revision.
 fn good() -> ClusterView {
     let mut view = crate::guards::good();
     hold(&mut view, 1, TWO, true);
@@ -63,7 +62,7 @@ fn evacuate(view: &ClusterView) -> Result<(), Refusal> {
 }
 
 #[test]
-fn a_task_of_an_old_revision_goes_from_a_cluster_at_rest() {
+fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
     let changes: Vec<Change> = vec![
         (unread, dark()),
         (resharding, Refusal::Resharding("c".into())),
@@ -76,7 +75,7 @@ fn a_task_of_an_old_revision_goes_from_a_cluster_at_rest() {
         ),
         (|v| unhold(v, 1, ONE), Refusal::NotWhole(shard(1))),
         (|v| hold(v, 1, ONE, false), Refusal::NotWhole(shard(1))),
-        // A copy on a task that is being stopped is as good as gone.
+        // A task that is shutting down does not count, and neither do its replicas.
         (|v| said(v, ONE).ending = true, Refusal::NoReason),
         (
             |v| {
@@ -94,7 +93,7 @@ fn a_task_of_an_old_revision_goes_from_a_cluster_at_rest() {
             |v| v.service.orders.leaving = Some(leaving(FOUR, DrainReason::Surplus)),
             Refusal::OtherLeaves(task(FOUR)),
         ),
-        // What is wanted is not known, or it is what this one is.
+        // The target revision or desired count is unknown, or gives no reason to drain this task.
         (|v| v.service.wanted_revision = None, Refusal::NoReason),
         (|v| said(v, TWO).revision = None, Refusal::NoReason),
         (
@@ -103,7 +102,7 @@ fn a_task_of_an_old_revision_goes_from_a_cluster_at_rest() {
         ),
         (|v| v.wanted_tasks = None, Refusal::NoReason),
         (|v| v.wanted_tasks = Some(5), Refusal::NoReason),
-        // Another task has its address, or it does not live.
+        // The peer belongs to another task, or is unreachable.
         (
             |v| v.peers.get_mut(&TWO).unwrap().task = Some(task(FOUR)),
             Refusal::Target(TWO),
@@ -129,9 +128,9 @@ fn full_disks(view: &mut ClusterView) {
     }
 }
 
-/// A peer that hangs for ever keeps nobody else from going once its copies were made again.
+/// A peer that hangs forever must not block other drains once its replicas have been replaced.
 #[test]
-fn a_copy_on_a_hung_peer_holds_nobody_up_when_there_are_enough_without_it() {
+fn a_replica_on_an_unresponsive_peer_does_not_block_a_drain_once_replaced() {
     let mut view = good();
     hold(&mut view, 0, FIVE, true);
     live(&mut view, FIVE, unsure());
@@ -141,10 +140,10 @@ fn a_copy_on_a_hung_peer_holds_nobody_up_when_there_are_enough_without_it() {
     assert_eq!(evacuate(&view), Err(Refusal::NotWhole(shard(0))));
 }
 
-/// Where ECS has no room for a newcomer, one goes before its successor is there; never so that a
-/// single copy or a single task would be left.
+/// If ECS has no capacity for a new task, an old one is drained first, unless that would leave only one replica or
+/// one task.
 #[test]
-fn one_of_three_with_three_copies_goes_first_where_ecs_has_no_room() {
+fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
     let blocked = |view: &ClusterView| {
         let leaving = leaving(TWO, DrainReason::Blocked);
         may(view, RepairAction::Drain(leaving))
@@ -168,18 +167,18 @@ fn one_of_three_with_three_copies_goes_first_where_ecs_has_no_room() {
                 |v| said(v, TWO).revision = Some("app:2".to_owned()),
                 Refusal::NoReason,
             ),
-            // Two of four copies would be left.
+            // Only two of four replicas would remain.
             (|v| collection(v).factor = 4, Refusal::NoReason),
             (|v| unhold(v, 0, ONE), Refusal::NotWhole(shard(0))),
         ],
     );
-    // A refusal to protect it says the same, but not that its successor comes: three stay then.
+    // A rejected protection request also shows a blocked deployment, but promises no replacement, so three must remain.
     view.service.full = false;
     said(&mut view, TWO).protection = Some(Protection::Blocked);
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
     collection(&mut view).factor = 2;
     assert_eq!(blocked(&view), Ok(()));
-    // Two tasks with two copies: one copy would be left.
+    // With two tasks and two replicas, only one replica would remain.
     view.peers.remove(&THREE);
     for id in [0, 1] {
         unhold(&mut view, id, THREE);
@@ -188,7 +187,7 @@ fn one_of_three_with_three_copies_goes_first_where_ecs_has_no_room() {
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
 }
 
-/// Peer 2 is protected and goes; 4 and 5 could take its copies.
+/// Peer 2 is protected and due to be drained; peers 4 and 5 could take its replicas.
 fn protected() -> ClusterView {
     let mut view = good();
     for peer in [ONE, TWO, FOUR, FIVE] {
@@ -200,28 +199,28 @@ fn protected() -> ClusterView {
 }
 
 #[test]
-fn the_copies_of_a_protected_task_go_onto_one_that_ecs_protects_too() {
+fn draining_a_protected_task_requires_protected_replicas() {
     let both = |view: &mut ClusterView, protection| {
         said(view, FOUR).protection = protection;
         said(view, FIVE).protection = protection;
     };
     let mut view = protected();
     assert_eq!(evacuate(&view), Ok(()));
-    // While six are protected ECS refuses the seventh: then it may have one copy of a shard, and all
-    // others of it are on protected tasks.
+    // ECS protects at most the desired count of tasks. An unprotected task may therefore take one replica of a shard,
+    // as long as all other replicas are on protected tasks.
     for protection in [None, Some(Protection::Off), Some(Protection::Blocked)] {
         both(&mut view, protection);
         assert_eq!(evacuate(&view), Ok(()));
     }
     said(&mut view, ONE).protection = Some(Protection::Blocked);
     assert_eq!(evacuate(&view), Err(Refusal::Unprotected));
-    // One that is as little protected gives to anybody.
+    // If the source is unprotected too, any target is allowed.
     said(&mut view, TWO).protection = Some(Protection::Refused);
     assert_eq!(evacuate(&view), Ok(()));
 }
 
 #[test]
-fn a_copy_moves_from_a_protected_task_as_its_task_may_go() {
+fn a_move_off_a_protected_task_follows_the_same_rule_as_its_drain() {
     let mut view = protected();
     view.peers.get_mut(&TWO).unwrap().leaving = true;
     let shift = |view: &ClusterView| {
@@ -250,7 +249,7 @@ fn a_copy_moves_from_a_protected_task_as_its_task_may_go() {
 }
 
 #[test]
-fn a_task_is_let_go_when_it_holds_nothing() {
+fn ecs_may_stop_a_task_once_it_has_no_replicas() {
     let order = leaving(FOUR, DrainReason::Surplus);
     let mut view = good();
     view.service.orders.leaving = Some(order.clone());
@@ -294,9 +293,9 @@ fn a_task_is_let_go_when_it_holds_nothing() {
     );
 }
 
-/// A count that ECS told may be some seconds old.
+/// The desired count from ECS may be several seconds out of date.
 #[test]
-fn a_surplus_has_to_last_before_anybody_goes() {
+fn a_surplus_must_persist_before_a_task_is_drained() {
     let mut view = good();
     said(&mut view, TWO).revision = Some("app:2".to_owned());
     view.service.complete = true;
@@ -322,7 +321,7 @@ fn a_surplus_has_to_last_before_anybody_goes() {
     }
 }
 
-/// Five tasks of one revision, created in the order of their ids, where four are wanted.
+/// Five tasks of one revision, created in the order of their ids, with a desired count of four.
 fn one_revision() -> ClusterView {
     let mut view = good();
     view.service.complete = true;
@@ -374,7 +373,7 @@ fn a_deployment_of_the_same_revision_replaces_the_tasks_of_other_deployments() {
 }
 
 #[test]
-fn after_a_task_that_ecs_did_not_stop_every_other_is_tried_from_the_oldest_on() {
+fn other_tasks_are_drained_oldest_first_after_ecs_keeps_a_drained_one() {
     let (settings, mut memory) = (ControllerSettings::default(), ControllerMemory::default());
     let view = one_revision();
     let mut drained = Vec::new();
@@ -393,10 +392,10 @@ fn after_a_task_that_ecs_did_not_stop_every_other_is_tried_from_the_oldest_on() 
     assert_eq!(drained, [5, 2, 3, 4, 1, 5]);
 }
 
-/// While all are of one revision ECS stops any that is not protected, as soon as one more than wanted
-/// is healthy.
+/// When all tasks run the same revision, ECS stops any unprotected one as soon as more than the desired count are
+/// healthy.
 #[test]
-fn the_one_more_is_ready_only_when_another_can_be_spared() {
+fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     let mut view = protected();
     said(&mut view, TWO).revision = Some("app:2".to_owned());
     said(&mut view, FIVE).ready = false;
@@ -432,7 +431,7 @@ fn the_one_more_is_ready_only_when_another_can_be_spared() {
             ),
         ],
     );
-    // In a deployment ECS stops an old one, and where nobody is protected it is paced by readiness.
+    // During a deployment ECS stops an old task instead, and without task protection readiness alone paces it.
     view.service.orders.leaving = None;
     said(&mut view, TWO).revision = Some("app:1".to_owned());
     assert_eq!(serve(&view), Ok(()));
@@ -443,10 +442,9 @@ fn the_one_more_is_ready_only_when_another_can_be_spared() {
     assert_eq!(serve(&view), Ok(()));
 }
 
-/// The only copy, or the last that counts, goes onto a protected task; where the service is one task
-/// there is none.
+/// A shard's last healthy replica may only move to a protected task, except in a single-task service, which has none.
 #[test]
-fn a_last_copy_goes_onto_a_protected_task_only() {
+fn a_last_replica_moves_only_to_a_protected_task() {
     let mut view = protected();
     for peer in [FOUR, FIVE] {
         said(&mut view, peer).protection = Some(Protection::Blocked);
@@ -456,7 +454,7 @@ fn a_last_copy_goes_onto_a_protected_task_only() {
         unhold(&mut view, id, ONE);
     }
     collection(&mut view).factor = 1;
-    // Peer 1 is protected and empty, and could take it: 2 may go, though not onto 4.
+    // Peer 1 is protected and empty, so peer 2 may be drained, but its replica may not move to peer 4.
     assert_eq!(evacuate(&view), Ok(()));
     view.peers.get_mut(&TWO).unwrap().leaving = true;
     let shift = |view: &ClusterView, to: PeerId| {
@@ -465,7 +463,7 @@ fn a_last_copy_goes_onto_a_protected_task_only() {
     };
     assert_eq!(shift(&view, FOUR), Err(Refusal::Unprotected));
     assert_eq!(shift(&view, ONE), Ok(()));
-    // A copy that is not Active, or on a peer that does not answer, is none.
+    // A replica does not count if it is not Active or its peer is unreachable.
     hold(&mut view, 0, ONE, false);
     assert_eq!(shift(&view, FOUR), Err(Refusal::Unprotected));
     hold(&mut view, 0, ONE, true);
@@ -477,7 +475,7 @@ fn a_last_copy_goes_onto_a_protected_task_only() {
 }
 
 #[test]
-fn a_task_that_was_let_go_and_holds_copies_again_is_protected_again() {
+fn a_drained_task_that_receives_replicas_is_protected_again() {
     let mut let_go = leaving(FOUR, DrainReason::Surplus);
     let_go.released = true;
     let mut view = good();
@@ -513,9 +511,9 @@ fn a_task_that_was_let_go_and_holds_copies_again_is_protected_again() {
     );
 }
 
-/// ECS stops a task that is being emptied before it is empty: one copy elsewhere is enough then.
+/// If ECS stops a task before its drain has finished, one replica elsewhere is enough to drop the task's own.
 #[test]
-fn a_task_that_is_stopped_before_it_is_empty_hands_over() {
+fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
     let mut view = good();
     view.peers.get_mut(&TWO).unwrap().leaving = true;
     let drop = RepairAction::DropReplica {
@@ -530,9 +528,9 @@ fn a_task_that_is_stopped_before_it_is_empty_hands_over() {
     assert_eq!(may(&view, drop), Ok(()));
 }
 
-/// Of a service of one, ECS stops the other as soon as the newcomer is ready: with the only copies.
+/// In a single-task service, ECS stops the old task as soon as the new one is ready, which would lose its replicas.
 #[test]
-fn the_second_of_one_is_ready_only_when_the_first_holds_nothing() {
+fn a_single_tasks_replacement_becomes_ready_only_after_the_old_task_is_drained() {
     let mut view = good();
     view.wanted_tasks = Some(1);
     view.peers.retain(|peer, _| [TWO, FIVE].contains(peer));

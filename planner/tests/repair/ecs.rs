@@ -1,5 +1,5 @@
-//! ECS as far as rollouts meet it: it starts tasks of the wanted revision while there is room, protects
-//! as many tasks as are wanted, and ends old ones that are not protected.
+//! A model of ECS during a rolling update: it starts tasks of the target revision while it has capacity, protects up
+//! to the desired count of tasks, and stops old tasks that are unprotected.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use planner::records::Protection;
 
 use crate::sim::{Sim, SimPeer, Task, task_of};
 
-/// From SIGTERM to SIGKILL.
+/// The time from SIGTERM to SIGKILL.
 const STOP: Duration = Duration::from_secs(30);
 
 impl Sim {
-    /// Protection is given and given back, and who was drained is stopped.
+    /// Updates task protection, and stops the drained task.
     pub fn ecs_turns(&mut self) {
         self.protect();
         let released = self.orders.leaving.clone().filter(|there| there.released);
@@ -26,7 +26,7 @@ impl Sim {
         }
     }
 
-    /// SIGTERM.
+    /// Sends SIGTERM to the peer's task.
     pub fn stop(&mut self, peer: PeerId) {
         let stops_at = self.now + STOP;
         let there = self.peers.get_mut(&peer).unwrap();
@@ -59,7 +59,7 @@ impl Sim {
         }
     }
 
-    /// There is something to stop, and as many tasks as are wanted are protected.
+    /// Whether ECS rejects protection requests: it needs to stop a task, and the desired count is already protected.
     fn refuses(&self) -> bool {
         let wanted = self.wanted_tasks.unwrap_or(usize::MAX);
         let running = self.peers.values().filter(|p| p.task != Task::Dead).count();
@@ -76,7 +76,7 @@ impl Sim {
             })
     }
 
-    /// Peers of another revision than the wanted one whose tasks run.
+    /// The running peers whose revision is not the target revision.
     pub fn old(&self) -> impl Iterator<Item = PeerId> {
         let old = |there: &SimPeer| {
             let wanted = self.wanted_revision.as_ref();
@@ -88,8 +88,8 @@ impl Sim {
             .map(|(id, _)| *id)
     }
 
-    /// One step of a deployment with room for `more` tasks than wanted: starts a task in this zone,
-    /// or stops one of those that are not protected while more are ready than wanted.
+    /// One step of a deployment that may exceed the desired count by `more` tasks. It starts a task in this zone, or
+    /// stops an unprotected old task if more than the desired count are ready.
     pub fn deploy(&mut self, zone: &str, more: usize) {
         let Some(wanted) = self.wanted_tasks else {
             return;
@@ -103,7 +103,7 @@ impl Sim {
         let free = self
             .old()
             .find(|peer| !self.protected.contains(peer) && !self.peers[peer].ending);
-        // With fewer the rest would be no quorum, and that is not decided here.
+        // With fewer than three tasks this would lose the quorum, which the repair planner does not handle.
         if let (true, Some(peer)) = (ready > wanted && wanted >= 3, free) {
             self.stop(peer);
         }

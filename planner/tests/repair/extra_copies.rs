@@ -1,4 +1,4 @@
-//! A copy that was made for one that is back goes again; one that somebody else wanted does not.
+//! The controller drops the extra replicas that it created, and never those that an operator added.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use super::guards::{
     shard, transfer, under_way, unhold, unread, unsaid, unsure,
 };
 
-/// All four peers stay; `c/0` is Active on three of them where two are wanted, and we made one of these. They
-/// were compared twice.
+/// Four healthy peers. `c/0` has three Active replicas instead of two, one of which the controller created, and two
+/// comparisons found them identical.
 fn one_too_many() -> ClusterView {
     let mut view = good();
     live(&mut view, THREE, Liveness::Alive);
@@ -35,13 +35,13 @@ fn same() -> ComparedCopies {
     [(ONE, None), (TWO, None), (FOUR, None)].into()
 }
 
-/// We made one copy of `c/0` too many, and then these were found.
+/// Records one extra replica of `c/0`, followed by these comparison results.
 fn compare(view: &mut ClusterView, all: &[&ComparedCopies]) {
     let mut extra = [(shard(0), ExtraCopyCount::of(1))].into();
     for found in all {
         let found = [(shard(0), ComparedCopies::clone(found))].into();
         extra_copies::observe(&mut extra, &found, view);
-        // Nothing was compared since.
+        // An iteration without a comparison must not reset the count.
         extra_copies::observe(&mut extra, &BTreeMap::new(), view);
     }
     view.service.extra = extra;
@@ -60,12 +60,12 @@ fn drop_from(peer: PeerId) -> RepairAction {
 }
 
 #[test]
-fn a_copy_too_many_goes_only_from_a_shard_that_is_complete_and_a_cluster_that_stays() {
+fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
     check(
         &one_too_many(),
         |view| may(view, drop_from(FOUR)),
         vec![
-            // Somebody else made it: by hand, or for a shard key with a factor of its own.
+            // An operator created the replica, manually or through a shard key with its own replication factor.
             (|v| v.service.extra.clear(), Refusal::Answers(FOUR)),
             (
                 |v| v.age = Duration::from_secs(3),
@@ -76,7 +76,7 @@ fn a_copy_too_many_goes_only_from_a_shard_that_is_complete_and_a_cluster_that_st
             (|v| collection(v).factor = 3, Refusal::StillWanted(shard(0))),
             (|v| unhold(v, 0, ONE), Refusal::NotCompared(shard(0))),
             (|v| hold(v, 0, ONE, false), Refusal::NotWhole(shard(0))),
-            // Later writes hide what it lacks.
+            // The replica is marked for missed writes that later writes have hidden.
             (
                 |v| lacks(v, ONE, MissingData::Writes),
                 Refusal::NotCompared(shard(0)),
@@ -119,7 +119,7 @@ fn a_copy_too_many_goes_only_from_a_shard_that_is_complete_and_a_cluster_that_st
 }
 
 #[test]
-fn a_copy_too_many_goes_only_when_all_were_compared_twice_and_are_the_same() {
+fn an_extra_replica_is_dropped_only_after_two_comparisons_find_no_difference() {
     let differs: ComparedCopies = [(FOUR, Some(MissingData::Unclear))].into();
     let two: ComparedCopies = [(ONE, None), (TWO, None)].into();
     let unclear = ComparedCopies::new();
@@ -132,7 +132,7 @@ fn a_copy_too_many_goes_only_when_all_were_compared_twice_and_are_the_same() {
         (vec![&same(), &differs, &same()], refused.clone()),
         (vec![&same(), &unclear, &same()], refused.clone()),
         (vec![&unclear, &unclear], refused.clone()),
-        // One has come since.
+        // A replica was added after a comparison.
         (vec![&two, &two], refused.clone()),
         (vec![&two, &same()], refused.clone()),
         (vec![&differs, &same(), &same()], Ok(())),
@@ -140,7 +140,7 @@ fn a_copy_too_many_goes_only_when_all_were_compared_twice_and_are_the_same() {
         compare(&mut view, &all);
         assert_eq!(may(&view, drop_from(FOUR)), expected, "{all:?}");
     }
-    // Whoever was away, or not Active, or could not be read meanwhile, may have missed a write.
+    // A replica that was unreachable, not Active or unreadable in the meantime may have missed a write.
     for change in [
         |view: &mut ClusterView| live(view, ONE, unsure()),
         |view: &mut ClusterView| hold(view, 0, ONE, false),
@@ -154,7 +154,7 @@ fn a_copy_too_many_goes_only_when_all_were_compared_twice_and_are_the_same() {
     }
 }
 
-/// What is dropped after so many rounds in which everybody stayed, `surplus_delay` apart.
+/// The drop that is planned after this many stable iterations, each `surplus_delay` long.
 fn dropped(view: &ClusterView, memory: &mut ControllerMemory, rounds: u32) -> Option<RepairAction> {
     let settings = ControllerSettings::default();
     for _ in 0..rounds {
@@ -164,7 +164,7 @@ fn dropped(view: &ClusterView, memory: &mut ControllerMemory, rounds: u32) -> Op
     matches!(planned.action, RepairAction::DropReplica { .. }).then_some(planned.action)
 }
 
-/// As [`one_too_many`], with nothing else to do.
+/// Like [`one_too_many`], but with no other repair pending.
 fn spare() -> ClusterView {
     let mut view = one_too_many();
     let healed = collection(&mut view).shards.get_mut(&ShardId(1)).unwrap();
@@ -176,7 +176,7 @@ fn spare() -> ClusterView {
 }
 
 #[test]
-fn for_one_that_comes_and_goes_the_copies_stay_longer_each_time() {
+fn a_flapping_peer_extends_the_wait_before_dropping_extra_replicas() {
     let view = spare();
     let mut away = view.clone();
     live(&mut away, TWO, unsure());
@@ -195,22 +195,22 @@ fn for_one_that_comes_and_goes_the_copies_stay_longer_each_time() {
 }
 
 #[test]
-fn the_copy_that_is_worth_least_goes() {
+fn the_replica_in_the_fullest_zone_on_the_most_loaded_peer_is_dropped() {
     let mut view = spare();
-    // Two in zone b.
+    // Put two replicas in zone b.
     view.peers.get_mut(&FOUR).unwrap().zone = Some(Zone::from("b"));
     let dropped = |view: &_| dropped(view, &mut ControllerMemory::default(), 3);
     assert_eq!(
         dropped(&view),
         Some(drop_from(TWO)),
-        "it has a copy of c/1 besides"
+        "peer 2 also holds a replica of c/1"
     );
     view.service.extra.clear();
     assert_eq!(dropped(&view), None);
 }
 
 #[test]
-fn only_what_was_made_beside_enough_copies_is_counted() {
+fn only_replicas_created_beyond_the_desired_count_are_extra() {
     let replicate = |to| RepairAction::Replicate {
         shard: shard(0),
         from: ONE,
@@ -225,11 +225,11 @@ fn only_what_was_made_beside_enough_copies_is_counted() {
     let one: ExtraCopies = [(shard(0), ExtraCopyCount::of(1))].into();
     let mut view = good();
     live(&mut view, TWO, unsure());
-    // The copy on peer 2 may return.
+    // The replica on peer 2 may come back.
     assert_eq!(begun(&view, &replicate(FOUR), &none), one);
-    // It is there already, and made anew.
+    // Rebuilding an existing replica adds none.
     assert_eq!(begun(&view, &replicate(TWO), &none), none);
-    // Whoever drops a copy, ours takes its place.
+    // Whichever replica is dropped, the extra one takes its place.
     assert_eq!(begun(&view, &drop_from(TWO), &one), none);
     view.peers.get_mut(&TWO).unwrap().liveness = super::guards::dead(Duration::ZERO);
     assert_eq!(begun(&view, &replicate(FOUR), &none), none);
@@ -240,7 +240,7 @@ fn only_what_was_made_beside_enough_copies_is_counted() {
         extra
     };
     assert_eq!(observe(&one_too_many()), one);
-    assert_eq!(observe(&good()), none, "nothing is too much any more");
+    assert_eq!(observe(&good()), none, "the extra replica is gone");
     let mut hidden = good();
     hidden.collections = Observed::Unknown("500".to_owned());
     assert_eq!(observe(&hidden), one);

@@ -1,5 +1,4 @@
-//! What cannot be undone: only upon what was seen a moment ago, and only when the copy that is left is
-//! where it will be for a while.
+//! Irreversible actions require a fresh cluster view, and a remaining replica on a task that is not about to stop.
 
 use std::time::Duration;
 
@@ -14,14 +13,14 @@ use crate::guards::{FOUR, LONG, ONE, THREE, TWO, check, good, hold, live, may, s
 
 const NINE: PeerId = PeerId(9);
 
-/// Peer 3 is dead and holds a copy of `c/0`; 1 and 2 hold the others.
+/// Peer 3 is dead and holds a replica of `c/0`; peers 1 and 2 hold the others.
 fn gone_holder() -> ClusterView {
     let mut view = good();
     hold(&mut view, 0, THREE, true);
     view
 }
 
-/// Peer 2 alone has another copy of `c/0`.
+/// Only peer 2 has another replica of `c/0`.
 fn one_other() -> ClusterView {
     let mut view = gone_holder();
     crate::guards::unhold(&mut view, 0, ONE);
@@ -42,7 +41,7 @@ fn released(view: &mut ClusterView, peer: PeerId) {
 }
 
 #[test]
-fn the_copy_of_a_dead_peer_goes_only_when_another_is_where_it_stays() {
+fn a_dead_peers_replica_is_dropped_only_if_another_is_not_about_to_stop() {
     let drop = RepairAction::DropReplica {
         shard: shard(0),
         peer: THREE,
@@ -56,14 +55,14 @@ fn the_copy_of_a_dead_peer_goes_only_when_another_is_where_it_stays() {
             (|v| live(v, TWO, unsure()), Refusal::LastCopy(shard(0))),
         ],
     );
-    // One that was told to leave is emptied by a move, so its copy is not about to vanish.
+    // A draining peer's replica is moved rather than dropped, so it still counts.
     let mut leaves = one_other();
     leaves.peers.get_mut(&TWO).unwrap().leaving = true;
     assert_eq!(may(&leaves, drop), Ok(()));
 }
 
 #[test]
-fn copies_on_an_unlisted_peer_are_kept_for_the_same_reasons() {
+fn a_former_members_replicas_are_kept_if_the_other_is_about_to_stop() {
     let mut view = good();
     crate::guards::unhold(&mut view, 0, ONE);
     hold(&mut view, 0, NINE, true);
@@ -78,7 +77,7 @@ fn copies_on_an_unlisted_peer_are_kept_for_the_same_reasons() {
 }
 
 #[test]
-fn nothing_is_taken_away_upon_what_was_seen_long_ago() {
+fn irreversible_actions_are_refused_on_a_stale_view() {
     let fresh = ControllerSettings::default().fresh;
     let stale = fresh + Duration::from_millis(1);
     let mut ending = good();
@@ -115,7 +114,7 @@ fn nothing_is_taken_away_upon_what_was_seen_long_ago() {
             "{action}"
         );
     }
-    // What adds a copy harms nobody.
+    // Adding a replica is safe even on a stale view.
     let mut view = good();
     view.age = LONG;
     let copy = RepairAction::Replicate {

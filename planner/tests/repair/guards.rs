@@ -1,4 +1,4 @@
-//! Every precondition, refusing and granting: one change to a good situation, one refusal.
+//! Tests every precondition: a baseline view allows the action, and each single change causes a specific refusal.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,8 +44,8 @@ pub fn copy(active: bool) -> Copy {
     }
 }
 
-/// Four peers in three zones; 3 is dead and holds nothing; `c/0` is Active on 1 and 2, `c/1` on 1
-/// and, Dead, on 2.
+/// Four peers in three zones. Peer 3 is dead and has no replicas. `c/0` is Active on peers 1 and 2; `c/1` is Active
+/// on peer 1 and Dead on peer 2.
 pub fn good() -> ClusterView {
     let peer = |liveness: Liveness, zone: &str| Peer {
         liveness,
@@ -133,21 +133,21 @@ pub fn under_way(id: u32, from: PeerId, to: PeerId) -> Refusal {
     Refusal::Transfer { shard, from, to }
 }
 
-/// As the controller asks.
+/// Checks the action with the default settings, as the controller does before executing it.
 pub fn may(view: &ClusterView, action: RepairAction) -> Result<(), Refusal> {
     guard::may_act(&ControllerSettings::default(), view, &action)
 }
 
 pub type Change = (fn(&mut ClusterView), Refusal);
 
-/// The good situation is granted, and each change to it refused for its own reason.
+/// Asserts that the baseline allows the action, and that each change to it causes the expected refusal.
 #[track_caller]
 pub fn check(
     good: &ClusterView,
     may: impl Fn(&ClusterView) -> Result<(), Refusal>,
     changes: Vec<Change>,
 ) {
-    assert_eq!(may(good), Ok(()), "the good situation");
+    assert_eq!(may(good), Ok(()), "the baseline must be allowed");
     let gate: Vec<Change> = vec![
         (
             |v| {
@@ -197,13 +197,13 @@ fn unlisted() -> Refusal {
     Refusal::Unread(None, "500".to_owned())
 }
 
-/// Qdrant does not say how many copies the collection wants; it did before.
+/// Marks the collection's replication factor as a cached value that Qdrant is not reporting now.
 pub fn remembered(view: &mut ClusterView) {
     view.service.remembered.insert("c".into());
 }
 
 pub fn unsaid() -> Refusal {
-    let why = "Qdrant does not say its factor";
+    let why = "Qdrant did not report its replication factor";
     Refusal::Unread(Some("c".into()), why.to_owned())
 }
 
@@ -211,7 +211,7 @@ pub fn resharding(view: &mut ClusterView) {
     collection(view).resharding = true;
 }
 
-/// What every removal needs.
+/// The refusals that apply to every kind of dead peer removal.
 fn removal(peer: PeerId) -> Vec<Change> {
     assert_eq!(peer, THREE);
     vec![
@@ -239,7 +239,7 @@ fn removal(peer: PeerId) -> Vec<Change> {
 }
 
 #[test]
-fn a_dead_peer_is_removed_when_it_holds_nothing() {
+fn a_dead_peer_is_removed_when_it_has_no_replicas() {
     let mut changes = removal(THREE);
     changes.extend([
         (
@@ -267,14 +267,14 @@ fn a_dead_peer_is_removed_when_it_holds_nothing() {
 }
 
 #[test]
-fn nobody_removes_itself_as_dead() {
+fn the_controller_never_removes_its_own_peer_as_dead() {
     let mut view = good();
     live(&mut view, ONE, dead(LONG));
     assert!(may(&view, RepairAction::RemovePeer { peer: ONE }).is_err());
 }
 
 #[test]
-fn a_ghost_is_a_dead_learner() {
+fn a_dead_learner_is_removed() {
     let mut ghost = good();
     ghost.peers.get_mut(&THREE).unwrap().voter = false;
     let mut changes = removal(THREE);
@@ -289,7 +289,7 @@ fn a_ghost_is_a_dead_learner() {
     );
 }
 
-/// Peer 3 holds the only Active copy of `c/1`, and it is on record as lost.
+/// Peer 3 holds the only Active replica of `c/1`, and the shard is recorded as lost.
 fn lost() -> ClusterView {
     let mut view = good();
     unhold(&mut view, 1, ONE);
@@ -299,7 +299,7 @@ fn lost() -> ClusterView {
 }
 
 #[test]
-fn a_peer_goes_with_its_last_copies_when_their_loss_is_final_and_on_record() {
+fn a_peer_with_last_replicas_is_removed_once_the_loss_is_final_and_recorded() {
     let mut changes = removal(THREE);
     changes.extend([
         (
@@ -367,7 +367,7 @@ fn a_loss_is_recorded_when_it_is_final() {
 }
 
 #[test]
-fn what_only_a_dead_peer_has_is_waited_for() {
+fn a_dead_peer_with_the_only_complete_replica_is_waited_for() {
     let mut view = good();
     hold(&mut view, 0, THREE, true);
     let drop = RepairAction::DropReplica {
@@ -377,7 +377,7 @@ fn what_only_a_dead_peer_has_is_waited_for() {
     let moment = Duration::from_secs(60);
     live(&mut view, THREE, dead(moment));
     assert_eq!(may(&view, drop.clone()), Ok(()));
-    // All others are known to lack what it may have.
+    // All other replicas are known to be missing data that the dead one may have.
     let there = collection(&mut view).shards.get_mut(&ShardId(0)).unwrap();
     for (_, copy) in there.copies.iter_mut().filter(|(peer, _)| **peer != THREE) {
         copy.lacks = Some(MissingData::Points);
@@ -389,7 +389,7 @@ fn what_only_a_dead_peer_has_is_waited_for() {
 }
 
 #[test]
-fn the_copy_of_a_dead_peer_is_dropped_when_another_lives() {
+fn a_dead_peers_replica_is_dropped_when_another_is_healthy() {
     let mut view = good();
     hold(&mut view, 0, THREE, true);
     check(
@@ -424,7 +424,7 @@ fn the_copy_of_a_dead_peer_is_dropped_when_another_lives() {
                 Refusal::LastCopy(shard(0)),
             ),
             (
-                // Active on paper, on peers that do not answer.
+                // The other replicas are listed as Active, but their peers do not respond.
                 |v| {
                     live(v, ONE, unsure());
                     live(v, TWO, Liveness::Hung { lasted: LONG });
@@ -453,7 +453,7 @@ fn the_copy_of_a_dead_peer_is_dropped_when_another_lives() {
 }
 
 #[test]
-fn a_leaving_peer_keeps_what_others_do_not_have() {
+fn a_draining_peer_keeps_replicas_that_are_still_needed() {
     let mut view = good();
     view.peers.get_mut(&FOUR).unwrap().leaving = true;
     hold(&mut view, 0, FOUR, true);
@@ -471,7 +471,7 @@ fn a_leaving_peer_keeps_what_others_do_not_have() {
         vec![
             (|v| unhold(v, 0, TWO), Refusal::StillWanted(shard(0))),
             (|v| hold(v, 0, TWO, false), Refusal::StillWanted(shard(0))),
-            // That nobody else answers does not make one copy enough.
+            // An unreachable peer does not lower the required replica count.
             (|v| live(v, TWO, unsure()), Refusal::StillWanted(shard(0))),
             (remembered, unsaid()),
             (
@@ -500,7 +500,7 @@ pub fn full(view: &mut ClusterView) {
 }
 
 #[test]
-fn a_copy_is_made_from_a_living_one_on_a_peer_that_stays() {
+fn replication_needs_a_healthy_source_and_an_eligible_target() {
     check(
         &good(),
         |view| {
@@ -535,7 +535,7 @@ fn a_copy_is_made_from_a_living_one_on_a_peer_that_stays() {
 }
 
 #[test]
-fn a_copy_is_made_again_where_qdrant_has_given_it_up() {
+fn a_replica_that_qdrant_does_not_recover_is_resynchronised() {
     check(
         &good(),
         |view| {
@@ -561,7 +561,7 @@ fn a_copy_is_made_again_where_qdrant_has_given_it_up() {
 }
 
 #[test]
-fn a_copy_moves_while_its_shard_is_complete_and_no_zone_is_crowded_for_it() {
+fn a_move_needs_a_healthy_shard_and_must_not_worsen_the_zone_spread() {
     check(
         &good(),
         |view| {
@@ -596,7 +596,7 @@ fn a_copy_moves_while_its_shard_is_complete_and_no_zone_is_crowded_for_it() {
 }
 
 #[test]
-fn a_transfer_is_aborted_when_it_comes_to_no_end() {
+fn a_transfer_that_cannot_finish_is_aborted() {
     let mut view = good();
     collection(&mut view)
         .transfers
@@ -636,7 +636,7 @@ fn a_transfer_is_aborted_when_it_comes_to_no_end() {
 }
 
 #[test]
-fn a_factor_is_only_raised() {
+fn a_replication_factor_is_never_lowered() {
     check(
         &good(),
         |view| {

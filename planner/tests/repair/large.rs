@@ -1,5 +1,4 @@
-//! A large cluster for the timed test and the benchmark: 1,000 nodes, 10,002 copies of shards, and
-//! what can befall it.
+//! A cluster of 1,000 nodes and 10,002 replicas, and faults to apply to it, for the timing test and the benchmark.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,13 +9,13 @@ use planner::observed::Observed;
 use planner::repair::cluster_view::{ClusterView, Collection, Copy, CopyState, Disk, Peer, Shard};
 use planner::repair::liveness::{DeathWitness, Liveness};
 
-/// How many nodes there are.
+/// The number of nodes in the cluster.
 pub const NODES: u64 = 1000;
-/// 2,000 collections of one shard and one of 1,334: 3,334 shards with three copies each.
+/// 2,000 collections of one shard and one of 1,334: 3,334 shards with three replicas each.
 const SMALL: usize = 2000;
 const LARGE: u32 = 1334;
 
-/// Shard n lies on three neighbours, each in a zone of its own. The last node is empty.
+/// Each shard is on three consecutive nodes in different zones. The last node is empty.
 pub fn large() -> ClusterView {
     let zones = ["a", "b", "c"];
     let peers = (1..=NODES).map(|id| {
@@ -75,14 +74,14 @@ pub fn large() -> ClusterView {
     }
 }
 
-/// Everything is where it belongs: nothing is to be done.
+/// A balanced, fully replicated cluster that needs no action.
 pub fn at_rest() -> ClusterView {
     let mut view = large();
     view.peers.remove(&PeerId(NODES));
     view
 }
 
-/// So many nodes are dead.
+/// Marks `count` nodes as dead.
 pub fn kill(view: &mut ClusterView, count: u64) {
     for id in 0..count {
         if let Some(peer) = view.peers.get_mut(&PeerId(id * 7 + 2)) {
@@ -94,7 +93,7 @@ pub fn kill(view: &mut ClusterView, count: u64) {
     }
 }
 
-/// The gone are out, every shard lacks a copy, and nobody has room: all are tried everywhere.
+/// The worst case for placement: dead peers are removed, every shard is missing a replica, and all disks are full.
 pub fn starve(view: &mut ClusterView) {
     for peer in view.peers.values_mut() {
         peer.disk = Some(Disk {
@@ -111,7 +110,7 @@ pub fn starve(view: &mut ClusterView) {
     }
 }
 
-/// Every copy lies on the first third of the nodes, and all in one zone: each is to be moved.
+/// Puts all replicas on the first third of the nodes and in one zone, so that every shard needs a move.
 pub fn unbalance(view: &mut ClusterView) {
     let crowded = NODES / 9;
     for shard in shards(&mut view.collections) {

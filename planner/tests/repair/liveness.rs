@@ -1,4 +1,4 @@
-//! When a peer is dead, and when it only seems so.
+//! Tests the failure detector: when a peer is dead, and when it only appears to be.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use planner::repair::settings::ControllerSettings;
 const PEER: PeerId = PeerId(7);
 const ROUND: Duration = Duration::from_secs(5);
 
-/// A dead task, as everybody sees it once DNS has noticed.
+/// The observation of a dead task after its DNS record has been removed.
 fn dead() -> PeerObservation {
     PeerObservation {
         qdrant: PeerAnswer::Silent,
@@ -27,7 +27,7 @@ fn unknown<T>() -> Observed<T> {
     Observed::Unknown("no answer".to_owned())
 }
 
-/// After `rounds` of the same sighting.
+/// The tracker and the peer's liveness after repeating the same observation for `rounds` intervals.
 fn after(rounds: u32, seen: &PeerObservation) -> (LivenessTracker, Liveness) {
     let mut sight = LivenessTracker::default();
     for _ in 0..=rounds {
@@ -49,7 +49,7 @@ fn doubt(liveness: &Liveness) -> &UnsureReason {
 }
 
 #[test]
-fn dead_needs_the_time_out_and_a_witness() {
+fn a_peer_is_dead_after_the_timeout_and_a_second_signal() {
     assert_eq!(doubt(&after(3, &dead()).1), &UnsureReason::TooSoon);
     let (_, liveness) = after(4, &dead());
     let witnesses = [DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into();
@@ -60,7 +60,7 @@ fn dead_needs_the_time_out_and_a_witness() {
 }
 
 #[test]
-fn each_witness_is_enough_and_none_is_not() {
+fn any_one_second_signal_is_enough_and_one_is_required() {
     let none = PeerObservation {
         heartbeat: unknown(),
         dns: unknown(),
@@ -100,13 +100,13 @@ fn each_witness_is_enough_and_none_is_not() {
 }
 
 #[test]
-fn what_is_no_witness() {
+fn inconclusive_signals_do_not_confirm_a_failure() {
     let only = |dns, heartbeat| PeerObservation {
         dns: Observed::Known(dns),
         heartbeat,
         ..dead()
     };
-    // A cut answer may hide it; a listed address says nothing; no record is no stopped heartbeat.
+    // A truncated DNS response, a listed address and a missing heartbeat record each prove nothing.
     for seen in [
         only(DnsListing::Absent { complete: false }, unknown()),
         only(DnsListing::Listed, unknown()),
@@ -121,7 +121,7 @@ fn what_is_no_witness() {
 }
 
 #[test]
-fn a_witness_speaks_in_this_round_or_not_at_all() {
+fn a_second_signal_counts_only_in_the_current_iteration() {
     let absent = PeerObservation {
         heartbeat: unknown(),
         ..dead()
@@ -141,12 +141,12 @@ fn a_witness_speaks_in_this_round_or_not_at_all() {
         sight.liveness(PEER)
     };
     assert_eq!(doubt(&see(&silent)), &UnsureReason::NoWitness);
-    // How long it has been proven begins anew: a last copy is at stake.
+    // The time since the peer was confirmed dead restarts, because it decides when a last replica is declared lost.
     assert!(matches!(see(&absent), Liveness::Dead { lasted, .. } if lasted.is_zero()));
 }
 
 #[test]
-fn one_sign_of_life_outweighs_all_witnesses() {
+fn one_sign_of_life_outweighs_all_failure_signals() {
     let heard = PeerObservation {
         heard_by: Some(PeerId(2)),
         ..dead()
@@ -183,7 +183,7 @@ fn one_sign_of_life_outweighs_all_witnesses() {
 }
 
 #[test]
-fn our_own_sleep_is_not_their_silence() {
+fn timers_restart_after_this_task_was_suspended() {
     let (mut sight, liveness) = after(100, &dead());
     assert!(matches!(liveness, Liveness::Dead { .. }));
     sight.observe(
@@ -195,7 +195,7 @@ fn our_own_sleep_is_not_their_silence() {
 }
 
 #[test]
-fn one_answer_ends_the_silence() {
+fn one_response_resets_the_timeout() {
     let (mut sight, _) = after(100, &dead());
     let alive = PeerObservation {
         qdrant: PeerAnswer::Answers,
@@ -214,18 +214,17 @@ fn one_answer_ends_the_silence() {
 }
 
 #[test]
-fn nobody_is_known_before_the_first_round() {
+fn a_new_peer_is_unsure_until_the_full_timeout_expires() {
     assert_eq!(
         doubt(&LivenessTracker::default().liveness(PEER)),
         &UnsureReason::TooSoon
     );
-    // A peer that was never seen gets the whole time-out from its first round on, so that a
-    // process that has just begun removes nobody.
+    // A newly seen peer gets the full timeout, so that a process that has just started removes no peer.
     assert_eq!(doubt(&after(0, &dead()).1), &UnsureReason::TooSoon);
 }
 
 #[test]
-fn a_silence_is_due_when_it_is_long_enough() {
+fn the_next_iteration_is_due_when_the_dead_timeout_expires() {
     let settings = ControllerSettings::default();
     let alive = PeerObservation {
         qdrant: PeerAnswer::Answers,
@@ -235,7 +234,7 @@ fn a_silence_is_due_when_it_is_long_enough() {
     assert_eq!(
         after(3, &dead()).0.due(&settings),
         Some(ROUND),
-        "one more round"
+        "one more iteration"
     );
     assert_eq!(after(4, &dead()).0.due(&settings), None, "it is judged");
     let heard = PeerObservation {
@@ -245,11 +244,11 @@ fn a_silence_is_due_when_it_is_long_enough() {
     assert_eq!(
         after(9, &heard).0.due(&settings),
         None,
-        "time does not help"
+        "waiting longer changes nothing"
     );
 }
 
-/// A stranger answers at the address of a peer that has ended.
+/// An unrelated host responds at the address of a dead peer.
 fn taken_over() -> PeerObservation {
     let stranger = PeerAnswer::Unreadable("it refuses our API key".to_owned());
     PeerObservation {
@@ -261,7 +260,7 @@ fn taken_over() -> PeerObservation {
 }
 
 #[test]
-fn a_stranger_at_the_address_of_the_dead_does_not_keep_them_alive_for_ever() {
+fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
     let rounds = |time: Duration| u32::try_from(time.as_secs() / ROUND.as_secs()).unwrap();
     let long = rounds(ControllerSettings::default().lost_copy_timeout);
     let seen = taken_over();
@@ -273,7 +272,7 @@ fn a_stranger_at_the_address_of_the_dead_does_not_keep_them_alive_for_ever() {
     let witnesses = [DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into();
     let lasted = Duration::ZERO;
     assert_eq!(liveness, Liveness::Dead { witnesses, lasted });
-    // The peer itself with another key would still be listed, or heartbeat, or be heard.
+    // The peer itself with another API key would still be in DNS, write heartbeats, or be reachable by another member.
     for itself in [
         PeerObservation {
             dns: Observed::Known(DnsListing::Listed),
@@ -309,7 +308,7 @@ fn a_stranger_at_the_address_of_the_dead_does_not_keep_them_alive_for_ever() {
 }
 
 #[test]
-fn an_answer_of_its_own_ends_the_time_of_a_stranger() {
+fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     let settings = ControllerSettings::default();
     let long = settings.lost_copy_timeout;
     let mut sight = LivenessTracker::default();
@@ -330,7 +329,7 @@ fn an_answer_of_its_own_ends_the_time_of_a_stranger() {
         doubt(&see(taken_over(), ROUND)),
         UnsureReason::Unreadable(_)
     ));
-    // Nor does a question that could not be asked count for it.
+    // A probe that fails because of a local error resets the timer too.
     let failed = PeerObservation {
         pid1: PeerAnswer::Unclear("no free port".to_owned()),
         ..dead()

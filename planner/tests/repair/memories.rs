@@ -1,4 +1,4 @@
-//! What the controller remembers of its own requests.
+//! How the controller tracks its own requests and their failures.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::sim::{Sim, Task};
 
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Three peers, and a shard that has two of its three copies; a controller that only remembers.
+/// Three peers and a shard with two of its three replicas. The tests drive the controller's state directly.
 fn short() -> Sim {
     let mut sim = Sim::new(ControllerSettings::default());
     for zone in ["a", "b", "c"] {
@@ -56,7 +56,7 @@ fn asked(plan: &RepairPlan) -> Vec<RepairAction> {
 }
 
 #[test]
-fn a_request_that_shows_nothing_is_waited_for_then_tried_elsewhere() {
+fn a_request_without_effect_times_out_and_is_retried_from_another_source() {
     let sim = short();
     let mut memory = ControllerMemory::default();
     assert_eq!(asked(&observe(&sim, &mut memory, 1)), [replicate()]);
@@ -66,7 +66,7 @@ fn a_request_that_shows_nothing_is_waited_for_then_tried_elsewhere() {
     assert_eq!(asked(&waiting), []);
     assert!(matches!(waiting.waiting_on[..], [Waiting::Unseen { .. }]));
 
-    // Lost: it pauses, and the other source is tried.
+    // The request counts as failed and backs off, and the other source is tried.
     let next = observe(&sim, &mut memory, 1);
     assert!(matches!(
         next.waiting_on[..],
@@ -82,7 +82,7 @@ fn a_request_that_shows_nothing_is_waited_for_then_tried_elsewhere() {
 }
 
 #[test]
-fn each_failure_doubles_the_pause_and_a_success_ends_it() {
+fn each_failure_doubles_the_backoff_and_a_success_resets_it() {
     let settings = ControllerSettings::default();
     let mut sim = short();
     let mut memory = ControllerMemory::default();
@@ -105,7 +105,7 @@ fn each_failure_doubles_the_pause_and_a_success_ends_it() {
 }
 
 #[test]
-fn a_transfer_that_ends_without_a_copy_has_failed() {
+fn a_transfer_that_ends_without_an_active_replica_has_failed() {
     let mut sim = short();
     let mut memory = ControllerMemory::default();
     memory.begin(&ControllerSettings::default(), replicate());
@@ -120,7 +120,7 @@ fn a_transfer_that_ends_without_a_copy_has_failed() {
 }
 
 #[test]
-fn a_transfer_out_of_sight_is_still_one() {
+fn a_transfer_in_an_unreadable_collection_still_blocks_others() {
     let mut sim = short();
     sim.collection("d", 2, &[vec![PeerId(1)]]);
     let mut memory = ControllerMemory::default();
@@ -139,7 +139,7 @@ fn a_transfer_out_of_sight_is_still_one() {
             .iter()
             .any(|w| matches!(w, Waiting::Unseen { .. }))
     );
-    // Not for ever.
+    // The wait eventually times out.
     let later = observe(&sim, &mut memory, 600);
     assert!(matches!(
         asked(&later)[..],
@@ -148,7 +148,7 @@ fn a_transfer_out_of_sight_is_still_one() {
 }
 
 #[test]
-fn a_loss_begins_the_wait_for_the_replacement_anew() {
+fn losing_a_peer_restarts_the_wait_for_a_replacement() {
     let mut sim = short();
     let mut memory = ControllerMemory::default();
     observe(&sim, &mut memory, 100);
@@ -160,7 +160,7 @@ fn a_loss_begins_the_wait_for_the_replacement_anew() {
 }
 
 #[test]
-fn a_running_transfer_is_followed_beside_other_changes_and_its_abort_is_its_failure() {
+fn a_transfer_is_tracked_alongside_other_actions_and_fails_when_aborted() {
     let settings = ControllerSettings::default();
     let mut sim = short();
     let mut memory = ControllerMemory::default();
@@ -171,9 +171,9 @@ fn a_running_transfer_is_followed_beside_other_changes_and_its_abort_is_its_fail
     memory.begin(&settings, removal.clone());
     assert_eq!(memory.unseen(), Some((&removal, Duration::ZERO)));
     observe(&sim, &mut memory, 1);
-    assert_eq!(memory.unseen(), None, "that peer is not there");
+    assert_eq!(memory.unseen(), None, "the peer is already gone");
     let RepairAction::Replicate { shard, from, to } = replicate() else {
-        panic!("it replicates");
+        panic!("expected a Replicate action");
     };
     memory.begin(&settings, RepairAction::AbortTransfer { shard, from, to });
     assert_eq!(memory.resting(&replicate()).unwrap().count, 1);

@@ -1,5 +1,5 @@
-//! Copies that lack writes are found by what they have seen, never copied from, and made anew only while
-//! all others are as they should be.
+//! Replicas with missing writes are detected by their clocks, are not used as a source, and are rebuilt only while all
+//! other replicas are healthy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,11 +25,11 @@ use crate::guards::{
     remembered, shard, transfer, under_way, unhold, unsaid, unsure,
 };
 
-/// What each of the peers 1, 2, … has seen of the writers 7 and 8.
+/// The ticks of writers 7 and 8 on peers 1, 2, …
 fn ticks(all: &[[u64; 2]]) -> BTreeMap<PeerId, Ticks> {
     let seen = |[seven, eight]: &[u64; 2]| {
         let all = [((PeerId(7), 0), *seven), ((PeerId(8), 0), *eight)];
-        // What a copy has never heard of, it does not list.
+        // A replica does not list a clock that it has never seen.
         all.into_iter().filter(|(_, tick)| *tick > 0).collect()
     };
     (1..).map(PeerId).zip(all.iter().map(seen)).collect()
@@ -51,7 +51,7 @@ fn an_interrupted_ordered_write_explains_one_tick_of_each_clock() {
 }
 
 #[test]
-fn an_older_tick_at_rest_is_a_missing_write() {
+fn a_stable_older_tick_means_a_missing_write() {
     let (none, second) = ([].into(), [TWO].into());
     let equal = ticks(&[[5, 5], [5, 5]]);
     assert_eq!(behind(&equal, &equal), none);
@@ -59,14 +59,14 @@ fn an_older_tick_at_rest_is_a_missing_write() {
     assert_eq!(behind(&older, &older), second);
     let never = ticks(&[[5, 5], [5, 0]]);
     assert_eq!(behind(&never, &never), second);
-    // Writer 8 writes right now; writer 7 does not, and still tells.
+    // Writer 8 is active, so its clock is ignored. Writer 7 is idle, so its clock is still conclusive.
     assert_eq!(behind(&ticks(&[[5, 4], [5, 4]]), &older), none);
     let written = (ticks(&[[5, 4], [4, 4]]), ticks(&[[5, 9], [4, 8]]));
     assert_eq!(behind(&written.0, &written.1), second);
 }
 
 #[test]
-fn a_lack_needs_a_complete_replica() {
+fn replicas_are_marked_as_behind_only_if_a_complete_one_exists() {
     let lacking =
         |behind: &[PeerId]| lacking(&behind.iter().copied().collect(), &counts(&[5, 5, 4]), 3);
     assert_eq!(lacking(&[THREE]), [(THREE, MissingData::Writes)].into());
@@ -105,9 +105,9 @@ fn missing_writes_are_remembered_although_later_ones_hide_them() {
     assert_eq!(remember(&known, &found), all.into());
 }
 
-/// The third copy has a hole, and the only trace of a write whose writer died before the others had it.
+/// The third replica is missing points, but is the only one with a write whose writer died before replicating it.
 #[test]
-fn good_copies_are_not_made_anew_from_one_with_a_hole_and_a_newer_tick() {
+fn good_replicas_are_not_rebuilt_from_one_with_a_newer_tick_but_missing_points() {
     let behind = [ONE, TWO].into();
     assert!(needs_counts(&behind, 3) && !needs_counts(&[ONE].into(), 3));
     let writes = [(ONE, MissingData::Writes), (TWO, MissingData::Writes)];
@@ -118,7 +118,7 @@ fn good_copies_are_not_made_anew_from_one_with_a_hole_and_a_newer_tick() {
         lacking(&behind, &counts(&[100, 100, 101]), 3),
         writes.into()
     );
-    // Under writes nothing is counted, and a look says nothing of the third.
+    // Points are not counted under write load, so this comparison proves nothing about the third replica.
     let found = writes.map(|(peer, lack)| (peer, Some(lack))).into();
     for lack in [MissingData::Points, MissingData::Unclear] {
         assert_eq!(remember(&[(THREE, lack)].into(), &found), with_third(lack));
@@ -135,7 +135,7 @@ fn a_stale_overwrite_is_found_while_others_write() {
     let mut divergence = Divergence::default();
     let mut verdicts = Vec::new();
     for n in 0..=u64::from(LOOKS) {
-        // Writer 8 adds points all the time, and replica 3 is missing the last write of writer 7.
+        // Writer 8 adds points continuously, and replica 3 is missing the last write of writer 7.
         verdicts.push(look(&mut divergence, &[[5, n + 1], [5, n + 1], [4, n + 1]]));
         let behind = divergence.behind(&shard(0));
         match n {
@@ -158,7 +158,7 @@ fn a_stale_overwrite_is_found_while_others_write() {
     );
     let (_, said) = divergence.of(DivergenceState::Diverged).next().unwrap();
     assert_eq!(said.to_string(), "writes are missing on peer 3");
-    // Replaced, while others write.
+    // The replica is rebuilt while writes continue.
     assert_eq!(
         look(&mut divergence, &[[5, 9]; 3]),
         Some(DivergenceState::Equal)
@@ -200,7 +200,7 @@ fn lack(view: &mut ClusterView, peer: PeerId, lack: Option<MissingData>) {
     shard.copies.get_mut(&peer).unwrap().lacks = lack;
 }
 
-/// As [`good`], with all copies of `c/0` in place; that on peer 2 lacks writes.
+/// Like [`good`], but `c/0` has all three replicas, and the one on peer 2 is missing writes.
 fn incomplete() -> ClusterView {
     let mut view = good();
     collection(&mut view).factor = 3;
@@ -215,7 +215,7 @@ fn replicate(from: PeerId, to: PeerId) -> RepairAction {
 }
 
 #[test]
-fn an_incomplete_copy_is_made_anew_while_all_others_stand() {
+fn an_incomplete_replica_is_rebuilt_only_while_all_others_are_healthy() {
     let complete = || Refusal::NotWhole(shard(0));
     let changes: Vec<Change> = vec![
         (|v| lack(v, TWO, None), Refusal::Target(TWO)),
@@ -310,22 +310,22 @@ fn points_are_rewritten_only_on_a_marked_replica_while_all_others_take_writes() 
 }
 
 #[test]
-fn where_none_is_complete_nobody_is_made_anew() {
+fn no_replica_is_rebuilt_when_none_is_complete() {
     let mut view = incomplete();
     lack(&mut view, ONE, Some(MissingData::Unclear));
     lack(&mut view, FOUR, Some(MissingData::Unclear));
     assert_eq!(may(&view, replicate(ONE, TWO)), Err(Refusal::Outdone(ONE)));
 }
 
-/// The shard lost its holder in zone c, and a new task has come there; the copy that lacks writes is the only
-/// other one in that zone.
+/// The shard lost a replica in zone c, where a new task has started. The only remaining replica in that zone is
+/// missing writes.
 fn short() -> ClusterView {
     let mut view = incomplete();
     unhold(&mut view, 0, FOUR);
     view.peers.get_mut(&TWO).unwrap().zone = Some("c".into());
     view.peers.remove(&THREE);
     collection(&mut view).shards.remove(&ShardId(1));
-    // Nobody else is to come.
+    // No replacement task is expected.
     view.wanted_tasks = Some(3);
     view
 }
@@ -343,7 +343,7 @@ fn planned(view: &ClusterView) -> Option<RepairAction> {
 }
 
 #[test]
-fn a_new_copy_comes_from_a_complete_one_before_the_nearest() {
+fn a_complete_source_is_preferred_to_one_in_the_same_zone() {
     let mut view = short();
     assert_eq!(planned(&view), Some(replicate(ONE, FOUR)));
     lack(&mut view, TWO, None);
@@ -351,7 +351,7 @@ fn a_new_copy_comes_from_a_complete_one_before_the_nearest() {
 }
 
 #[test]
-fn nothing_is_copied_from_an_incomplete_copy_while_a_complete_one_may_return() {
+fn an_incomplete_replica_is_no_source_while_a_complete_one_may_return() {
     let mut view = short();
     live(&mut view, ONE, unsure());
     assert_eq!(may(&view, replicate(TWO, FOUR)), Err(Refusal::Outdone(TWO)));
@@ -364,17 +364,17 @@ fn nothing_is_copied_from_an_incomplete_copy_while_a_complete_one_may_return() {
 }
 
 #[test]
-fn the_plan_makes_an_incomplete_copy_anew_and_never_the_other_way() {
+fn the_plan_rebuilds_an_incomplete_replica_from_a_complete_one() {
     let mut view = incomplete();
     view.peers.remove(&THREE);
     collection(&mut view).shards.remove(&ShardId(1));
     assert_eq!(planned(&view), Some(replicate(ONE, TWO)));
     lack(&mut view, TWO, Some(MissingData::Unclear));
-    assert_eq!(planned(&view), None, "a person must look");
+    assert_eq!(planned(&view), None, "an operator must decide");
 }
 
 #[test]
-fn an_incomplete_copy_is_not_the_one_that_is_left() {
+fn a_drop_never_leaves_only_incomplete_replicas() {
     let drop = RepairAction::DropReplica {
         shard: shard(0),
         peer: ONE,
@@ -404,7 +404,7 @@ fn an_incomplete_copy_is_not_the_one_that_is_left() {
 }
 
 #[test]
-fn a_dead_peers_complete_copy_is_waited_for_while_the_only_other_one_is_being_stopped() {
+fn a_dead_peers_complete_replica_is_kept_while_the_only_other_one_is_stopping() {
     let drop = RepairAction::DropReplica {
         shard: shard(0),
         peer: ONE,

@@ -1,4 +1,4 @@
-//! What the controller sees of the model cluster.
+//! Converts the simulated cluster into the controller's observations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Sim {
         }
     }
 
-    /// The view of the controller beside this peer.
+    /// The cluster view of the controller that runs on this peer's task.
     pub fn view(&self, us: PeerId) -> ClusterView {
         let peers = self.peers.iter().map(|(peer, there)| {
             let seen = Peer {

@@ -1,4 +1,4 @@
-//! Two releases of Qdrant side by side: what goes to the older one goes point by point.
+//! In a cluster with two Qdrant versions, transfers to the older one use `stream_records`.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn run(view: &mut ClusterView, peer: PeerId, release: Option<&str>) {
 }
 
 #[test]
-fn files_go_only_to_a_qdrant_that_is_known_to_be_as_new() {
+fn snapshots_are_sent_only_to_a_version_known_to_be_at_least_as_new() {
     for (from, to, expected) in [
         (Some("1.18.3"), Some("1.19.0"), TransferMethod::Usual),
         (Some("1.19.0"), Some("1.19.0"), TransferMethod::Usual),
@@ -38,7 +38,7 @@ fn files_go_only_to_a_qdrant_that_is_known_to_be_as_new() {
             TransferMethod::StreamRecords,
         ),
         (Some("1.9.0"), Some("1.10.0"), TransferMethod::Usual),
-        // Tasks of earlier images do not say what they run.
+        // Tasks on older images do not report their Qdrant version.
         (None, Some("1.19.0"), TransferMethod::StreamRecords),
         (Some("1.18.3"), None, TransferMethod::StreamRecords),
         (None, None, TransferMethod::StreamRecords),
@@ -59,7 +59,7 @@ fn files_go_only_to_a_qdrant_that_is_known_to_be_as_new() {
     );
 }
 
-/// Qdrant itself brings the Dead copy on 2 up to date, from 1 and by files.
+/// Qdrant is recovering the Dead replica on peer 2 by itself, with a snapshot transfer from peer 1.
 fn recovering() -> ClusterView {
     let mut view = good();
     let mut files = transfer(1, ONE, TWO, Duration::ZERO);
@@ -79,7 +79,7 @@ fn restart() -> RepairAction {
 }
 
 #[test]
-fn a_transfer_of_files_to_an_older_qdrant_starts_over_by_points() {
+fn a_snapshot_transfer_to_an_older_version_restarts_with_stream_records() {
     let planned = |view: &ClusterView| {
         plan_repairs(
             &ControllerSettings::default(),
@@ -104,7 +104,7 @@ fn a_transfer_of_files_to_an_older_qdrant_starts_over_by_points() {
 }
 
 #[test]
-fn no_other_transfer_starts_over() {
+fn no_other_transfer_is_restarted() {
     check(
         &recovering(),
         |view| may(view, restart()),
@@ -116,7 +116,7 @@ fn no_other_transfer_starts_over() {
             ),
             (|v| run(v, TWO, Some("1.19.0")), Refusal::Healthy),
             (|v| run(v, ONE, Some("1.18.3")), Refusal::Healthy),
-            // What is unknown may be as new.
+            // An unknown version may be new enough.
             (|v| run(v, TWO, None), Refusal::Healthy),
             (|v| run(v, ONE, None), Refusal::Healthy),
             (resharding, Refusal::Resharding("c".into())),

@@ -1,5 +1,5 @@
-//! What must hold in every state of the model, and at rest. Written against the model itself, not
-//! against what the planner thinks of it.
+//! The invariants that must hold in every simulated state and after convergence. They inspect the simulation directly,
+//! not the planner's view of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use planner::repair::action::RepairAction;
 
 use crate::sim::{Sim, SimCopy, SimTransfer, Task};
 
-/// After every round: nothing is broken, and what was done beside each other does not touch each other.
+/// Checked after every iteration: no action violated an invariant, and concurrent actions are independent.
 pub fn hold(sim: &Sim) -> Result<(), Obstacle> {
     if let Some(why) = &sim.broken {
         return Err(why.clone().into());
@@ -26,27 +26,27 @@ pub fn hold(sim: &Sim) -> Result<(), Obstacle> {
         _ => None,
     });
     match actions.len() > 1 && shards.collect::<BTreeSet<_>>().len() < actions.len() {
-        true => Err(format!("beside each other: {actions:?}").into()),
+        true => Err(format!("conflicting concurrent actions: {actions:?}").into()),
         false => Ok(()),
     }
 }
 
-/// A transfer of ours begins. A move is alone, as far as anybody can see. The shard of a new copy is on no
-/// other way, and neither are its peers, or only in few transfers of small shards.
+/// Checked when the controller starts a transfer. A move must be the only visible transfer. A replication must be the
+/// only transfer of its shard, and its peers must be idle or only in a limited number of small transfers.
 pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let readable = sim.collections.iter().filter(|(_, c)| c.readable);
     let all = readable.flat_map(|(name, c)| c.transfers.iter().map(move |t| (name, c.small, t)));
     let all: Vec<_> = all.collect();
     let RepairAction::Replicate { shard, from, to } = action else {
         return match all.first() {
-            Some(other) => Err(format!("{action} beside {other:?}").into()),
+            Some(other) => Err(format!("{action} conflicts with {other:?}").into()),
             None => Ok(()),
         };
     };
     if let Some((_, _, other)) = (all.iter())
         .find(|(name, _, other)| **name == shard.collection && other.shard == shard.shard)
     {
-        return Err(format!("{action} beside {other:?}").into());
+        return Err(format!("{action} conflicts with {other:?}").into());
     }
     for peer in [from, to] {
         let meets = |t: &SimTransfer| t.from == *peer || t.to == *peer;
@@ -55,14 +55,14 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
             .collect();
         let small = sim.collections[&shard.collection].small && others.iter().all(|small| *small);
         if !others.is_empty() && (!small || others.len() >= 16) {
-            return Err(format!("{action}: peer {peer} is in {} others", others.len()).into());
+            return Err(format!("{action}: peer {peer} is in {} other transfers", others.len()).into());
         }
     }
     Ok(())
 }
 
-/// Somebody is admitted: were everybody to vanish who neither holds data nor serves, the newcomer
-/// among them, the others could still commit. The first alone may let in a second.
+/// Checked when a task is admitted: the peers that hold data or are ready must keep a quorum even if all others,
+/// including the new one, fail. A single-peer cluster may always admit a second peer.
 pub fn carried(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let RepairAction::Grant(grant) = action else {
         return Ok(());
@@ -78,14 +78,14 @@ pub fn carried(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
     let carry = carry.filter(|(id, p)| p.task != Task::Dead && (p.ready || holds(id)));
     match 2 * carry.count() > sim.peers.len() + 1 {
         true => Ok(()),
-        false => Err(format!("{action}: too few would be left").into()),
+        false => Err(format!("{action}: the quorum would be at risk").into()),
     }
 }
 
-/// The holders of Active copies of every shard that do not count as dead.
+/// For every shard, the peers that have an Active replica and whose task is not dead.
 pub type Copies = BTreeMap<(String, u32), Vec<PeerId>>;
 
-/// Who holds what, as far as it still exists.
+/// The Active replicas that physically still exist.
 pub fn copies(sim: &Sim) -> Copies {
     let mut copies = Copies::new();
     for (name, there) in &sim.collections {
@@ -103,12 +103,12 @@ pub fn copies(sim: &Sim) -> Copies {
     copies
 }
 
-/// An action of ours took no copy that is wanted from a task that works, and never the last that exists.
+/// Checks that an action dropped neither a needed replica from a healthy task nor a shard's last replica.
 pub fn nothing_lost(before: &Copies, after: &Copies, sim: &Sim) -> Result<(), Obstacle> {
     for (shard, was) in before {
         let is = after.get(shard).cloned().unwrap_or_default();
         if !was.is_empty() && is.is_empty() {
-            return Err(format!("the last copy of {shard:?} was dropped").into());
+            return Err(format!("the last replica of {shard:?} was dropped").into());
         }
         let works = |peer: &&PeerId| {
             sim.peers
@@ -118,39 +118,39 @@ pub fn nothing_lost(before: &Copies, after: &Copies, sim: &Sim) -> Result<(), Ob
         let factor = sim.collections.get(&shard.0.as_str().into());
         let wanted = factor.map_or(0, |there| there.factor as usize);
         if is.iter().filter(works).count() < was.iter().filter(works).count().min(wanted) {
-            return Err(format!("{shard:?} has fewer copies than before our action").into());
+            return Err(format!("{shard:?} has fewer replicas than before the action").into());
         }
     }
     Ok(())
 }
 
-/// At rest: only living peers are listed, every shard that was not lost has its copies, zones are
-/// as even as can be, and so is each collection within a zone.
+/// Checked after convergence: all Raft members are healthy voters, every shard that was not lost is fully replicated,
+/// and replicas are as evenly spread as possible across zones and, per collection, within each zone.
 pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
     if let Some((peer, there)) = sim
         .peers
         .iter()
         .find(|(_, p)| p.task != Task::Up || !p.voter)
     {
-        return Err(format!("peer {peer} is listed and {:?}", there.task).into());
+        return Err(format!("peer {peer} is still a Raft member and {:?}", there.task).into());
     }
     let ready = sim.peers.values().filter(|p| p.ready).count();
     let enough = |count: usize| sim.wanted_tasks.is_some_and(|wanted| count > wanted);
-    // Of a service of one nobody else is let serve while it holds what cannot be moved: what is left of a
-    // lost shard stays with it until a person has decided.
+    // In a single-task service, no other task becomes ready while the old one holds the remains of a lost shard,
+    // which stay there until an operator decides.
     let held = sim.wanted_tasks == Some(1) && ready == 1 && !sim.losses.is_empty();
     if sim.complete && !held && !enough(ready) && sim.peers.values().any(|p| !p.ready && !p.leaving)
     {
-        return Err(format!("{ready} are ready, and others wait for it").into());
+        return Err(format!("{ready} tasks are ready and others are still waiting to be").into());
     }
-    // Whoever was told to leave and cannot is not ready, and carries nobody.
+    // A task whose drain cannot finish may keep new tasks from being admitted.
     let stuck = sim.peers.values().any(|p| p.leaving);
     if !sim.outside.is_empty() && sim.complete && !enough(sim.peers.len()) && !stuck {
-        return Err(format!("{:?} wait to be let in", sim.outside.keys()).into());
+        return Err(format!("{:?} are still waiting to join", sim.outside.keys()).into());
     }
     let stays = sim.peers.iter().filter(|(_, p)| !p.leaving && !p.ending);
     let stays: Vec<PeerId> = stays.map(|(peer, _)| *peer).collect();
-    // Nothing is evened out while somebody is to go, who may wait for a person.
+    // Rebalancing waits while a surplus task is due to be drained, which may need an operator.
     let too_many = sim.complete && enough(stays.len());
     for (name, there) in &sim.collections {
         let mut spread: BTreeMap<PeerId, u32> = stays.iter().map(|p| (*p, 0)).collect();
@@ -169,16 +169,16 @@ pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
                 {
                     continue;
                 }
-                return Err(format!("{name}/{} is lost and not on record", shard.0).into());
+                return Err(format!("{name}/{} is lost but not recorded as lost", shard.0).into());
             }
             let wanted = (there.factor as usize).min(stays.len());
             let active = holders.values().filter(|copy| copy.is_active()).count();
             if active < wanted || active < holders.len() {
-                return Err(format!("{name}/{} has {active} of {wanted} copies", shard.0).into());
+                return Err(format!("{name}/{} has {active} of {wanted} replicas", shard.0).into());
             }
             let extra = (sim.extra.keys()).any(|s| s.collection == *name && s.shard == *shard);
             if extra && !too_many && !stuck {
-                return Err(format!("{name}/{} has a copy too many", shard.0).into());
+                return Err(format!("{name}/{} has an extra replica", shard.0).into());
             }
             if !too_many {
                 zones_even(sim, &format!("{name}/{}", shard.0), holders.keys())?;
@@ -190,7 +190,7 @@ pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
                 if !too_many && zone(a) == zone(b) && *most >= fewest + 2 && complete(sim, name, *a)
                 {
                     return Err(
-                        format!("{name}: {most} copies on peer {a}, {fewest} on {b}").into(),
+                        format!("{name}: {most} replicas on peer {a}, {fewest} on {b}").into(),
                     );
                 }
             }
@@ -199,7 +199,7 @@ pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// Peer `a` has nothing of the collection but shards that can be moved.
+/// Whether all of the collection's shards on peer `a` are healthy, and can therefore be moved.
 fn complete(sim: &Sim, name: &planner::names::CollectionName, a: PeerId) -> bool {
     let shards = sim.collections[name].shards.values();
     shards
@@ -232,7 +232,7 @@ fn zones_even<'a>(
     let most = known.map(|(_, used)| *used).max();
     match most > fewest.map(|fewest| fewest + 1) && fewest.is_some() {
         true => {
-            Err(format!("{shard} is crowded: {used:?} where there is room for {room:?}").into())
+            Err(format!("{shard} is unevenly spread: replicas per zone {used:?}, peers per zone {room:?}").into())
         }
         false => Ok(()),
     }

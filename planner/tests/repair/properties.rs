@@ -1,5 +1,5 @@
-//! What holds for every cluster, however strange: planning is deterministic and comes to an end,
-//! each action lowers the measure, and zones are spread at rest.
+//! Properties of the planner on arbitrary clusters: it is deterministic and terminates, each action decreases the
+//! measure, and replicas end up spread across zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn settings() -> ControllerSettings {
     }
 }
 
-/// The view once this action has come to its good end and nothing else has happened.
+/// Updates the view as if this action had succeeded and nothing else had happened.
 fn complete(view: &mut ClusterView, action: &RepairAction) {
     let mut copies = std::mem::take(&mut view.service.extra);
     extra_copies::begun(&mut copies, view, action);
@@ -43,7 +43,7 @@ fn complete(view: &mut ClusterView, action: &RepairAction) {
     view.service.extra = copies;
 }
 
-/// All copies are compared, often enough, and are the same.
+/// Records enough comparisons that find all replicas identical.
 fn compare(extra: &mut ExtraCopies, view: &ClusterView) {
     let same = |shard: &ShardRef| {
         let holders = view.shard(shard)?.copies.keys();
@@ -75,10 +75,10 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
         RepairAction::DropReplica { shard, peer } => {
             let there = collection(view, &shard.collection);
             let shard = there.shards.get_mut(&shard.shard).unwrap();
-            shard.copies.remove(peer).expect("a copy to drop");
+            shard.copies.remove(peer).expect("a replica to drop");
         }
         RepairAction::Grant(grant) => {
-            // It is used at once.
+            // The task uses the permission immediately.
             view.service.orders.grant = Some(grant.clone());
             match grant.kind {
                 GrantKind::Join => {
@@ -153,7 +153,7 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
         | RepairAction::MoveReplica { shard, from, to } => {
             let there = collection(view, &shard.collection);
             let shard = there.shards.get_mut(&shard.shard).unwrap();
-            // A copy is as large as the one it was made from, and lacks as much.
+            // A new replica has the size of its source, and is missing the same data.
             let (bytes, lacks) = (shard.copies[from].bytes, shard.copies[from].lacks);
             let made = Copy {
                 lacks,
@@ -192,7 +192,7 @@ fn copy(active: bool, bytes: Option<u64>, unwell: Duration) -> Copy {
     }
 }
 
-/// Plans and completes until there is nothing to do; the number of actions.
+/// Plans and applies actions until none is left, and returns the number of plans.
 fn run_to_rest(view: &mut ClusterView) -> usize {
     let (settings, memory) = (settings(), ControllerMemory::default());
     for done in 0..2000 {
@@ -200,7 +200,7 @@ fn run_to_rest(view: &mut ClusterView) -> usize {
         if plan.actions.is_empty() {
             return done;
         }
-        // In whatever order they come to their end.
+        // Apply them in reverse, because concurrent actions may finish in any order.
         for planned in plan.actions.iter().rev() {
             assert_eq!(guard::may_act(&settings, view, &planned.action), Ok(()));
             let before = measure(&settings, view);
@@ -209,7 +209,7 @@ fn run_to_rest(view: &mut ClusterView) -> usize {
             assert!(after < before, "{planned}\n{before:?}\n{after:?}");
         }
     }
-    panic!("no rest");
+    panic!("the planner did not converge");
 }
 
 fn liveness() -> impl Strategy<Value = Liveness> {
@@ -328,7 +328,7 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
                 us: PeerId(1),
                 commits: Observed::Known(true),
                 paused: None,
-                // Everybody is here: no replacement is waited for.
+                // No replacement task is expected.
                 wanted_tasks: Some(0),
                 peers,
                 collections: Observed::Known(names.zip(collections).collect()),
@@ -344,7 +344,7 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
         },
     );
     (view, extra).prop_map(|(mut view, extra)| {
-        // We made so many of every shard that has so many too many.
+        // Record up to `extra` of each over-replicated shard's replicas as created by the controller.
         let all = view.known().flat_map(|(name, there)| {
             let shard = move |shard: &ShardId| ShardRef {
                 collection: name.clone(),
@@ -391,7 +391,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn each_action_lowers_the_measure_until_there_is_none(mut view in view(peer(liveness()))) {
+    fn each_action_decreases_the_measure_until_the_plan_is_empty(mut view in view(peer(liveness()))) {
         run_to_rest(&mut view);
     }
 
@@ -402,7 +402,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_done_behind_a_closed_gate(mut view in view(peer(liveness()))) {
+    fn no_action_runs_while_raft_is_not_committing(mut view in view(peer(liveness()))) {
         let (settings, memory) = (settings(), ControllerMemory::default());
         let open = plan_repairs(&settings, &memory, &view);
         view.commits = Observed::Known(false);
@@ -412,7 +412,7 @@ proptest! {
     }
 
     #[test]
-    fn a_peer_that_is_not_dead_loses_nothing(view in view(peer(liveness()))) {
+    fn nothing_is_removed_from_a_live_peer_without_a_reason(view in view(peer(liveness()))) {
         let plan = plan_repairs(&settings(), &ControllerMemory::default(), &view);
         for planned in plan.actions {
             match planned.action {
@@ -435,8 +435,8 @@ proptest! {
     }
 
     #[test]
-    fn zones_are_spread_at_rest(mut view in view(healthy_peer())) {
-        // Known, quiet, and every shard alive.
+    fn replicas_end_up_spread_across_zones(mut view in view(healthy_peer())) {
+        // Keep only readable, idle collections whose shards all have healthy replicas.
         let Observed::Known(all) = &mut view.collections else { panic!("known") };
         all.retain(|_, collection| collection.known().is_some_and(|there| !there.resharding));
         for there in all.values_mut() {
@@ -492,7 +492,7 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
         us: PeerId(1),
         commits: Observed::Known(true),
         paused: None,
-        // Everybody is here: no replacement is waited for.
+        // No replacement task is expected.
         wanted_tasks: Some(0),
         peers: peers.collect(),
         collections: Observed::Known([("c".into(), Observed::Known(there))].into()),
@@ -502,7 +502,7 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
     }
 }
 
-/// All ways to choose three of so many peers.
+/// All combinations of three peers.
 fn threes(peers: u64) -> Vec<Vec<u64>> {
     let mut threes = Vec::new();
     for a in 1..=peers {
@@ -516,7 +516,7 @@ fn threes(peers: u64) -> Vec<Vec<u64>> {
 }
 
 #[test]
-fn six_in_three_zones_end_with_one_copy_each_wherever_they_began() {
+fn six_peers_in_three_zones_converge_to_one_replica_each() {
     let mut most = 0;
     for first in threes(6) {
         for second in threes(6) {
@@ -541,17 +541,17 @@ fn six_in_three_zones_end_with_one_copy_each_wherever_they_began() {
             }
         }
     }
-    assert!(most <= 6, "{most} moves for six copies");
+    assert!(most <= 6, "{most} moves for six replicas");
 }
 
-/// How many copies the fullest and the emptiest peer have at rest, and how crowded zones are.
+/// Checks the zone spread, and the difference between the most and least loaded peer, after convergence.
 #[test]
-fn other_shapes_come_to_rest_even() {
+fn other_cluster_shapes_converge_to_a_balanced_state() {
     let zones = ["a", "b", "c"];
     for peers in [1_usize, 2, 3, 4, 5, 6, 9] {
         for zones in [&zones[..1], &zones[..2], &zones[..3]] {
             for heap in [1_u64, peers as u64] {
-                // Everything in one place, with one copy of three.
+                // Start with all shards on one peer, each with one of its three replicas.
                 let began = [vec![heap], vec![heap], vec![heap]];
                 let mut view = even_view(zones, peers, &began, 3);
                 run_to_rest(&mut view);
@@ -573,7 +573,7 @@ fn other_shapes_come_to_rest_even() {
                     *load.get_mut(peer).unwrap() += 1;
                 }
                 let (most, fewest) = (load.values().max(), load.values().min());
-                // A zone with one node carries what a zone with two or three shares.
+                // If zones have different sizes, the nodes of a smaller zone hold more replicas each.
                 let uneven = peers % zones.len() != 0;
                 let apart = most.unwrap() - fewest.unwrap();
                 assert!(

@@ -1,5 +1,5 @@
-//! Qdrant as far as healing meets it (docs/qdrant.md): what it refuses, what it does by
-//! itself, and what it never does.
+//! A model of the Qdrant behaviour that repairs depend on (docs/qdrant.md): the requests that it rejects, and the
+//! recovery that it does or does not perform by itself.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use planner::repair::action::RepairAction;
 use crate::sim::{Sim, SimCopy, SimTransfer, Task};
 
 impl Sim {
-    /// Raft and transfers work on this peer.
+    /// Whether this peer takes part in Raft and in transfers.
     pub fn raft_works(&self, peer: PeerId) -> bool {
         let there = self.peers.get(&peer);
         there.is_some_and(|there| matches!(there.task, Task::Up | Task::Slow))
     }
 
-    /// A majority of the voters works, and one leads.
+    /// Whether Raft has a leader and a working majority of voters.
     pub fn commits(&self) -> bool {
         let voters: Vec<_> = self.peers.iter().filter(|(_, p)| p.voter).collect();
         let working = voters
@@ -27,7 +27,7 @@ impl Sim {
         self.leader.is_some() && working * 2 > voters.len()
     }
 
-    /// Everything that happens without the controller.
+    /// Advances everything that happens without the controller.
     pub fn world_turns(&mut self) {
         self.elect();
         let now = self.now;
@@ -37,7 +37,7 @@ impl Sim {
                 peer.heartbeat += 1;
                 peer.silent_since = now;
             }
-            // A joiner that does not answer stays a learner for ever.
+            // A new peer that does not respond stays a learner forever.
             peer.voter |= commits && matches!(peer.task, Task::Up | Task::Slow);
         }
         let names: Vec<CollectionName> = self.collections.keys().cloned().collect();
@@ -69,13 +69,13 @@ impl Sim {
             .filter(|id| self.raft_works(*id));
         let able: Vec<PeerId> = able.collect();
         if self.electing.is_zero() && able.len() * 2 > voters.len() {
-            // Only a leader whose own Qdrant answers has a controller.
+            // Prefer a peer whose Qdrant responds, because only such a leader runs a controller.
             let up = |peer: &&PeerId| self.peers[*peer].task == Task::Up;
             self.leader = able.iter().find(up).or(able.first()).copied();
-            // A new controller has seen the peers all the time, and begun nothing.
+            // A new controller keeps its failure detector state, but has no pending actions.
             self.memory = Default::default();
             if let Some(leader) = self.leader {
-                self.log(format!("peer {leader} leads"));
+                self.log(format!("peer {leader} becomes the leader"));
             }
         }
     }
@@ -96,10 +96,10 @@ impl Sim {
                         kept.push(transfer);
                     }
                 }
-                // The driver runs on the source: it tries three times, then gives up.
+                // The transfer driver runs on the source, and aborts after three attempts.
                 (true, false) if commits && now >= transfer.moved + Duration::from_secs(6) => {
                     self.log(format!(
-                        "Qdrant gives up the transfer of {name}/{} to {to}",
+                        "Qdrant aborts the transfer of {name}/{} to {to}",
                         transfer.shard.0
                     ));
                     self.abort(name, &transfer);
@@ -126,7 +126,7 @@ impl Sim {
         self.log(format!("{name}/{} is Active on peer {to}", shard.0));
     }
 
-    /// The target of a sync transfer becomes Dead, that of a move goes (docs/qdrant.md).
+    /// Aborting marks the target replica Dead for a replication, and removes it for a move (docs/qdrant.md).
     fn abort(&mut self, name: &CollectionName, transfer: &SimTransfer) {
         let state = transfer.sync.then_some("Dead");
         self.set_copy(name, transfer.shard, transfer.to, state);
@@ -155,7 +155,7 @@ impl Sim {
         };
     }
 
-    /// A write that fails on a copy marks it Dead, unless it is the last (docs/qdrant.md).
+    /// A write that fails on a replica marks it Dead, unless it is the last one (docs/qdrant.md).
     fn writes_find_dead(&mut self, name: &CollectionName) {
         if !self.writes {
             return;
@@ -177,7 +177,7 @@ impl Sim {
         }
     }
 
-    /// A peer asks for its own Dead copies again (docs/qdrant.md).
+    /// A peer requests the recovery of its own Dead replicas (docs/qdrant.md).
     fn dead_copies_recover(&mut self, name: &CollectionName) {
         if !self.recovers {
             return;
@@ -233,7 +233,7 @@ impl Sim {
             });
     }
 
-    /// A request to Qdrant, with its own conditions and no others (docs/qdrant.md).
+    /// Executes a request with only Qdrant's own checks, none of the planner's (docs/qdrant.md).
     pub fn request(&mut self, action: &RepairAction) -> Result<(), Obstacle> {
         if !self.commits() {
             return Err("Waiting for consensus operation commit failed".into());
@@ -280,7 +280,7 @@ impl Sim {
                 self.abort(&shard.collection, &transfer);
                 Ok(())
             }
-            // Files or points are the same here; it begins at its beginning.
+            // The model has only one transfer method, so the transfer just starts over.
             RepairAction::RestartTransfer { shard, from, to } => {
                 let left = self.transfer_time;
                 let there = self.collections.get_mut(&shard.collection).unwrap();
@@ -350,7 +350,7 @@ impl Sim {
         }
         let others = self.peers.iter().filter(|(id, p)| **id != peer && p.voter);
         if others.count() == 0 {
-            return Err("400: the last voter, without which every node is broken for good".into());
+            return Err("400: removing the last voter would break every node permanently".into());
         }
         for collection in self.collections.values_mut() {
             for copies in collection.shards.values_mut() {

@@ -1,4 +1,4 @@
-//! The permission to quarantine data: what grants it, and everything that refuses.
+//! The preconditions for allowing a task to quarantine its data.
 
 use planner::ids::{PeerId, TaskId};
 use planner::records::{Grant, GrantKind};
@@ -26,7 +26,7 @@ fn grant() -> Grant {
     }
 }
 
-/// Peer 2 hangs and cannot run with its data; both of its shards are Active on 1. 3 is well.
+/// Peer 2 is hung because Qdrant cannot run with its data. Both of its shards are Active on peer 1; peer 3 is healthy.
 fn looping() -> ClusterView {
     let mut view = good();
     live(&mut view, THREE, Liveness::Alive);
@@ -42,7 +42,7 @@ fn of(view: &mut ClusterView, peer: PeerId) -> &mut planner::repair::cluster_vie
 }
 
 #[test]
-fn data_is_quarantined_only_when_every_copy_lives_where_somebody_stays() {
+fn data_is_quarantined_only_when_every_shard_is_healthy_on_an_eligible_peer() {
     let waits = || Refusal::NotWaiting(task());
     let changes: Vec<Change> = vec![
         (unread, dark()),
@@ -102,7 +102,7 @@ fn data_is_quarantined_only_when_every_copy_lives_where_somebody_stays() {
 }
 
 #[test]
-fn it_is_planned_for_one_and_taken_back_when_it_is_not_asked_for_any_more() {
+fn quarantine_is_granted_on_request_and_revoked_when_no_longer_needed() {
     let settings = ControllerSettings::default();
     let actions = |view: &ClusterView| {
         let actions = plan_repairs(&settings, &ControllerMemory::default(), view).actions;
@@ -122,10 +122,9 @@ fn it_is_planned_for_one_and_taken_back_when_it_is_not_asked_for_any_more() {
     assert_eq!(actions(&out), [RepairAction::Withdraw(grant())]);
 }
 
-/// What befalls all is no reason for any of them: the controller itself must run, and nobody's copy
-/// lives.
+/// If the same fault affects every peer but the controller's, no healthy replica is left, so none may be quarantined.
 #[test]
-fn a_common_cause_permits_nobody() {
+fn a_fault_that_affects_all_replicas_permits_no_quarantine() {
     let mut view = looping();
     for (peer, there) in &mut view.peers {
         if *peer != ONE {
@@ -144,5 +143,5 @@ fn a_common_cause_permits_nobody() {
     let given = plan.actions.iter().any(
         |p| matches!(&p.action, RepairAction::Grant(grant) if grant.task == TaskId("t2".to_owned())),
     );
-    assert!(!given, "it holds what nobody else has");
+    assert!(!given, "the task holds the only replicas");
 }

@@ -1,5 +1,5 @@
-//! Random schedules of deaths, returns, lies and creations, then fair weather: nothing is lost by
-//! an action of ours, and rest is reached.
+//! Random sequences of crashes, recoveries, misleading observations and new collections, followed by a fault-free
+//! period. No controller action may lose data, and the cluster must converge.
 
 use std::fmt::Display;
 use std::sync::Mutex;
@@ -19,9 +19,9 @@ use crate::script::resting;
 use crate::show;
 use crate::sim::{Sabotage, Sim, Task};
 
-/// Rounds before the weather turns fair.
+/// The number of iterations with fault injection.
 const STORM: u32 = 60;
-/// Rounds after which a cluster in fair weather must be at rest.
+/// The number of fault-free iterations within which the cluster must converge.
 const CALM: u32 = 600;
 
 #[test]
@@ -30,27 +30,27 @@ fn seeded_schedules() {
     let began = std::time::Instant::now();
     let rounds = run(count, Sabotage::None).unwrap_or_else(|why| panic!("{why}"));
     println!(
-        "{count} schedules, {rounds} rounds in {:.1?}",
+        "{count} schedules, {rounds} iterations in {:.1?}",
         began.elapsed()
     );
 }
 
-/// A model that finds nothing proves nothing: a controller that sees wrong is found out.
+/// Tests the test: the invariants must catch a controller whose observations are deliberately wrong.
 #[test]
-fn broken_eyes_are_found_out() {
+fn injected_observation_bugs_are_detected() {
     for sabotage in [
         Sabotage::TransfersHidden,
         Sabotage::UnreadOmitted,
         Sabotage::Impatient,
         Sabotage::Rosy,
     ] {
-        let found = run(100_000, sabotage).expect_err(&format!("{sabotage:?} was not found"));
+        let found = run(100_000, sabotage).expect_err(&format!("{sabotage:?} was not detected"));
         let found = found.to_string();
         println!("{sabotage:?}: {}", found.lines().next().unwrap_or_default());
     }
 }
 
-/// Runs so many schedules on all cores: the number of rounds, or the first that went wrong.
+/// Runs `count` schedules on all cores, and returns the total number of iterations or the first failure.
 fn run(count: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     let (next, rounds) = (AtomicU64::new(0), AtomicU64::new(0));
     let failed = Mutex::new(None);
@@ -77,7 +77,7 @@ fn run(count: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     }
 }
 
-/// `HEAL_SEED=n` tells one schedule.
+/// `HEAL_SEED=n` replays a single schedule.
 #[test]
 fn one_schedule() {
     if let Some(seed) = std::env::var("HEAL_SEED").ok().and_then(|s| s.parse().ok()) {
@@ -119,7 +119,7 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     }
     if rng.random_ratio(2, 3) {
         sim.form();
-        // Before that nobody is ever emptied, and what is one too many stays unprotected.
+        // Enable protection only after the formation: no task is drained before it, so surplus tasks stay unprotected.
         sim.protects = rng.random_ratio(1, 2);
     }
     let calm = rng.random_range(2..20);
@@ -134,8 +134,8 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
     for _ in 0..CALM {
         deploy(&mut sim, &mut rng, zones, more);
         step(&mut sim)?;
-        // ECS goes on until nobody is of an old revision, but for those that hold what is left of a
-        // lost shard: they wait for a person.
+        // The deployment continues until no old task is left, unless one holds the remains of a lost shard, which
+        // needs an operator.
         let keeps = |peer: &PeerId| remains(&sim, *peer);
         let old = sim.old().any(|peer| !keeps(&peer)) && !sim.old().any(|peer| keeps(&peer));
         let rolling = sim.complete && sim.wanted_tasks.is_some() && old;
@@ -144,10 +144,10 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
             return Ok(sim.now.as_secs() / 5);
         }
     }
-    Err(told(&sim, "no rest"))
+    Err(told(&sim, "the cluster did not converge"))
 }
 
-/// Whether this peer holds a copy of a shard whose loss is on record.
+/// Whether this peer holds a replica of a shard that is recorded as lost.
 fn remains(sim: &Sim, peer: PeerId) -> bool {
     sim.losses.iter().any(|lost| {
         let there = sim.collections.get(&lost.collection);
@@ -164,7 +164,7 @@ fn deploy(sim: &mut Sim, rng: &mut SmallRng, zones: u32, more: usize) {
 }
 
 fn step(sim: &mut Sim) -> anyhow::Result<()> {
-    // A task that was asked to stop ends.
+    // Tasks that received SIGTERM exit when their stop timeout expires.
     let ended: Vec<PeerId> = sim
         .peers
         .iter()
@@ -173,16 +173,16 @@ fn step(sim: &mut Sim) -> anyhow::Result<()> {
         .collect();
     for peer in ended {
         if !may_stop(sim, peer) {
-            // The loss of a quorum is not decided here: it has more time to hand over, and stays when
-            // it cannot.
+            // Quorum loss is out of scope here, so give the task more time to hand over, and cancel the stop if it
+            // cannot.
             let there = sim.peers.get_mut(&peer).unwrap();
             there.ending = sim.now < there.stops_at + Duration::from_secs(60);
             continue;
         }
         sim.set_task(peer, Task::Dead);
-        sim.log(format!("task {peer} ends"));
+        sim.log(format!("task {peer} stops"));
     }
-    // A frozen task goes on before it could be taken for lost.
+    // Resume a frozen task before its replicas could be declared lost.
     let (now, longest) = (sim.now, Duration::from_secs(150));
     let frozen = |p: &crate::sim::SimPeer| p.task == Task::Frozen && now > p.silent_since + longest;
     let back: Vec<PeerId> = sim
@@ -220,7 +220,7 @@ fn join(sim: &mut Sim, rng: &mut SmallRng, zones: u32) {
         .choose(rng)
         .copied()
         .filter(|_| rng.random_ratio(1, 2));
-    // Two living tasks never have one address.
+    // Two running tasks never share an address.
     sim.add_peer(
         zone,
         address.filter(|a| {
@@ -284,7 +284,7 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
                 0 => there.unclear = there.unclear.is_none().then(|| "garbled".to_owned()),
                 1 => there.heard_by = there.heard_by.is_none().then_some(PeerId(99)),
                 _ => {
-                    // A new revision, or the one before it once more.
+                    // Roll out a new revision, or roll back to the previous one.
                     let next = if sim.revision == "app:1" {
                         "app:2"
                     } else {
@@ -301,7 +301,7 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
             let there = sim.peers.get_mut(&peer).unwrap();
             if !there.ending {
                 (there.ending, there.stops_at) = (true, stops_at);
-                sim.log(format!("task {peer} is asked to stop"));
+                sim.log(format!("task {peer} receives SIGTERM"));
             }
         }
         22 => drop(sim.outside.pop_first()),
@@ -310,14 +310,14 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
             let dead: Vec<PeerId> = dead.map(|(id, _)| *id).collect();
             if sim.leader.is_some_and(|leader| !dead.contains(&leader)) {
                 sim.go_on_without(&dead);
-                sim.log(format!("a quorum recovery goes on without {dead:?}"));
+                sim.log(format!("a quorum recovery excludes {dead:?}"));
             }
         }
         _ => {}
     }
 }
 
-/// A live task becomes another kind of live task; the dead stay dead.
+/// Changes the state of a running task. A dead task stays dead.
 fn disturb(sim: &mut Sim, peer: PeerId, task: Task) {
     if sim.peers[&peer].task != Task::Dead && sim.peers[&peer].task != task {
         sim.set_task(peer, task);
@@ -325,7 +325,7 @@ fn disturb(sim: &mut Sim, peer: PeerId, task: Task) {
     }
 }
 
-/// The others would still be a quorum: what to do without one is not decided here (R8).
+/// Whether the other peers would still have a quorum. Quorum recovery (R8) is not the repair planner's job.
 fn may_stop(sim: &Sim, peer: PeerId) -> bool {
     let voters: Vec<_> = sim.peers.iter().filter(|(_, p)| p.voter).collect();
     let works = |id: &PeerId| *id != peer && sim.raft_works(*id);
@@ -337,9 +337,9 @@ fn may_stop(sim: &Sim, peer: PeerId) -> bool {
     complete && working * 2 > voters.len()
 }
 
-/// Fair weather: everything answers, and the dead have been replaced.
+/// Clears all faults and replaces the dead tasks.
 fn clear_up(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
-    sim.log("fair weather");
+    sim.log("all faults are cleared");
     (sim.store, sim.dns, sim.paused, sim.refuse) = (true, true, None, 0);
     for there in sim.collections.values_mut() {
         (there.readable, there.resharding) = (true, false);

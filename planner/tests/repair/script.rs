@@ -1,4 +1,4 @@
-//! Runs a story: one command a line, `#` begins a comment, everything is echoed.
+//! Runs a simulation script: one command per line, with `#` comments. Every line is echoed to the output.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,7 +16,7 @@ use crate::promises;
 use crate::show;
 use crate::sim::{Sim, Task};
 
-/// The story's text with what happened below each command.
+/// Returns the script's text with the resulting events after each command.
 pub fn run(script: &str) -> String {
     let mut sim = Sim::new(ControllerSettings::default());
     let mut text = String::new();
@@ -104,7 +104,7 @@ fn command(sim: &mut Sim, line: &str) -> anyhow::Result<String> {
     Ok(String::new())
 }
 
-/// The holders of each shard.
+/// Parses the peers of each shard, such as `1,2/3,4`.
 fn holders(on: &str) -> anyhow::Result<Vec<Vec<PeerId>>> {
     let ids = |list: &str| list.split(',').map(|id| number(id).map(PeerId)).collect();
     on.split('/').map(ids).collect()
@@ -142,7 +142,7 @@ fn peer(
             let (free, reserve) = (value("free")?, value("reserve")?);
             there.disk = Some(Disk { free, reserve });
         }
-        (None, _) => bail!("unknown fate"),
+        (None, _) => bail!("unknown peer command"),
     }
     Ok(())
 }
@@ -172,7 +172,7 @@ fn set(sim: &mut Sim, name: &str, value: &str) -> anyhow::Result<()> {
         "transfer" => sim.transfer_time = duration(value)?,
         "factor" => sim.settings.wanted_factor = Some(number(value)? as u32),
         "wanted" => sim.wanted_tasks = Some(number(value)? as usize),
-        _ => bail!("no setting {name}"),
+        _ => bail!("unknown setting {name}"),
     }
     Ok(())
 }
@@ -184,7 +184,7 @@ fn tick(sim: &mut Sim, rounds: u64) {
     }
 }
 
-/// Goes on until nothing happens and nothing is waited for that time alone would bring.
+/// Advances the simulation until it has converged.
 fn rest(sim: &mut Sim) -> anyhow::Result<String> {
     let began = sim.now;
     for _ in 0..3600 {
@@ -192,17 +192,17 @@ fn rest(sim: &mut Sim) -> anyhow::Result<String> {
         tick(sim, 1);
         if events == sim.log.len() && resting(sim) {
             let took = (sim.now - began).as_secs();
-            return Ok(format!("      at rest after {took} s\n"));
+            return Ok(format!("      converged after {took} s\n"));
         }
     }
     Err(anyhow!(
-        "no rest:\n{}{}",
+        "the cluster did not converge:\n{}{}",
         sim.log.join("\n"),
         show::cluster(sim)
     ))
 }
 
-/// Nothing is done, nothing is under way, and time alone changes nothing.
+/// Whether the cluster has converged: no action is planned, no transfer is running, and no timer is pending.
 pub fn resting(sim: &Sim) -> bool {
     let Some(plan) = &sim.last else {
         return false;
@@ -238,7 +238,7 @@ pub fn resting(sim: &Sim) -> bool {
         && !plan.waiting_on.iter().any(time)
 }
 
-/// What would be planned now, with nothing changed.
+/// The current plan, computed without advancing the simulation.
 fn planned(sim: &Sim) -> RepairPlan {
     let us = sim.leader.or_else(|| sim.peers.keys().next().copied());
     plan_repairs(&sim.settings, &sim.memory, &sim.view(us.unwrap()))
@@ -252,7 +252,7 @@ fn up(text: &str) -> anyhow::Result<bool> {
     match text {
         "up" | "on" => Ok(true),
         "down" | "off" => Ok(false),
-        _ => Err(anyhow!("{text}: up or down")),
+        _ => Err(anyhow!("{text}: expected up or down")),
     }
 }
 
@@ -261,7 +261,7 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
     let seconds = match unit {
         "s" => 1,
         "m" => 60,
-        _ => bail!("{text}: seconds (s) or minutes (m)"),
+        _ => bail!("{text}: expected seconds (s) or minutes (m)"),
     };
     Ok(Duration::from_secs(number(digits)? * seconds))
 }

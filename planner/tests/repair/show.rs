@@ -1,4 +1,4 @@
-//! The model cluster and its plans as text for people.
+//! Formats the simulated cluster and its repair plans as text.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,7 @@ use planner::repair::RepairPlan;
 
 use crate::sim::{Sim, Task};
 
-/// One line for each peer: where, how, what it holds.
+/// One line for each peer, with its zone, state and replicas.
 pub fn cluster(sim: &Sim) -> String {
     let mut text = String::new();
     for (peer, there) in &sim.peers {
@@ -41,7 +41,7 @@ pub fn cluster(sim: &Sim) -> String {
     for peer in sim.unlisted.keys() {
         let copies = held(sim, *peer);
         if !copies.is_empty() {
-            let line = format!("      peer {peer:<2} not listed");
+            let line = format!("      peer {peer:<2} not in Raft");
             writeln!(text, "{line:<33} {}", copies.join(" ")).unwrap();
         }
     }
@@ -51,7 +51,7 @@ pub fn cluster(sim: &Sim) -> String {
             let (shard, from, to) = (transfer.shard.0, transfer.from, transfer.to);
             writeln!(
                 text,
-                "      under way: {kind} of {name}/{shard} from {from} to {to}"
+                "      in progress: {kind} of {name}/{shard} from {from} to {to}"
             )
             .unwrap();
         }
@@ -74,7 +74,7 @@ fn held(sim: &Sim, peer: PeerId) -> Vec<String> {
     held
 }
 
-/// What a plan does, what it waits for, and its figures.
+/// A plan's actions, reasons for waiting, and summary counts.
 pub fn plan(plan: &RepairPlan) -> String {
     let mut text = String::new();
     for planned in &plan.actions {
@@ -89,17 +89,17 @@ pub fn plan(plan: &RepairPlan) -> String {
     let r = &plan.report;
     writeln!(
         text,
-        "      peers: {} alive, {} hung, {} unsure, {} gone",
+        "      peers: {} alive, {} hung, {} unsure, {} dead",
         r.alive, r.hung, r.unsure, r.dead
     )
     .unwrap();
-    write!(text, "      shards: {} of {} whole", r.complete, r.shards).unwrap();
+    write!(text, "      shards: {} of {} fully replicated", r.complete, r.shards).unwrap();
     for (count, what) in [
-        (r.single, "with one living copy"),
-        (r.crowded, "crowded in a zone"),
-        (r.spare, "with copies to spare"),
-        (r.dark.len(), "without a living copy"),
-        (r.broken.len(), "broken, to be restored"),
+        (r.single, "with one healthy replica"),
+        (r.crowded, "unevenly spread across zones"),
+        (r.spare, "with extra replicas"),
+        (r.dark.len(), "without a healthy replica"),
+        (r.broken.len(), "lost and in need of a restore"),
     ] {
         if count > 0 {
             write!(text, ", {count} {what}").unwrap();

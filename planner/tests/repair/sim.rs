@@ -1,5 +1,5 @@
-//! A model cluster: tasks that live and die, a Qdrant among them (`qdrant`), a controller that sees
-//! them as a real one would (`senses`) and does what the planner says.
+//! A simulated cluster: tasks that start and fail, a model of Qdrant (`qdrant`), and a controller that observes them
+//! (`observing`) and executes the planner's actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,70 +19,67 @@ use planner::repair::{RepairPlan, plan_repairs};
 
 use crate::promises;
 
-/// A controller whose eyes were broken on purpose, to show that the promises would notice.
+/// A deliberate bug in the controller's observations, to show that the invariants would catch it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sabotage {
-    /// All is in order.
     #[default]
     None,
-    /// Transfers under way are not seen.
+    /// Transfers in progress are not observed.
     TransfersHidden,
-    /// A collection that cannot be read counts as one that is not there.
+    /// An unreadable collection is treated as nonexistent.
     UnreadOmitted,
-    /// Whoever is dead has been gone for a day.
+    /// Every dead peer appears to have been dead for a day.
     Impatient,
-    /// Every copy counts as Active.
+    /// Every replica appears Active.
     Rosy,
 }
 
-/// How a task is.
+/// The true state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// All is well.
     Up,
-    /// PID 1 answers, Qdrant does not.
+    /// The entrypoint responds but Qdrant does not.
     Hung,
-    /// Nothing of it answers in time, but it works, and heartbeats.
+    /// Probes time out, but the task still works and writes heartbeats.
     Slow,
-    /// Stopped in its tracks; it may go on where it was.
+    /// The task is suspended and may resume later.
     Frozen,
-    /// Dead, its disk gone.
+    /// The task has stopped and its disk is gone.
     Dead,
 }
 
-/// A peer that Raft lists.
+/// A Raft member.
 #[derive(Clone, Debug)]
 pub struct SimPeer {
     pub zone: Option<Zone>,
     pub task: Task,
     pub voter: bool,
     pub leaving: bool,
-    /// A signal has asked its task to stop.
+    /// The task has received SIGTERM.
     pub ending: bool,
-    /// Its Qdrant cannot run with its data, and says so.
+    /// The task reports that Qdrant cannot run with its data.
     pub cannot_run: bool,
     /// The load balancer may send it traffic.
     pub ready: bool,
     pub revision: String,
-    /// Then it ends.
+    /// The time at which a stopping task exits.
     pub stops_at: Duration,
     pub address: u64,
     pub heartbeat: u64,
     pub silent_since: Duration,
     pub disk: Option<Disk>,
-    /// We cannot read its answers, for this reason.
+    /// Probes of this peer fail with this local error.
     pub unclear: Option<String>,
     pub heard_by: Option<PeerId>,
 }
 
-/// What a copy is doing.
+/// A replica's state and the time at which it entered it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SimCopy {
     pub state: &'static str,
     pub since: Duration,
 }
 
-/// A collection.
 #[derive(Clone, Debug)]
 pub struct SimCollection {
     pub factor: u32,
@@ -95,7 +92,7 @@ pub struct SimCollection {
     pub transfers: Vec<SimTransfer>,
 }
 
-/// A transfer under way.
+/// A transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SimTransfer {
     pub shard: ShardId,
@@ -107,7 +104,7 @@ pub struct SimTransfer {
     pub moved: Duration,
 }
 
-/// The whole world.
+/// The complete state of the simulation.
 #[derive(Clone, Debug)]
 pub struct Sim {
     pub settings: ControllerSettings,
@@ -117,44 +114,44 @@ pub struct Sim {
     pub peers: BTreeMap<PeerId, SimPeer>,
     pub collections: BTreeMap<CollectionName, SimCollection>,
     pub losses: BTreeSet<ShardRef>,
-    /// What controllers have on record of copies that they made too many.
+    /// The record of extra replicas, which survives a change of controller.
     pub extra: ExtraCopies,
-    /// The first formation is complete: from then on nobody joins or serves unasked.
+    /// The initial formation has finished, so tasks need permission to join and to become ready.
     pub complete: bool,
     pub orders: ControllerOrders,
-    /// What new tasks are of.
+    /// The revision of newly started tasks.
     pub revision: String,
     pub wanted_revision: Option<String>,
-    /// Tasks ask ECS for protection.
+    /// Tasks request ECS task protection.
     pub protects: bool,
-    /// Those that have it.
+    /// The peers whose tasks are protected.
     pub protected: BTreeSet<PeerId>,
-    /// Tasks that are no peers yet, by the id that theirs will have.
+    /// Tasks that have not joined yet, by their future peer id.
     pub outside: BTreeMap<PeerId, Option<Zone>>,
-    /// Peers that a quorum recovery went on without, and since when.
+    /// Peers that a quorum recovery excluded, and when.
     pub unlisted: BTreeMap<PeerId, Duration>,
-    /// Peers that a quorum recovery expects back.
+    /// Peers that are expected to rejoin after a quorum recovery.
     pub survivors: BTreeSet<PeerId>,
     pub wanted_tasks: Option<usize>,
     pub paused: Option<Pause>,
     pub dns_lag: Duration,
     pub dns: bool,
     pub store: bool,
-    /// Writes mark the copies on silent peers Dead.
+    /// Clients are writing, so replicas on unreachable peers get marked Dead.
     pub writes: bool,
-    /// Qdrant synchronises Dead copies by itself.
+    /// Qdrant recovers Dead replicas by itself.
     pub recovers: bool,
     pub leader: Option<PeerId>,
     pub electing: Duration,
     pub next_peer: u64,
     pub sight: LivenessTracker,
     pub memory: ControllerMemory,
-    /// What happened, with its time.
+    /// The timestamped event log.
     pub log: Vec<String>,
     pub last: Option<RepairPlan>,
-    /// Our requests that Qdrant is to refuse next, for no reason of its own.
+    /// The number of upcoming controller requests that fail with an injected error.
     pub refuse: u32,
-    /// The first promise that one of our actions broke.
+    /// The first invariant that a controller action violated.
     pub broken: Option<String>,
     pub sabotage: Sabotage,
 }
@@ -199,8 +196,8 @@ impl Sim {
         }
     }
 
-    /// A task joins; Raft lets it in as a learner and makes it a voter in the next round. `address`
-    /// is that of a dead one, or a new one.
+    /// Adds a peer as a learner, which Raft promotes to a voter in the next iteration. `address` reuses a dead peer's
+    /// address; `None` allocates a new one.
     pub fn add_peer(&mut self, zone: Option<&str>, address: Option<u64>) -> PeerId {
         let peer = PeerId(self.next_peer);
         self.next_peer += 1;
@@ -228,7 +225,7 @@ impl Sim {
         peer
     }
 
-    /// The first formation is complete, and all who are here are ready.
+    /// Finishes the initial formation and marks all current peers as ready.
     pub fn form(&mut self) {
         self.complete = true;
         self.peers.values_mut().for_each(|peer| peer.ready = true);
@@ -241,7 +238,7 @@ impl Sim {
         self.outside.insert(id, zone.map(Zone::from));
     }
 
-    /// Tasks read what is ordered, and do what it allows.
+    /// Lets tasks read the controller's orders and use their permissions.
     pub fn tasks_turn(&mut self) {
         let Some(grant) = self.orders.grant.clone().filter(|_| self.commits()) else {
             return;
@@ -265,7 +262,7 @@ impl Sim {
         }
     }
 
-    /// The task begins anew, empty, and its peer is no more. Nobody may miss what it had.
+    /// Restarts the task with an empty disk, leaving its old peer dead. Checks that this loses no data.
     fn quarantine(&mut self, task: &TaskId) {
         let asks = |(id, there): &(&PeerId, &SimPeer)| {
             task_of(**id) == *task && there.cannot_run && there.task == Task::Hung
@@ -285,7 +282,7 @@ impl Sim {
             .values()
             .flat_map(|there| there.shards.values());
         if shards.any(|copies| copies.contains_key(&peer) && !lives(copies)) {
-            let what = format!("peer {peer} set the last copy aside");
+            let what = format!("peer {peer} quarantined a shard's last replica");
             self.broken.get_or_insert(what);
         }
         self.log(format!("task {} quarantines its data", task.0));
@@ -305,8 +302,8 @@ impl Sim {
         }
     }
 
-    /// A quorum recovery (`--reinit`) that goes on without these: the address book forgets them,
-    /// the lists of copies do not.
+    /// Simulates a quorum recovery (`--reinit`) that excludes these peers. They leave Raft, but Qdrant still lists
+    /// their replicas.
     pub fn go_on_without(&mut self, peers: &[PeerId]) {
         for peer in peers {
             self.peers.remove(peer);
@@ -314,7 +311,7 @@ impl Sim {
         }
     }
 
-    /// A collection with one list of holders for each shard.
+    /// Creates a collection from a list of peers for each shard.
     pub fn collection(&mut self, name: &str, factor: u32, shards: &[Vec<PeerId>]) {
         let since = self.now;
         let copies = |holders: &Vec<PeerId>| {
@@ -337,7 +334,7 @@ impl Sim {
         );
     }
 
-    /// The shards of a new shard key: their ids go on after the highest that is left, from 1.
+    /// Adds the shards of a new shard key. Their ids continue after the highest remaining one, starting from 1.
     pub fn add_key(&mut self, name: &str, shards: &[Vec<PeerId>]) {
         let since = self.now;
         let there = self.collections.get_mut(&name.into()).unwrap();
@@ -350,15 +347,15 @@ impl Sim {
         }
     }
 
-    /// A key is deleted, with its only shard and what was on its way for it.
+    /// Deletes a shard key, along with its only shard and that shard's transfers.
     pub fn drop_key(&mut self, name: &str, shard: ShardId) {
         let there = self.collections.get_mut(&name.into()).unwrap();
         there.shards.remove(&shard).unwrap();
         there.transfers.retain(|transfer| transfer.shard != shard);
     }
 
-    /// Places a collection as Qdrant does: the peers with the fewest copies of it first, no
-    /// matter what zone, alive or dead (docs/qdrant.md). `first` turns the order.
+    /// Places a collection as Qdrant does: round-robin over all peers, ignoring zones and liveness (docs/qdrant.md).
+    /// `first` rotates the order of the peers.
     pub fn place(&mut self, name: &str, shards: usize, factor: u32, first: usize) {
         let mut peers: Vec<PeerId> = self.peers.keys().copied().collect();
         if peers.is_empty() {
@@ -376,7 +373,7 @@ impl Sim {
         self.collection(name, factor, &holders);
     }
 
-    /// One round of everything; what was decided in it.
+    /// Advances the simulation by one iteration and returns the controller's plan.
     pub fn tick(&mut self) -> Option<RepairPlan> {
         self.now += self.round;
         self.world_turns();
@@ -391,7 +388,7 @@ impl Sim {
         self.sight.observe(&self.settings, Some(self.round), &seen);
         let us = self.leader?;
         let mut view = self.view(us);
-        // Whenever copies are compared they are the same.
+        // In this model every comparison finds the replicas identical.
         let same = |shard: &ShardRef| {
             let holders = view.shard(shard)?.copies.keys();
             Some((shard.clone(), holders.map(|peer| (*peer, None)).collect()))
@@ -401,12 +398,12 @@ impl Sim {
         view.service.extra.clone_from(&self.extra);
         self.memory.observe(&self.settings, self.round, &view);
         let plan = plan_repairs(&self.settings, &self.memory, &view);
-        // What a real controller does with a fresh view, just before it acts.
+        // Like the real controller, check each precondition again on a fresh view before executing.
         let view = self.view(us);
         let mut after = view.clone();
         for planned in &plan.actions {
             let may = guard::may_act(&self.settings, &after, &planned.action);
-            assert_eq!(may, Ok(()), "planned what may not be done: {planned}");
+            assert_eq!(may, Ok(()), "the plan contains a forbidden action: {planned}");
             after.assume(&planned.action);
             self.log(format!("{planned}"));
             match self.act(&planned.action) {
@@ -439,7 +436,7 @@ impl Sim {
         }
         let before = promises::copies(self);
         if let Err(why) = self.request(action) {
-            // Nothing happened since we looked, so Qdrant should have had no reason of its own.
+            // Nothing has changed since the observation, so a 4xx response means that the planner missed a check.
             if why.to_string().starts_with('4') {
                 let why = format!("Qdrant had to refuse: {action}: {why}");
                 self.broken.get_or_insert(why);
@@ -458,7 +455,6 @@ impl Sim {
     }
 }
 
-/// The task of this peer.
 pub fn task_of(peer: PeerId) -> TaskId {
     TaskId(format!("t{peer}"))
 }

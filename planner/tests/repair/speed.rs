@@ -1,4 +1,4 @@
-//! How long one plan takes for a large cluster: a guard in CI. `cargo bench -p planner` measures it.
+//! Guards in CI against slow planning on a large cluster. `cargo bench -p planner` gives exact measurements.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ fn timed(what: &str, view: &ClusterView) -> RepairPlan {
         "{what}: {fastest:.1?}, {}",
         action.as_deref().unwrap_or("nothing to do")
     );
-    // Generous: a slow machine, beside other tests. The goal is 100 ms.
+    // The target is 100 ms. The limit allows for a slow machine that runs other tests at the same time.
     assert!(fastest < Duration::from_secs(1), "{what} took {fastest:?}");
     plan
 }
@@ -40,18 +40,18 @@ fn a_plan_for_a_thousand_nodes() {
     assert!(copies >= 10_000, "{copies}");
     timed("one node empty, the rest even", &view);
 
-    assert_eq!(timed("at rest", &at_rest()).actions, []);
+    assert_eq!(timed("converged", &at_rest()).actions, []);
 
     let mut crowded = view.clone();
     unbalance(&mut crowded);
     assert_ne!(timed("unbalanced", &crowded).actions, []);
 
     kill(&mut view, 1);
-    timed("one node gone", &view);
+    timed("one node dead", &view);
     kill(&mut view, 100);
-    timed("a hundred nodes gone", &view);
+    timed("a hundred nodes dead", &view);
 
     starve(&mut view);
-    let plan = timed("every shard short, no room anywhere", &view);
+    let plan = timed("every shard under-replicated, all disks full", &view);
     assert_eq!(plan.actions, []);
 }

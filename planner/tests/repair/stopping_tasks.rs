@@ -1,5 +1,4 @@
-//! The preconditions for those who go: tasks that are being stopped, and peers that a quorum
-//! recovery went on without.
+//! The preconditions for removing tasks that are shutting down, and peers that a quorum recovery excluded.
 
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use crate::guards::{
 const NINE: PeerId = PeerId(9);
 
 #[test]
-fn a_copy_on_a_task_that_ends_is_dropped_when_another_stays() {
+fn a_stopping_tasks_replica_is_dropped_when_an_eligible_peer_has_another() {
     let mut view = good();
     ends(&mut view, TWO);
     let drop = RepairAction::DropReplica {
@@ -55,7 +54,7 @@ fn a_copy_on_a_task_that_ends_is_dropped_when_another_stays() {
 }
 
 #[test]
-fn a_task_that_ends_and_holds_nothing_leaves_raft_while_somebody_stays() {
+fn a_stopping_task_without_replicas_leaves_raft_if_a_quorum_remains() {
     let mut view = good();
     ends(&mut view, FOUR);
     check(
@@ -64,12 +63,12 @@ fn a_task_that_ends_and_holds_nothing_leaves_raft_while_somebody_stays() {
         vec![
             (unread, dark()),
             (|v| hold(v, 0, FOUR, false), Refusal::Holds(FOUR, 1)),
-            // Out of Raft it would answer its last clients with errors.
+            // Once removed from Raft, the peer would return errors to its remaining clients.
             (
                 |v| v.peers.get_mut(&FOUR).unwrap().details.lingers = Some(true),
                 Refusal::Lingers(FOUR),
             ),
-            // One of three that would remain lives.
+            // Only one of the three remaining voters is alive.
             (|v| live(v, TWO, unsure()), Refusal::Voters),
             (
                 |v| {
@@ -83,7 +82,7 @@ fn a_task_that_ends_and_holds_nothing_leaves_raft_while_somebody_stays() {
 }
 
 #[test]
-fn the_only_copy_moves_off_a_task_that_ends_whatever_protects_that() {
+fn the_only_replica_moves_off_a_stopping_task_regardless_of_protection() {
     let mut view = good();
     unhold(&mut view, 0, TWO);
     collection(&mut view).factor = 1;
@@ -107,7 +106,7 @@ fn the_only_copy_moves_off_a_task_that_ends_whatever_protects_that() {
     );
 }
 
-/// Copies of both shards are listed on peer 9, which is not in the address book.
+/// Qdrant lists replicas of both shards on peer 9, which is no longer a Raft member.
 fn left_behind() -> ClusterView {
     let mut view = good();
     hold(&mut view, 0, NINE, true);
@@ -117,7 +116,7 @@ fn left_behind() -> ClusterView {
 }
 
 #[test]
-fn copies_on_a_peer_that_is_not_listed_are_forgotten_when_others_live() {
+fn a_former_members_replicas_are_removed_when_others_are_healthy() {
     let too_soon = |left| Refusal::TooSoon {
         left: Duration::from_secs(left),
     };
@@ -131,7 +130,7 @@ fn copies_on_a_peer_that_is_not_listed_are_forgotten_when_others_live() {
             },
             Refusal::Listed(NINE),
         ),
-        // Not seen twice in a row.
+        // The peer has only just been observed missing, so the grace period applies.
         (|v| v.service.unlisted.clear(), too_soon(2)),
         (
             |v| {
@@ -153,7 +152,7 @@ fn copies_on_a_peer_that_is_not_listed_are_forgotten_when_others_live() {
             },
             Refusal::NotThere,
         ),
-        // Nobody else has it: as with a dead peer, its disk may still be brought back.
+        // No other replica exists. As with a dead peer, its disk may still come back.
         (
             |v| {
                 unhold(v, 1, ONE);
@@ -180,7 +179,7 @@ fn copies_on_a_peer_that_is_not_listed_are_forgotten_when_others_live() {
     ];
     let forget = |view: &ClusterView| may(view, RepairAction::ForgetUnlisted { peer: NINE });
     check(&left_behind(), forget, changes);
-    // With its loss on record it goes, and so does a survivor that never came back.
+    // Once the loss is recorded, the replicas are removed, even those of a survivor that never rejoined.
     let mut lost = left_behind();
     unhold(&mut lost, 1, ONE);
     unhold(&mut lost, 1, TWO);

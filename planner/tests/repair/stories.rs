@@ -1,4 +1,4 @@
-//! Each script beside its checked-in output. `UPDATE_GOLDEN=1` writes the outputs anew.
+//! Compares each script's output with its golden file. `UPDATE_GOLDEN=1` rewrites the golden files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::script;
 
 #[test]
-fn every_story_goes_as_written() {
+fn every_script_matches_its_golden_output() {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/repair/scripts");
     let mut scripts: Vec<PathBuf> = fs::read_dir(&folder)
         .unwrap()
@@ -33,7 +33,7 @@ fn every_story_goes_as_written() {
             let at = at.unwrap_or(told.lines().count().min(expected.lines().count()));
             let line = |text: &str| text.lines().nth(at).unwrap_or("(end)").to_owned();
             wrong.push(format!(
-                "{} line {}:\n  expected {}\n  told     {}",
+                "{} line {}:\n  expected {}\n  actual   {}",
                 golden.display(),
                 at + 1,
                 line(&expected),

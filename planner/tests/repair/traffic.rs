@@ -1,4 +1,4 @@
-//! How many copies are on their way beside each other.
+//! The limits on concurrent shard transfers.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn small(view: &mut ClusterView, shards: &[u32]) {
     view.service.small = [("c".into(), shards)].into();
 }
 
-/// `c/0` lacks a copy, and so many others are on their way between these.
+/// A view with `count` transfers of other shards running between these two peers.
 fn busy(count: u32, from: PeerId, to: PeerId) -> ClusterView {
     let mut view = good();
     let others = (10..10 + count).map(|id| transfer(id, from, to, Duration::ZERO));
@@ -47,7 +47,7 @@ fn a_peer_takes_part_in_one_transfer_of_a_large_shard() {
 }
 
 #[test]
-fn small_shards_go_beside_each_other_but_not_beside_a_large_one() {
+fn small_shards_transfer_concurrently_but_not_alongside_a_large_one() {
     let mut view = busy(7, TWO, FOUR);
     small(&mut view, &[0, 10, 11, 12, 13, 14, 15, 16]);
     assert_eq!(may(&view, replicate(0, ONE, FOUR)), Ok(()));
@@ -71,7 +71,7 @@ fn small_shards_go_beside_each_other_but_not_beside_a_large_one() {
 }
 
 #[test]
-fn a_shard_is_on_its_way_once_and_what_was_asked_for_counts() {
+fn a_shard_has_one_transfer_at_a_time_including_planned_ones() {
     let mut view = good();
     small(&mut view, &[0, 1]);
     let first = replicate(0, ONE, FOUR);
@@ -82,7 +82,7 @@ fn a_shard_is_on_its_way_once_and_what_was_asked_for_counts() {
         Err(under_way(0, ONE, FOUR))
     );
     assert_eq!(may(&view, replicate(1, ONE, FOUR)), Ok(()));
-    // A move waits until nothing else is under way.
+    // A move waits until no other transfer is running.
     let (shard, from, to) = (shard(1), ONE, FOUR);
     let shift = RepairAction::MoveReplica { shard, from, to };
     assert_eq!(may(&view, shift), Err(under_way(0, ONE, FOUR)));
@@ -90,7 +90,7 @@ fn a_shard_is_on_its_way_once_and_what_was_asked_for_counts() {
 
 const SIX: PeerId = PeerId(6);
 
-/// Peers 1 to 4 in the zones a, b, c and c, and 6 in b; these shards of three copies, on these peers alone.
+/// Peers 1 to 4 in zones a, b, c and c, and peer 6 in zone b. The shards want three replicas and have only those given.
 fn short(shards: &[(u32, &[PeerId])]) -> ClusterView {
     let mut view = good();
     live(&mut view, THREE, Liveness::Alive);
@@ -107,7 +107,7 @@ fn short(shards: &[(u32, &[PeerId])]) -> ClusterView {
     view
 }
 
-/// What is begun after the transfers have been under way for so long.
+/// The actions that are planned after the existing transfers have been running for `lasted`.
 fn begun(view: &ClusterView, lasted: Duration) -> Vec<RepairAction> {
     let settings = ControllerSettings::default();
     let mut memory = ControllerMemory::default();
@@ -118,24 +118,24 @@ fn begun(view: &ClusterView, lasted: Duration) -> Vec<RepairAction> {
 }
 
 #[test]
-fn a_hung_transfer_holds_up_only_what_needs_its_ends_and_not_for_ever() {
+fn a_hung_transfer_blocks_only_its_own_peers_and_not_forever() {
     let mut view = short(&[(0, &[ONE, TWO]), (1, &[ONE, TWO]), (2, &[ONE, FOUR])]);
     let hung = transfer(10, TWO, THREE, Duration::ZERO);
     collection(&mut view).transfers.push(hung);
     let wait = ControllerSettings::default().replacement_wait;
-    // The first two are to go to peer 3.
+    // The best target for the first two shards is peer 3, which is busy.
     assert_eq!(begun(&view, wait / 2), [replicate(2, ONE, SIX)]);
     assert_eq!(begun(&view, wait), [replicate(0, ONE, FOUR)]);
 }
 
 #[test]
-fn an_only_copy_goes_where_there_is_a_way_and_is_not_overtaken() {
+fn a_last_replica_goes_to_any_free_target_and_is_not_overtaken() {
     let mut view = short(&[(0, &[ONE])]);
     let others = [TWO, THREE].map(|to| transfer(10, SIX, to, Duration::ZERO));
     collection(&mut view).transfers.extend(others);
     assert_eq!(begun(&view, Duration::ZERO), [replicate(0, ONE, FOUR)]);
 
-    // It is large, and its holder is in the transfer of a small one.
+    // The shard with one replica is large, and its peer is busy transferring a small one.
     let mut view = short(&[(0, &[ONE]), (1, &[ONE, TWO])]);
     small(&mut view, &[1, 10]);
     let other = transfer(10, ONE, THREE, Duration::ZERO);

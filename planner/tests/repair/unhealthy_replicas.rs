@@ -14,7 +14,7 @@ fn ask(view: &ClusterView, action: &RepairAction) -> Result<(), Refusal> {
 }
 
 #[test]
-fn an_unloaded_replica_is_no_source_and_no_other_replica_and_is_replaced_at_once() {
+fn an_unloaded_replica_does_not_count_and_is_replaced_immediately() {
     let mut view = good();
     let replicate = |from, to| RepairAction::Replicate {
         shard: shard(0),

@@ -1,4 +1,4 @@
-//! Who may say that it is not ready while its Qdrant hangs.
+//! When a task with a hung Qdrant may report unready.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::guards::{
     unsure,
 };
 
-/// What is in the way, and how it comes about.
+/// The name of a blocking condition, and the change that causes it.
 type Case = (&'static str, fn(&mut ClusterView));
 
-/// Peer 2 has hung for long, and what is on it is on peers 1 and 4 as well.
+/// Peer 2 has been hung for a long time, and its shards also have replicas on peers 1 and 4.
 fn hung() -> ClusterView {
     let mut view = good();
     view.peers.remove(&THREE);
@@ -29,22 +29,22 @@ fn hung() -> ClusterView {
 }
 
 #[test]
-fn only_while_everything_that_is_there_lives_elsewhere() {
+fn a_hung_task_may_be_unready_only_if_its_shards_are_safe_elsewhere() {
     let settings = ControllerSettings::default();
     assert_eq!(may_be_unready(&settings, &hung()), Some("two".into()));
     let changes: [Case; 9] = [
-        ("not for long", |v| {
+        ("hung only briefly", |v| {
             let lasted = Duration::from_secs(1);
             live(v, TWO, Liveness::Hung { lasted });
         }),
-        ("a last copy", |v| unhold(v, 0, ONE)),
-        ("a copy too few", |v| collection(v).factor = 4),
-        ("the other ends", |v| ends(v, ONE)),
-        ("the other may be gone", |v| live(v, ONE, unsure())),
+        ("only one other replica", |v| unhold(v, 0, ONE)),
+        ("too few other replicas", |v| collection(v).factor = 4),
+        ("another replica's task is stopping", |v| ends(v, ONE)),
+        ("another replica's peer is unreachable", |v| live(v, ONE, unsure())),
         ("no majority without it", |v| live(v, FOUR, unsure())),
-        ("not read", unread),
+        ("a collection is unreadable", unread),
         ("resharding", resharding),
-        ("nothing commits", |v| v.commits = Observed::Known(false)),
+        ("Raft is not committing", |v| v.commits = Observed::Known(false)),
     ];
     for (what, change) in changes {
         let mut view = hung();
@@ -54,11 +54,11 @@ fn only_while_everything_that_is_there_lives_elsewhere() {
 }
 
 #[test]
-fn one_at_a_time() {
+fn only_one_hung_task_is_chosen_at_a_time() {
     let settings = ControllerSettings::default();
     let mut view = hung();
     live(&mut view, FOUR, Liveness::Hung { lasted: LONG });
     view.peers.get_mut(&FOUR).unwrap().task = Some("four".into());
     assert_eq!(hung_task(&settings, &view), Some((TWO, "two".into())));
-    assert_eq!(may_be_unready(&settings, &view), None, "one of three lives");
+    assert_eq!(may_be_unready(&settings, &view), None, "only one of three voters is alive");
 }

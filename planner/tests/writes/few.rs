@@ -1,8 +1,8 @@
-//! A set of small numbers in one word, for states that are copied millions of times.
+//! A 16-bit set of small integers, for model states that are copied millions of times.
 
 use std::fmt;
 
-/// A set of nodes, or of entries of the log.
+/// A set of node ids or Raft log indexes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Few(u16);
 

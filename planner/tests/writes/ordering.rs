@@ -1,8 +1,8 @@
-//! Ordered writes (patch `ordered-writes`): two writes to one point on three replicas, while the first
-//! replica is declared Dead and rebuilt, and requests arrive late or twice.
+//! A model of the patch `ordered-writes`: two writes to one point on three replicas. The *first replica*, which orders
+//! the shard's writes, is marked Dead and rebuilt, and requests arrive late or twice.
 //!
-//! The node that took a write from its client retries until it is acknowledged. The other files of
-//! this model check that a transfer loses no write, so here a rebuild is one step.
+//! The node that received a write from the client retries until it is acknowledged. The other files of this model
+//! check that a transfer loses no write, so a rebuild is a single step here.
 
 use std::collections::BTreeSet;
 
@@ -12,46 +12,46 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use crate::few::Few;
 
 pub const REPLICAS_AGREE: &str = "all Active replicas hold the same value";
-pub const LATER_WRITE_STAYS: &str = "a write that began after another was acknowledged stays";
+pub const LATER_WRITE_STAYS: &str = "a write that starts after another was acknowledged is never overwritten by it";
 const REBUILT: &str = "both writes are acknowledged after the last Raft entry";
 
 const NODES: usize = 3;
-/// The first replica, and the one that takes over.
+/// The replica that orders writes initially, and the one that takes over from it.
 const FIRST: usize = 2;
 const NEXT: usize = 1;
-/// Raft's log: `FIRST` is declared Dead, then it is Active again.
+/// The Raft log: `FIRST` is marked Dead, then becomes Active again.
 const DEAD: u8 = 1;
 const BACK: u8 = 2;
 
-/// The rules of the patch, any of which can be left out.
+/// The rules of the patch, each of which can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// The first replica runs one write to a point at a time.
+    /// The ordering replica runs one write per point at a time.
     PointLocks,
-    /// A replica refuses a term that is earlier than the latest it has seen.
+    /// A replica rejects a term that is older than the latest it has seen.
     Terms,
-    /// A first replica that stops waiting for a request begins a new term.
+    /// The ordering replica starts a new term when a request times out.
     TermEndsWithAFailure,
-    /// The first replica applies a ticket once.
+    /// The ordering replica applies each ticket (a write's idempotency key) only once.
     Tickets,
-    /// A write gets a new ticket when it goes to another first replica.
+    /// A write gets a new ticket when it is sent to a different ordering replica.
     TicketPerFirstReplica,
-    /// The first replica refuses a request that was forwarded before it was rebuilt.
+    /// The ordering replica rejects a request that was forwarded before it was rebuilt.
     ForwardsAreFenced,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Ordering {
     pub left_out: Option<Rule>,
-    /// How often a first replica stops waiting for answers although nothing has refused it.
+    /// The number of times that the ordering replica may time out while waiting for responses.
     pub timeouts: u8,
-    /// The first replica is declared Dead and rebuilt.
+    /// The ordering replica is marked Dead and rebuilt.
     pub failover: bool,
 }
 
-/// A Raft entry and a round.
+/// A Raft log index, and a counter within that index.
 type Term = (u8, u8);
-/// A write, and the entry that its sender had applied when it chose the ticket.
+/// A write, and the Raft index that its sender had applied when it chose the ticket.
 type Ticket = (usize, u8);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -76,14 +76,14 @@ struct Node {
 pub struct World {
     committed: u8,
     nodes: [Node; NODES],
-    /// What the sender of each write had applied at its latest request.
+    /// The Raft index that each write's sender had applied at its latest request.
     sent_at: [Option<u8>; 2],
     acknowledged: [bool; 2],
-    /// The second write began after the first was acknowledged.
+    /// The second write started after the first was acknowledged.
     sequential: bool,
-    /// Write and applied entry. They stay, because each can arrive any number of times.
+    /// Forwarded requests as (write, applied index). They are never removed, because each can arrive repeatedly.
     forwards: BTreeSet<(usize, u8)>,
-    /// Sender, receiver, write and term; sorted, and once for each attempt.
+    /// Replication requests as (sender, receiver, write, term), sorted, with one entry per attempt.
     in_flight: Vec<(usize, usize, usize, Term)>,
     timeouts: u8,
 }
@@ -184,7 +184,7 @@ impl Ordering {
             return None;
         }
         if !node.owns_term || node.term.0 < fence(node.applied) {
-            // Rounds only have to grow; the bound keeps the search finite.
+            // The counter only has to increase; the bound keeps the search finite.
             let round = if node.term.0 == node.applied {
                 node.term.1 + 1
             } else {
@@ -206,7 +206,7 @@ impl Ordering {
         Some(())
     }
 
-    /// A request of a superseded term is refused whenever it arrives, so only one moment is searched.
+    /// A request from a superseded term is rejected whenever it arrives, so deliver it now to reduce the state space.
     fn deliver_refused(&self, world: &mut World) {
         for request @ (_, to, _, term) in world.in_flight.clone() {
             if self.keeps(Rule::Terms) && term < world.nodes[to].term {
@@ -305,13 +305,13 @@ impl Model for Ordering {
     }
 }
 
-/// The number of worlds searched, or the shortest way to a broken promise.
+/// Returns the number of states searched, or the shortest counterexample as an error.
 pub fn search(ordering: Ordering) -> anyhow::Result<usize> {
     let checker = ordering.checker().finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
     for name in [REPLICAS_AGREE, LATER_WRITE_STAYS] {
         if let Some(path) = checker.discovery(name) {
-            bail!("not so: {name}, after {:?}", path.into_actions());
+            bail!("property violated: {name}, after {:?}", path.into_actions());
         }
     }
     match checker.discovery(REBUILT) {

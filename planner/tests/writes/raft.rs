@@ -1,4 +1,4 @@
-//! The Raft log of one shard, and the replica set that each beginning of it makes.
+//! The Raft log of one shard, and the replica set that results from each prefix of it.
 //!
 //! It follows `toc/collection_meta_ops.rs` and `collection/shard_transfer.rs` of Qdrant v1.19.0.
 
@@ -6,22 +6,22 @@ use std::hash::{Hash, Hasher};
 
 use crate::few::Few;
 
-/// The most nodes of a world.
+/// The maximum number of nodes in a model.
 pub const NODES: usize = 4;
 
-/// How a node's replica is listed.
+/// A replica's state in consensus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Replica {
     Absent,
     Active,
-    /// Receives a transfer, and updates.
+    /// The target of a transfer, which also accepts updates.
     Partial,
-    /// Receives a transfer, and only updates that are forced on it.
+    /// The target of a transfer, which accepts only forced updates.
     Recovery,
     Dead,
 }
 
-/// How a shard is copied.
+/// The shard transfer method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Method {
     StreamRecords,
@@ -34,11 +34,11 @@ pub struct Transfer {
     pub from: usize,
     pub to: usize,
     pub method: Method,
-    /// Copied, not moved.
+    /// True for a replication, false for a move.
     pub keeps_source: bool,
 }
 
-/// A transfer that has begun, with the index of the entry that began it.
+/// A running transfer, with the index of the Raft entry that started it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Running {
     pub transfer: Transfer,
@@ -70,11 +70,11 @@ pub enum Entry {
 pub struct ReplicaSet {
     pub replicas: [Replica; NODES],
     pub transfers: [Option<Running>; 2],
-    /// The last entry that made a replica Active.
+    /// The index of the last entry that made a replica Active.
     pub last_finish: usize,
-    /// The last entry that began a transfer.
+    /// The index of the last entry that started a transfer.
     pub last_start: usize,
-    /// For each node the last entry that began a transfer to it.
+    /// For each node, the index of the last entry that started a transfer to it.
     pub last_start_to: [usize; NODES],
 }
 
@@ -97,7 +97,7 @@ impl ReplicaSet {
         Few::of((0..NODES).filter(|node| self.replicas[*node] == Replica::Active))
     }
 
-    /// Where a coordinator sends updates to.
+    /// The replicas to which a coordinator sends updates.
     pub fn updatable(&self) -> Few {
         let takes =
             |node: &usize| matches!(self.replicas[*node], Replica::Active | Replica::Partial);
@@ -112,7 +112,7 @@ impl ReplicaSet {
         self.running().any(|running| running.start == start)
     }
 
-    /// The set after one more entry, or nothing where Qdrant refuses the entry.
+    /// The replica set after one more entry; `None` if Qdrant rejects the entry.
     fn after(mut self, entry: Entry, index: usize) -> Option<Self> {
         match entry {
             Entry::Start(transfer) => self.start(transfer, index)?,
@@ -149,7 +149,7 @@ impl ReplicaSet {
             |running: &Running| ends.has(running.transfer.from) || ends.has(running.transfer.to);
         let target = self.replicas[to];
         let possible = match transfer.method {
-            // Only what was a copy before can lack a few updates.
+            // A WAL delta can only update a replica that already existed.
             Method::WalDelta => transfer.keeps_source && target == Replica::Dead,
             Method::StreamRecords | Method::Snapshot => {
                 transfer.keeps_source || target == Replica::Absent
@@ -188,7 +188,7 @@ impl ReplicaSet {
         };
     }
 
-    /// The last Active replica is never taken away.
+    /// Removes a replica or marks it Dead, unless it is the last Active one.
     fn lose(&mut self, node: usize, left: Replica) -> Option<()> {
         let now = self.replicas[node];
         let others = self.active().minus(Few::of([node]));
@@ -212,14 +212,14 @@ impl ReplicaSet {
 #[derive(Clone, Debug)]
 pub struct History {
     entries: Vec<Entry>,
-    backups: Vec<ReplicaSet>,
+    sets: Vec<ReplicaSet>,
 }
 
 impl History {
     pub fn new(holders: Few) -> Self {
         Self {
             entries: Vec::new(),
-            backups: vec![ReplicaSet::new(holders)],
+            sets: vec![ReplicaSet::new(holders)],
         }
     }
 
@@ -232,23 +232,23 @@ impl History {
     }
 
     pub fn after(&self, entries: usize) -> &ReplicaSet {
-        &self.backups[entries]
+        &self.sets[entries]
     }
 
     pub fn newest(&self) -> &ReplicaSet {
-        &self.backups[self.len()]
+        &self.sets[self.len()]
     }
 
     pub fn with(&self, entry: Entry) -> Option<Self> {
-        let backup = self.newest().after(entry, self.len() + 1)?;
+        let set = self.newest().after(entry, self.len() + 1)?;
         let mut longer = self.clone();
         longer.entries.push(entry);
-        longer.backups.push(backup);
+        longer.sets.push(set);
         Some(longer)
     }
 }
 
-// The sets follow from the entries.
+// The replica sets are derived from the entries, so comparing the entries is enough.
 impl PartialEq for History {
     fn eq(&self, other: &Self) -> bool {
         self.entries == other.entries

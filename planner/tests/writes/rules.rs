@@ -1,63 +1,63 @@
-//! What is searched: the size of a world, and the rules of the fence, any of which can be left out.
+//! The model's parameters: its size, and the rules of the write fence, each of which can be disabled.
 
 use crate::few::Few;
 use crate::raft::{Method, NODES, ReplicaSet};
 
-/// The rules that keep acknowledged writes on every copy that counts.
+/// The rules that keep acknowledged writes on every Active replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A holder refuses a write whose sender has applied less than the holder's fence.
+    /// A replica rejects a write whose sender's applied Raft index is below the replica's fence.
     Fence,
-    /// The fence is the finish of the last transfer. Without this rule it is the start.
+    /// The fence is the index at which the last transfer finished. Without this rule it is where it started.
     FenceIsTheFinish,
-    /// The target of a transfer raises its own fence when the transfer begins.
+    /// The target of a transfer raises its own fence when the transfer starts.
     TargetRaisesItsFence,
-    /// What a transfer copies is fenced like a write.
+    /// Transferred data is fenced like a write.
     CopiesAreFenced,
-    /// What the source of a transfer forwards is fenced by what the source has applied.
+    /// Updates that a transfer's source forwards are fenced by the source's applied index.
     ForwardsAreFenced,
-    /// The coordinator measures its own attempt by its own fence before it acknowledges.
+    /// The coordinator checks its own attempt against its own fence before acknowledging.
     CoordinatorIsFenced,
-    /// Whoever is Active for Raft has to confirm, also if the coordinator has disabled it.
+    /// Every replica that is Active in Raft must confirm, even if the coordinator has disabled it locally.
     DisabledHoldersCount,
-    /// A source that has restarted within a transfer takes no writes until that transfer has ended.
+    /// A source that restarted during a transfer rejects writes until that transfer has ended.
     RestartedSourceRefuses,
-    /// The finish of a transfer does not end a later one between the same nodes.
+    /// A transfer's finish entry cannot finish a later transfer between the same nodes.
     FinishNamesItsStart,
-    /// A copy is refused once a later one of the same source has arrived.
+    /// Transferred data is rejected once newer data from the same source has arrived.
     OvertakenCopiesAreRefused,
-    /// Who refuses is not taken for one that failed.
+    /// A replica that rejects a write because of its fence is not treated as failed.
     RefusalIsNoFailure,
 }
 
-/// One world to search.
+/// The parameters of one model to search.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     pub nodes: usize,
     pub holders: Few,
-    /// The most entries of the log.
+    /// The maximum length of the Raft log.
     pub entries: usize,
     pub restarts: u8,
-    /// Nodes may get a snapshot of Raft's state instead of entries.
+    /// Nodes may receive a Raft snapshot instead of log entries.
     pub raft_snapshots: bool,
     pub methods: &'static [Method],
-    /// Shards are moved too, not only copied.
+    /// Shards may be moved as well as replicated.
     pub moves: bool,
-    /// Replicas are dropped, declared dead, transfers aborted, at any time.
+    /// Replicas may be dropped or marked Dead, and transfers aborted, at any time.
     pub losses: bool,
-    /// Copies are given up and sent again, and the word that one has arrived may be of an earlier transfer.
+    /// Transfer requests may time out and be resent, and an acknowledgement may belong to an earlier transfer.
     pub late: bool,
-    /// A holder may be disabled locally, since an earlier write failed there.
+    /// A replica may be disabled locally because an earlier write failed on it.
     pub disabled: bool,
-    /// Holders of a version that knows no fence.
+    /// The replicas that run a version without the fence.
     pub old_holders: Few,
-    /// The coordinator is of a version that sends no index and checks nothing.
+    /// The coordinator runs a version that sends no Raft index and checks no fence.
     pub old_coordinator: bool,
     pub left_out: Option<Rule>,
 }
 
 impl Setting {
-    /// Two holders that copy to each other.
+    /// Two replicas that transfer the shard to each other.
     pub const PAIR: Self = Self {
         nodes: 2,
         holders: Few::FIRST_TWO,
@@ -74,13 +74,13 @@ impl Setting {
         left_out: None,
     };
 
-    /// The same, where things arrive late.
+    /// Like `PAIR`, with delayed messages.
     pub const LATE: Self = Self {
         late: true,
         ..Self::PAIR
     };
 
-    /// Two holders and a third node.
+    /// Two replicas and a third node.
     pub const THREE: Self = Self {
         nodes: 3,
         entries: 3,
@@ -103,7 +103,7 @@ impl Setting {
         self.left_out != Some(rule)
     }
 
-    /// What a sender has to have applied, for all who know this replica set.
+    /// The Raft index that a sender must have applied, according to any node that knows this replica set.
     pub fn fence(&self, known: &ReplicaSet) -> usize {
         match self.keeps(Rule::FenceIsTheFinish) {
             true => known.last_finish,

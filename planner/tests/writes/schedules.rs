@@ -1,4 +1,4 @@
-//! Long random histories: what exhaustive search cannot reach.
+//! Long random histories, to cover depths that exhaustive search cannot reach.
 
 use anyhow::{anyhow, bail};
 use rand::rngs::SmallRng;
@@ -10,10 +10,10 @@ use crate::rules::Setting;
 use crate::steps::Step;
 use crate::world::{World, Write};
 
-/// Steps of one history. Most of those that are drawn are not possible.
+/// The number of steps drawn per history. Most of them are not enabled and are skipped.
 const LENGTH: usize = 800;
 
-/// Runs the histories with these seeds. How many of them acknowledged their write, or the first that lost it.
+/// Runs the histories with these seeds. Returns how many acknowledged their write, or the first violation.
 pub fn run(setting: Setting, seeds: std::ops::Range<u64>) -> anyhow::Result<u64> {
     let mut acknowledged = 0;
     for seed in seeds {
@@ -28,7 +28,7 @@ fn history(setting: &Setting, seed: u64) -> anyhow::Result<World> {
     let mut world = World::new(setting);
     let mut taken = Vec::new();
     let mut possible = Vec::new();
-    // In some histories much is lost and little finished, in others the other way round.
+    // Vary the fault rate, so that some histories have many failures and others many finished transfers.
     let calm = rng.random_range(2..30);
     for _ in 0..LENGTH {
         possible.clear();

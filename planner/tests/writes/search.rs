@@ -1,4 +1,4 @@
-//! Every order of events in a small world: stateright over [`World`].
+//! Exhaustive search of every event order in a small [`World`], using stateright.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -9,11 +9,11 @@ use crate::rules::Setting;
 use crate::steps::Step;
 use crate::world::{World, Write};
 
-/// Every so many worlds, chosen by their hash, are asked whether they acknowledge once they have caught up.
+/// One in this many states, chosen by hash, is checked for acknowledging a write once all nodes have caught up.
 const CAUGHT_UP_EVERY: u64 = 16;
 
 pub const NOTHING_MISSING: &str = "no acknowledged write is missing";
-pub const NOBODY_BLAMED: &str = "who refuses is not taken for failed";
+pub const NOBODY_BLAMED: &str = "a replica that refuses a write is not treated as failed";
 const ACKNOWLEDGED: &str = "a write is acknowledged after a finished transfer";
 
 impl Model for Setting {
@@ -37,7 +37,7 @@ impl Model for Setting {
             Property::always(NOTHING_MISSING, |_, world: &World| world.keeps_its_word()),
             Property::always(NOBODY_BLAMED, |_, world: &World| world.blamed.is_empty()),
             Property::always(
-                "who has caught up acknowledges",
+                "a write is acknowledged once all nodes have caught up",
                 |setting: &Setting, world: &World| {
                     let mut hasher = DefaultHasher::new();
                     world.hash(&mut hasher);
@@ -52,7 +52,7 @@ impl Model for Setting {
     }
 }
 
-/// The number of worlds searched, or the shortest way to a broken promise.
+/// Returns the number of states searched, or the shortest counterexample as an error.
 pub fn search(setting: Setting) -> anyhow::Result<usize> {
     let checker = setting
         .checker()
@@ -63,11 +63,11 @@ pub fn search(setting: Setting) -> anyhow::Result<usize> {
     for (name, path) in checker.discoveries() {
         if name != ACKNOWLEDGED {
             let steps = path.into_actions();
-            bail!("not so: {name}, after {steps:#?}");
+            bail!("property violated: {name}, after {steps:#?}");
         }
     }
     if checker.discovery(ACKNOWLEDGED).is_none() {
-        bail!("no write was ever acknowledged: the search saw nothing");
+        bail!("no write was ever acknowledged, so the search proves nothing");
     }
     Ok(checker.unique_state_count())
 }

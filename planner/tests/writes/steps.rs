@@ -1,4 +1,4 @@
-//! All that can happen next in a world.
+//! The model's state transitions.
 
 use crate::few::Few;
 use crate::raft::{Entry, Replica, Transfer};
@@ -9,25 +9,25 @@ use crate::world::{Answer, Sender, Stage, World, Write};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     Apply(usize),
-    /// An entry is committed, and this node applies it first. Entries that nobody has applied have no effect.
+    /// An entry is committed and this node applies it first. An entry that no node has applied has no effect.
     Commit(usize, Entry),
     InstallRaftSnapshot(usize),
     Restart(usize),
     SendCopy(usize),
-    /// The source waits no longer for an answer and begins to copy again.
+    /// The source times out waiting for a response and starts the transfer of the data again.
     GiveUpCopy(usize),
     ReceiveCopy(usize),
     SendQueue(usize),
     SayFinished(usize),
-    /// The coordinator reads its list of holders, having applied so much, and sends the write.
+    /// The coordinator reads its replica list at this applied index and sends the write.
     Send {
         applied: usize,
         skipped: Few,
     },
     ReceiveWrite(usize),
-    /// The holder takes the write, but its forward gets lost.
+    /// The replica accepts the write, but forwarding it to the transfer's target fails.
     ReceiveWriteWithoutForward(usize),
-    /// The coordinator looks again, having applied so much, and acknowledges.
+    /// The coordinator rechecks the replica set at this applied index and acknowledges the write.
     Acknowledge {
         applied: usize,
     },
@@ -69,7 +69,7 @@ impl World {
         }
     }
 
-    /// The entries that somebody may propose now.
+    /// The Raft entries that can be proposed now.
     fn entries(&self, setting: &Setting) -> Vec<Entry> {
         let newest = self.history.newest();
         let mut entries = Vec::new();
@@ -94,7 +94,7 @@ impl World {
         }
         for running in newest.running() {
             let Transfer { from, to, .. } = running.transfer;
-            // This one may be the word of an earlier transfer, and does no harm.
+            // This proposal may come from an earlier transfer, which is harmless.
             if self.is_offered(self.recovered, running.start) {
                 entries.push(Entry::ToPartial { from, to });
             }
@@ -116,7 +116,7 @@ impl World {
         entries
     }
 
-    /// Qdrant finds a transfer by its source and target; an earlier one may have had the same.
+    /// Qdrant identifies a transfer by its source and target, which an earlier transfer may share.
     fn is_offered(&self, offered: Few, start: usize) -> bool {
         let ends = |start: usize| match self.history.entries().get(start - 1) {
             Some(Entry::Start(transfer)) => Some((transfer.from, transfer.to)),
@@ -125,7 +125,7 @@ impl World {
         (1..=start).any(|earlier| offered.has(earlier) && ends(earlier) == ends(start))
     }
 
-    /// The world after a step, or nothing where the step is not possible.
+    /// The state after a step; `None` if the step is not enabled.
     pub fn after(&self, setting: &Setting, step: Step) -> Option<Self> {
         let mut next = self.clone();
         next.take(setting, step)?;
@@ -185,7 +185,7 @@ impl World {
             Write::Sent { applied: last, .. } => applied > last,
             Write::Acknowledged => false,
         };
-        // The last Active holder is never disabled.
+        // The last Active replica is never disabled.
         let disabled = skipped.minus(holders.active()).is_empty()
             && !holders.active().minus(skipped).is_empty();
         if !possible || !disabled {
@@ -255,7 +255,7 @@ impl World {
         }
         let known = self.history.after(now);
         let sent = self.history.after(applied).updatable().minus(skipped);
-        // As Qdrant does it: one Active replica has it, and whoever failed has been set Dead.
+        // Qdrant's own rule: one Active replica has the write, and every replica that failed has been marked Dead.
         let enough = !confirmed.both(known.active()).is_empty()
             && sent.both(known.active()).minus(confirmed).is_empty();
         let all = !setting.keeps(Rule::DisabledHoldersCount)
@@ -269,8 +269,8 @@ impl World {
         Some(())
     }
 
-    /// Once all nodes have applied everything, a write is acknowledged without any new entry of Raft: with
-    /// or without a majority, also while transfers run.
+    /// Once all nodes have applied the whole log, a write must be acknowledged without any new Raft entry, so even
+    /// without a quorum and during transfers.
     pub fn acknowledges_when_caught_up(&self, setting: &Setting) -> bool {
         let mut calm = self.clone();
         while !calm.copies.is_empty() {
@@ -280,7 +280,7 @@ impl World {
             while calm.nodes[node].applied < calm.history.len() {
                 calm.apply(node, calm.nodes[node].applied + 1);
             }
-            // Only this needs Raft: the transfer of a source that has restarted is aborted.
+            // The one case that needs Raft: the transfer of a restarted source must be aborted first.
             let orphaned = calm.nodes[node]
                 .driver
                 .filter(|driver| driver.stage == Stage::Orphaned);

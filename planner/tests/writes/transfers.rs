@@ -1,17 +1,17 @@
-//! What the source of a transfer does, and what the target does with it.
+//! The behaviour of a transfer's source and target.
 //!
-//! It follows `shards/transfer/{driver,stream_records,snapshot,wal_delta}.rs`: first the copy, then what came
-//! in meanwhile, then updates are forwarded until the finish is applied. That all nodes know of the transfer
-//! by then is only hoped for after ten seconds, so the model does not count on it.
+//! It follows `shards/transfer/{driver,stream_records,snapshot,wal_delta}.rs`: the source sends the data, then the
+//! updates queued meanwhile, then forwards updates until it applies the finish entry. Qdrant waits only ten seconds
+//! for all nodes to learn of the transfer, so the model does not assume that they have.
 
 use crate::raft::{Method, Replica};
 use crate::rules::{Rule, Setting};
 use crate::world::{Answer, Driver, Sender, SentCopy, Stage, World};
 
-/// More copies than this are never on their way at once.
+/// The maximum number of transfer payloads in flight at once.
 const COPIES: usize = 2;
 
-/// The driver of a node, if it is at this stage.
+/// The node's transfer driver, if it is at this stage.
 fn driver_at(world: &World, node: usize, stage: Stage) -> Option<Driver> {
     world.nodes[node]
         .driver
@@ -21,7 +21,7 @@ fn driver_at(world: &World, node: usize, stage: Stage) -> Option<Driver> {
 pub fn send_copy(world: &mut World, node: usize) -> Option<()> {
     let driver = driver_at(world, node, Stage::Begun)?;
     let transfer = driver.running.transfer;
-    // The source waits until the target knows of the transfer.
+    // The source waits until the target has applied the start of the transfer.
     if world.nodes[transfer.to].applied < driver.running.start || world.copies.len() == COPIES {
         return None;
     }
@@ -62,7 +62,7 @@ pub fn receive_copy(world: &mut World, setting: &Setting, copy: usize) {
     let target = world.known(copy.to);
     let replica = target.replicas[copy.to];
     let open = match copy.method {
-        // Whatever the state of the replica is: its data is cleared first.
+        // A snapshot is accepted in any replica state, and clears the existing data first.
         Method::Snapshot => replica != Replica::Absent,
         Method::StreamRecords => target.updatable().has(copy.to),
         Method::WalDelta => target.updatable().has(copy.to) || replica == Replica::Recovery,
@@ -74,7 +74,7 @@ pub fn receive_copy(world: &mut World, setting: &Setting, copy: usize) {
     let fenced = setting.keeps(Rule::CopiesAreFenced) && world.refuses(setting, copy.to, sender);
     let late = setting.keeps(Rule::OvertakenCopiesAreRefused) && copy.overtaken;
     let taken = open && !fenced && !late;
-    // Of two that were given up either may be the later one, so neither counts on being refused.
+    // Either of two timed-out payloads may be the later one, so neither is assumed to be rejected.
     for other in &mut world.copies {
         let same = (other.from, other.start) == (copy.from, copy.start);
         other.overtaken |= same && other.given_up && !copy.given_up;
@@ -84,7 +84,7 @@ pub fn receive_copy(world: &mut World, setting: &Setting, copy: usize) {
         let keeps = copy.method == Method::WalDelta && world.nodes[copy.to].has_write;
         world.nodes[copy.to].has_write = copy.has_write || keeps;
     }
-    // The source may have given up, or have begun another transfer.
+    // The source may have timed out, or started another transfer.
     let waiting = driver_at(world, copy.from, Stage::Copying)
         .filter(|driver| driver.running.start == copy.start && !copy.given_up);
     let Some(driver) = waiting else {
@@ -107,7 +107,7 @@ pub fn receive_copy(world: &mut World, setting: &Setting, copy: usize) {
     }
 }
 
-/// Once the target is Partial it gets what was queued; from then on updates are forwarded.
+/// Sends the queued updates once the target is Partial. Later updates are forwarded directly.
 pub fn send_queue(world: &mut World, setting: &Setting, node: usize) -> Option<()> {
     let driver = driver_at(world, node, Stage::Copied)?;
     let target = driver.running.transfer.to;
@@ -123,7 +123,7 @@ pub fn send_queue(world: &mut World, setting: &Setting, node: usize) -> Option<(
             return None;
         }
     } else if !world.nodes[node].has_write {
-        // An older write to the same point may be in the queue, and overwrites what the target was sent directly.
+        // The queue may hold an older write to the same point, which overwrites one that the target received directly.
         if world.refuses(setting, target, sender) {
             return None;
         }
@@ -137,7 +137,7 @@ pub fn send_queue(world: &mut World, setting: &Setting, node: usize) -> Option<(
     Some(())
 }
 
-/// The source itself has to know that the target is Partial.
+/// Reports the transfer as finished. The source itself must have seen the target become Partial.
 pub fn say_finished(world: &mut World, node: usize) -> Option<()> {
     let driver = driver_at(world, node, Stage::Forwarding)?;
     let start = driver.running.start;

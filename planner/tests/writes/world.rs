@@ -1,4 +1,4 @@
-//! The state of a world: what each node has applied, holds and copies, and how far the write has come.
+//! The model's state: each node's applied index, data and transfers, and the progress of the write.
 
 use std::sync::Arc;
 
@@ -6,21 +6,21 @@ use crate::few::Few;
 use crate::raft::{Entry, History, Method, NODES, Replica, ReplicaSet, Running};
 use crate::rules::{Rule, Setting};
 
-/// How far the source of a transfer is.
+/// The progress of a transfer on its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
     Begun,
-    /// The copy is on its way.
+    /// The shard's data is in flight.
     Copying,
-    /// A snapshot has arrived; updates since then are queued.
+    /// The snapshot has arrived; later updates are queued.
     Copied,
-    /// Everything has arrived; updates are forwarded.
+    /// All data has arrived; updates are forwarded.
     Forwarding,
-    /// The source has restarted: nothing is forwarded any more.
+    /// The source has restarted and no longer forwards updates.
     Orphaned,
 }
 
-/// The task that copies a shard, on the source of the transfer.
+/// The task that runs a transfer on its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Driver {
     pub running: Running,
@@ -31,38 +31,38 @@ pub struct Driver {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Node {
-    /// So many entries of the log.
+    /// The number of Raft entries applied.
     pub applied: usize,
-    /// The fence is kept in memory: this is what was applied at the last start or Raft snapshot.
+    /// The fence is only kept in memory, so a restart or Raft snapshot resets it to the index applied at that time.
     pub fence_at_start: usize,
     pub has_write: bool,
     pub driver: Option<Driver>,
 }
 
-/// A copy on its way to the target. It overwrites what is there, also with the lack of a write.
+/// Transfer data in flight. It overwrites the target's data, even if that removes the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SentCopy {
     pub from: usize,
     pub to: usize,
     pub method: Method,
     pub has_write: bool,
-    /// What the source had applied when it sent this.
+    /// The source's applied index when it sent the data.
     pub sender: usize,
     pub start: usize,
-    /// The source waits for its answer no longer.
+    /// The source has timed out waiting for the response.
     pub given_up: bool,
-    /// A later copy of the same source has arrived.
+    /// Newer data from the same source has already arrived.
     pub overtaken: bool,
 }
 
-/// The one write of a world. Its coordinator may have any beginning of the log applied, at any time.
+/// The model's single write. Its coordinator may have applied any prefix of the log, at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Write {
     None,
     Sent {
-        /// What the coordinator had applied when it read the list of holders.
+        /// The coordinator's applied index when it read the replica list.
         applied: usize,
-        /// Disabled locally.
+        /// The replicas that the coordinator has disabled locally.
         skipped: Few,
         confirmed: Few,
     },
@@ -74,38 +74,38 @@ pub struct World {
     pub history: Arc<History>,
     pub nodes: [Node; NODES],
     pub copies: Vec<SentCopy>,
-    /// Transfers, by their start, that have only to be set Partial.
+    /// The transfers, by start index, whose target is ready to become Partial.
     pub recovered: Few,
-    /// Transfers, by their start, that their source calls finished.
+    /// The transfers, by start index, that their source has reported as finished.
     pub finished: Few,
     pub write: Write,
-    /// Holders that refused and were taken for failed.
+    /// The replicas that rejected the write and were treated as failed.
     pub blamed: Few,
     pub restarts: u8,
 }
 
-/// What a holder answers to an update.
+/// A node's response to an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     Taken,
-    /// By the fence.
+    /// The fence rejected the update.
     Refused,
-    /// It has no replica that takes updates.
+    /// The node has no replica that accepts updates.
     Rejected,
-    /// It waits for a copy to arrive.
+    /// The node is waiting for streamed records to reach the transfer's target.
     Busy,
-    /// It has the write, but the target of its transfer has not.
+    /// The node has the write, but its transfer's target does not.
     NotForwarded,
 }
 
-/// Who sends an update.
+/// The sender of an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sender {
-    /// A coordinator, or the proxy of a transfer, that has applied so much.
+    /// A coordinator or a transfer's proxy shard, with its applied index.
     Applied(usize),
-    /// The queue of a transfer: also a replica in recovery takes it.
+    /// A transfer's update queue, which a replica in the Recovery state also accepts.
     Queue(usize),
-    /// A version that does not say what it has applied.
+    /// A version without the fence, which sends no applied index.
     Old,
 }
 
@@ -128,7 +128,7 @@ impl World {
         self.history.after(self.nodes[node].applied)
     }
 
-    /// An acknowledged write is on every replica that is Active for Raft.
+    /// The main invariant: an acknowledged write is on every replica that is Active in Raft.
     pub fn keeps_its_word(&self) -> bool {
         let holders = Few::of((0..NODES).filter(|node| self.nodes[*node].has_write));
         self.write != Write::Acknowledged
@@ -158,7 +158,7 @@ impl World {
         }
     }
 
-    /// What a node says of itself when it sends.
+    /// How this node identifies itself when it sends an update.
     pub fn says(&self, setting: &Setting, node: usize) -> Sender {
         match setting.old_holders.has(node) {
             true => Sender::Old,
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// A holder gets the write, and forwards it where it is the source of a transfer.
+    /// A replica receives the write, and forwards it if it is the source of a transfer.
     pub fn update(
         &mut self,
         setting: &Setting,
@@ -214,7 +214,7 @@ impl World {
         Answer::Taken
     }
 
-    /// The node applies the next entry, or all of them at once as a snapshot of Raft's state.
+    /// The node applies the next entry, or several at once as a Raft snapshot.
     pub fn apply(&mut self, node: usize, up_to: usize) {
         let by_snapshot = up_to > self.nodes[node].applied + 1;
         let held = self.known(node).replicas[node] != Replica::Absent;
@@ -247,7 +247,7 @@ impl World {
         self.nodes[node] = changed;
     }
 
-    /// One more entry is committed, if Qdrant does not refuse it.
+    /// Commits one more entry, unless Qdrant rejects it.
     pub fn commit(&mut self, setting: &Setting, entry: Entry) -> Option<()> {
         self.history = Arc::new(self.history.with(entry)?);
         let runs = Few::of(self.history.newest().running().map(|running| running.start));
@@ -260,8 +260,8 @@ impl World {
         Some(())
     }
 
-    /// Nobody can tell how much of the log a node has applied as long as it holds nothing: it counts as
-    /// all. Fewer worlds are left to look at.
+    /// Reduces the state space: the applied index of a node without a replica is unobservable, so advance it as far as
+    /// possible.
     pub fn skip_idle_nodes(&mut self) {
         for node in 0..NODES {
             while self.nodes[node].applied < self.history.len() {

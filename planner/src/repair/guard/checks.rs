@@ -1,4 +1,4 @@
-//! The checks and refusals that the guards of copies, peers, orders and drains share.
+//! Checks shared by the guards for replicas, peers, orders and drains.
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
@@ -6,8 +6,8 @@ use crate::repair::cluster_view::{ClusterView, Collection, Copy, Peer, Shard, Tr
 use crate::repair::guard::Refusal;
 use crate::repair::liveness::Liveness;
 
-/// Whether a copy is Active where it may be counted on: on a peer that answers, is not being
-/// stopped, and was not drained for ECS to end.
+/// Whether the shard has an Active replica on a live peer that is not shutting down and that ECS has not been
+/// allowed to stop.
 pub(crate) fn lives(view: &ClusterView, shard: &Shard) -> bool {
     let leaving = view.service.orders.leaving.as_ref();
     let released = leaving
@@ -20,7 +20,7 @@ pub(crate) fn lives(view: &ClusterView, shard: &Shard) -> bool {
         .any(|there| there.liveness == Liveness::Alive && !there.details.ending)
 }
 
-/// Whether what the copy on `without` has is Active on a peer that answers and of which this holds.
+/// Whether a live peer that satisfies the predicate has an Active replica that can replace the one on `without`.
 pub(crate) fn lives_on(
     view: &ClusterView,
     shard: &Shard,
@@ -32,8 +32,8 @@ pub(crate) fn lives_on(
     holders.any(|there| there.liveness == Liveness::Alive && holds(there))
 }
 
-/// The other Active copies that can stand in for the one on `without`: none that lacks something, unless
-/// that one does as well.
+/// The other Active replicas that can replace the one on `without`. A replica that is missing data only qualifies
+/// if the one on `without` is missing data too.
 pub(crate) fn replacing(shard: &Shard, without: PeerId) -> impl Iterator<Item = PeerId> {
     let lacks = |copy: &Copy| copy.lacks.is_some();
     let itself = shard.copies.get(&without).is_some_and(lacks);
@@ -45,7 +45,7 @@ pub(crate) fn replacing(shard: &Shard, without: PeerId) -> impl Iterator<Item = 
     others.map(|(peer, _)| *peer)
 }
 
-/// A collection that could be read and that nobody is resharding.
+/// The collection, if it could be read and is not being restored or resharded.
 pub(super) fn readable<'a>(
     view: &'a ClusterView,
     name: &CollectionName,
@@ -55,7 +55,7 @@ pub(super) fn readable<'a>(
         Some(collection) => Ok(collection),
         None => Err(match view.unknown() {
             Some((None, why)) => Refusal::Unread(None, why.to_owned()),
-            _ => Refusal::Unread(Some(name.clone()), "it was not read".to_owned()),
+            _ => Refusal::Unread(Some(name.clone()), "no data in the current cluster view".to_owned()),
         }),
     }
 }
@@ -78,7 +78,7 @@ pub(crate) fn under_way(name: &CollectionName, transfer: &Transfer) -> Refusal {
     }
 }
 
-/// Why a peer that is not dead is not treated as such.
+/// The refusal for an action that requires this peer to be dead.
 pub(super) fn not_dead(view: &ClusterView, peer: PeerId) -> Refusal {
     match view.liveness(peer) {
         None => Refusal::NoSuchPeer(peer),

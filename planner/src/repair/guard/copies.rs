@@ -1,4 +1,4 @@
-//! May a copy be made, moved or dropped? May a transfer be ended?
+//! Preconditions for creating, moving and dropping replicas, and for aborting and restarting transfers.
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
@@ -19,7 +19,7 @@ use crate::repair::shard_health::{ShardHealth, crowd, kept_copies, wanted_copies
 use crate::repair::transfer_limits::may_transfer;
 use crate::repair::transfer_method::is_too_new;
 
-/// May this transfer be ended? Only when one of its ends is dead, or nothing moves in it.
+/// A transfer may only be aborted if it cannot finish or is no longer useful.
 pub(super) fn may_abort(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -34,7 +34,7 @@ pub(super) fn may_abort(
     }
 }
 
-/// May this transfer be begun anew point by point? Only when it brings files to an older Qdrant.
+/// A transfer may only be restarted with `stream_records` if it sends a snapshot to an older Qdrant version.
 pub(super) fn may_restart(
     view: &ClusterView,
     shard: &ShardRef,
@@ -58,7 +58,7 @@ fn known_transfer<'a>(
     transfers.find(same).ok_or(Refusal::NotThere)
 }
 
-/// One end is dead, the target is being stopped, or nothing moves.
+/// Whether a transfer should be aborted: its source or target is gone, its target is shutting down, or it stalled.
 pub(crate) fn doomed(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -75,7 +75,7 @@ pub(crate) fn doomed(
         || transfer.stalled >= settings.stall_timeout
 }
 
-/// The target is being stopped, and the shard lives where nobody is: what arrives there is dropped.
+/// Whether the target is shutting down and an eligible peer has the shard, so the new replica would just be dropped.
 fn in_vain(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
     let ends = view.peers.get(&transfer.to).is_some_and(Peer::ends);
     ends && view
@@ -83,14 +83,16 @@ fn in_vain(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
         .is_some_and(|there| lives_on(view, there, transfer.to, Peer::stays))
 }
 
-/// Dead, or out of the address book and not expected back.
+/// Whether the peer is dead, or is no longer a Raft member and not expected to rejoin.
 pub(crate) fn away(settings: &ControllerSettings, view: &ClusterView, peer: PeerId) -> bool {
     view.dead(peer) || (view.liveness(peer).is_none() && expected(settings, view, peer).is_zero())
 }
 
-/// May the copy on this peer be dropped? The peer must be dead and the shard live on one that stays
-/// for a while; or its task must be ending and another copy live on one that stays; or it must be
-/// leaving and all wanted copies be on others; or the shard must have one that we made too many.
+/// A replica may be dropped in four cases:
+/// * its peer is dead, and the shard has a healthy replica elsewhere;
+/// * its peer is shutting down, and an eligible peer has an Active replica;
+/// * its peer is draining, and other peers have the desired number of replicas;
+/// * the controller created an extra replica of the shard.
 pub(super) fn may_drop(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -107,7 +109,7 @@ pub(super) fn may_drop(
     match &listed.liveness {
         Liveness::Dead { .. } if !lives(view, there) => Err(Refusal::LastCopy(shard.clone())),
         Liveness::Dead { lasted, .. } => {
-            // Those that are left are known to lack something: what only this one has is waited for.
+            // If all remaining replicas are missing data, wait in case the only complete one comes back.
             let left = settings.lost_copy_timeout.saturating_sub(*lasted);
             let active = there.copies.get(&peer).is_some_and(Copy::is_active);
             match active
@@ -139,9 +141,9 @@ pub(super) fn may_drop(
     }
 }
 
-/// May any copy of this shard go because we made one too many? Only while nobody is away or about to go and
-/// nothing is on its way, so that it is not missed a moment later; while as many as are wanted are left; and
-/// when all copies were compared and are the same, so that none has what the others lack.
+/// An extra replica may only be dropped while all peers are eligible and no transfer is running, so that it is not
+/// needed again a moment later. The desired number of replicas must remain, and all must be verified as identical so
+/// that the dropped one holds no unique data.
 fn may_drop_extra(
     view: &ClusterView,
     shard: &ShardRef,
@@ -159,7 +161,7 @@ fn may_drop_extra(
     if !there.copies.iter().all(complete) {
         return Err(Refusal::NotWhole(shard.clone()));
     }
-    // Missing writes are remembered although later ones hide them.
+    // Check the marks too: a replica stays marked for missed writes even after later writes hide the gap.
     if !extra.agree(there) || there.copies.values().any(|copy| copy.lacks.is_some()) {
         return Err(Refusal::NotCompared(shard.clone()));
     }
@@ -170,20 +172,20 @@ fn may_drop_extra(
     }
 }
 
-/// How many copies the collection wants, for whoever takes one away. What is only remembered may have been
-/// raised since.
+/// The replication factor as Qdrant reports it now. A cached value is not safe for removing a replica, because the
+/// factor may have been raised since.
 fn told_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Refusal> {
     match view.service.remembered.contains(name) {
         true => Err(Refusal::Unread(
             Some(name.clone()),
-            "Qdrant does not say its factor".to_owned(),
+            "Qdrant did not report its replication factor".to_owned(),
         )),
         false => Ok(readable(view, name)?.factor),
     }
 }
 
-/// May a copy be made on `to` from the one on `from`? A copy that is there already may be made again when
-/// Qdrant has given it up, or when it is known to lack what the others have.
+/// Checks that a shard may be replicated from `from` to `to`. An existing replica on `to` may be overwritten if
+/// Qdrant has stopped trying to recover it, or if it is known to be missing data.
 pub(super) fn may_replicate(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -194,7 +196,7 @@ pub(super) fn may_replicate(
     let there = transferable(view, shard, from, to)?;
     may_transfer(view, shard, from, to)?;
     if let Some(copy) = there.copies.get(&to) {
-        // Making it again destroys what is there.
+        // The transfer overwrites the existing replica.
         if copy.is_active() {
             return may_remake(settings, view, shard, there, (from, to));
         }
@@ -206,8 +208,8 @@ pub(super) fn may_replicate(
     Ok(())
 }
 
-/// May this Active copy be made anew? What it lacks must be proven, its source must lack nothing, every
-/// copy be Active on a peer that stays, and none be missing: for a while the shard has one copy less.
+/// An Active replica may only be rebuilt if it is proven to be missing data and the source is complete. The shard
+/// has one replica fewer during the rebuild, so it must be fully replicated, with all replicas Active on eligible peers.
 fn may_remake(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -235,15 +237,15 @@ fn may_remake(
     }
 }
 
-/// May the copy on `from` move to `to`? Off a peer that leaves, or is being stopped, always; else only while the
-/// shard is whole and the zones are not more crowded for it.
+/// A replica may move off a peer that is draining or shutting down. Any other move requires that all replicas of the
+/// shard are healthy and that their spread across zones does not get worse.
 pub(super) fn may_move(
     view: &ClusterView,
     shard: &ShardRef,
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
-    // It can wait until every collection was read, and with it every transfer under way.
+    // A move is not urgent, so wait until every collection, and hence every running transfer, is known.
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
@@ -252,7 +254,7 @@ pub(super) fn may_move(
     if there.copies.contains_key(&to) {
         return Err(Refusal::Target(to));
     }
-    // Whatever protects it from ECS has not helped.
+    // The source is already shutting down, so task protection no longer matters.
     if view.peers.get(&from).is_some_and(Peer::ends) {
         return Ok(());
     }
@@ -280,7 +282,7 @@ pub(super) fn may_move(
     }
 }
 
-/// May the collection's factor be raised to this?
+/// Checks that the collection's replication factor may be raised to `factor`.
 pub(super) fn may_raise_factor(
     view: &ClusterView,
     name: &CollectionName,
@@ -289,7 +291,7 @@ pub(super) fn may_raise_factor(
     if told_factor(view, name)? >= factor {
         return Err(Refusal::FactorReached);
     }
-    // A user may be recovering a snapshot on a peer that cannot be asked. New replicas would stay empty.
+    // A user may be recovering a snapshot on an unreachable peer. New replicas would then stay empty.
     let mut peers = view.peers.iter();
     match peers.find(|(id, peer)| !view.alive(**id) && !peer.liveness.is_dead()) {
         Some((id, _)) => Err(Refusal::Unsettled(*id)),
@@ -297,7 +299,7 @@ pub(super) fn may_raise_factor(
     }
 }
 
-/// What every transfer needs: a source that has it, and a target that can take it.
+/// The preconditions of every transfer: a healthy source replica, and an eligible target with enough disk space.
 fn transferable<'a>(
     view: &'a ClusterView,
     shard: &ShardRef,

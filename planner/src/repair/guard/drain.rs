@@ -1,5 +1,5 @@
-//! May a task be drained, so that ECS can end it? Only while the cluster is at rest, for a known
-//! reason, and onto tasks that are as safe.
+//! Preconditions for draining a task so that ECS can stop it. The cluster must be fully replicated and idle, the
+//! drain must have a reason, and the replicas must move to tasks that are equally safe from being stopped.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
@@ -53,8 +53,8 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
             if view.losses.contains(&short) && !shard.copies.contains_key(&peer) {
                 continue;
             }
-            // Copies on peers that do not answer are made again by another step; a peer that hangs for
-            // ever must not keep everybody else from going.
+            // Another step replaces the replicas on unresponsive peers. A peer that hangs forever must not block the
+            // draining of all other tasks.
             let health = ShardHealth::of(view, shard);
             let staying = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::stays);
             let living = health.living.iter().filter(staying).count();
@@ -70,7 +70,7 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
     Ok(())
 }
 
-/// Somebody can take this copy: with room for it, and protected from ECS when the one that gives it is.
+/// Checks that some peer can take this replica: it has the disk space, and the move is safe from ECS stopping it.
 fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal> {
     let mut roomy = view
         .peers
@@ -90,9 +90,9 @@ fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal
     }
 }
 
-/// ECS may end the one that takes a copy no sooner than the one that gives it. Or, since ECS protects
-/// no more tasks than are wanted and a newcomer comes on top of them: there are other copies of the
-/// shard, and all that count are on protected tasks. A service of one task has nobody else.
+/// Whether a move is safe from ECS stopping the target: the target has task protection, or the source has none
+/// either. ECS protects at most the desired count of tasks, so a new task may be unprotected; it is then enough that
+/// the shard's other replicas are all on protected tasks. A single-task service has no alternative, so it is exempt.
 pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) -> bool {
     let held = |peer: &PeerId| view.peers.get(peer).is_some_and(Peer::is_protected);
     let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
@@ -103,7 +103,7 @@ pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) 
     !held(&from) || held(&to) || alone || (others.peek().is_some() && others.all(held))
 }
 
-/// Why this task goes, as things are now. On a revision that nobody knows nobody goes.
+/// Checks that the reason for the drain still applies. No task is drained while the revisions are unknown.
 fn reason(view: &ClusterView, leaving: &DrainOrder, there: &Peer) -> Result<(), Refusal> {
     let outdated = view.service.is_outdated(&there.details);
     let outdated = outdated.ok_or(Refusal::NoReason)?;
@@ -118,9 +118,9 @@ fn reason(view: &ClusterView, leaving: &DrainOrder, there: &Peer) -> Result<(), 
     }
 }
 
-/// ECS can start no task of the wanted revision before this one ends: it has no room for one, or
-/// says again and again that protected tasks are in the way. Where ECS itself told which revision is
-/// wanted, no task of that one can be in the way.
+/// Whether this task blocks the deployment: ECS has no capacity for a new task, or rejects its protection request
+/// because protected tasks block a deployment. If ECS itself reported the target revision, a task that already runs
+/// that revision never blocks.
 pub(crate) fn blocks(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
     let old = service.is_outdated(&peer.details) == Some(true);
@@ -128,8 +128,8 @@ pub(crate) fn blocks(view: &ClusterView, peer: &Peer) -> bool {
     (service.full && old) || (refused && (old || !service.told))
 }
 
-/// So many tasks stay without it as are wanted. Where one has to go before another can come, it is
-/// enough that one copy of a shard is missing meanwhile, and never that a single one is left.
+/// Whether enough tasks remain without this one. That is normally the desired count. If a task must stop before its
+/// replacement can start, shards may temporarily miss one replica, but at least two tasks must remain.
 fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
     let others = others(view, leaving.peer);
     match leaving.why {
@@ -137,8 +137,8 @@ fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
             view.limit().is_some_and(|wanted| others >= wanted)
         }
         DrainReason::Blocked => {
-            // Where only the tasks' refusals say it, fewer may be wanted than anybody knows: no copy is
-            // given up for that.
+            // If the only evidence is rejected protection requests, the desired count may be lower than it appears,
+            // so no replica may be sacrificed.
             let fewer = usize::from(view.service.full);
             let copies = largest_factor(view).saturating_sub(fewer);
             others >= copies.max(FEWEST)
@@ -146,17 +146,17 @@ fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
     }
 }
 
-/// So many tasks stay when one goes before its successor is there.
+/// The minimum number of tasks that must remain when one stops before its replacement has started.
 const FEWEST: usize = 2;
 
-/// The voters besides this one that are not dead and do not leave.
+/// The number of other voters that are not dead, draining or shutting down.
 fn others(view: &ClusterView, but: PeerId) -> usize {
     let stay = |p: &Peer| p.voter && !p.leaving && !p.details.ending && !p.liveness.is_dead();
     let others = view.peers.iter().filter(|(id, p)| **id != but && stay(p));
     others.count()
 }
 
-/// The most copies that any collection wants.
+/// The highest replication factor of any collection.
 fn largest_factor(view: &ClusterView) -> usize {
     let factors = view.known().map(|(_, there)| there.factor);
     factors
@@ -164,7 +164,7 @@ fn largest_factor(view: &ClusterView) -> usize {
         .map_or(0, |most| usize::try_from(most).unwrap_or(usize::MAX))
 }
 
-/// Why the order that is out has no ground any more, as things are now.
+/// The reason to cancel the current drain order, if there is one.
 pub(crate) fn baseless(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -173,7 +173,7 @@ pub(crate) fn baseless(
     let there = view.peers.get(&leaving.peer)?;
     match there.liveness {
         Liveness::Dead { .. } => return Some(Purpose::PeerDead),
-        // It cannot be drained now, and whoever else is to go waits for it.
+        // The task cannot be drained now, and its order blocks the draining of other tasks.
         Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }
             if lasted >= settings.patience =>
         {
@@ -183,19 +183,19 @@ pub(crate) fn baseless(
     }
     let current = view.service.is_outdated(&there.details) == Some(false);
     let reverted = current && leaving.why == DrainReason::Revision;
-    // Unknown ends nothing that was begun upon knowledge, unless too few would be left.
+    // An unknown desired count does not cancel a drain that started while the count was known.
     let unknown = view.limit().is_none() && leaving.why != DrainReason::Blocked;
     let stands = !reverted && (unknown || enough_stay(view, leaving));
     (!stands).then_some(Purpose::ReasonGone)
 }
 
-/// May ECS end it? It must hold nothing, as far as everything was read.
+/// ECS may only stop the task if every collection was read and the task holds no replicas.
 pub(super) fn may_let_ecs_stop(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     may_end_drain(view, leaving)?;
     holds_nothing(view, leaving.peer)
 }
 
-/// Must it be protected again? It was drained and holds something.
+/// Task protection is only re-enabled for a drained task that has received new replicas.
 pub(super) fn may_call_back(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     may_end_drain(view, leaving)?;
     let let_go = view.service.orders.leaving.as_ref();
@@ -207,7 +207,7 @@ pub(super) fn may_call_back(view: &ClusterView, leaving: &DrainOrder) -> Result<
     }
 }
 
-/// Taking the order back harms nobody.
+/// Clearing a drain order is always safe, provided that it is still the current order.
 pub(super) fn may_end_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     readable(view)?;
     match &view.service.orders.leaving {

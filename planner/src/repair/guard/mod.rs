@@ -1,6 +1,6 @@
-//! The precondition of every repair: asked when planning, and again with a fresh view before acting.
+//! The precondition of every repair action, checked when planning and again on a fresh view before execution.
 //!
-//! Each function says *may*, never *should*. What is unknown refuses.
+//! A guard decides whether an action is safe, not whether it is useful. Unknown state always causes a refusal.
 
 mod checks;
 mod copies;
@@ -24,27 +24,27 @@ use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::settings::ControllerSettings;
 
-/// May this action be carried out, as things are now?
+/// Checks that this action is safe in the current cluster state.
 ///
 /// # Errors
-/// The first thing that speaks against it.
+/// The first precondition that does not hold.
 pub fn may_act(
     settings: &ControllerSettings,
     view: &ClusterView,
     action: &RepairAction,
 ) -> Result<(), Refusal> {
     changes_allowed(view)?;
-    // Whoever held the other copy a while ago may be on its way out by now, or dead.
+    // With a stale view, the peer that holds the other replica may have died or started shutting down since.
     if action.is_final() && view.age > settings.fresh {
         return Err(Refusal::Stale(view.age));
     }
     may_act_without_gate(settings, view, action)
 }
 
-/// May anything be changed at all? Nobody has asked for a pause, and consensus commits.
+/// Checks that changes are allowed at all: the controller is not paused and Raft is committing.
 ///
 /// # Errors
-/// What closes the gate.
+/// The reason why all changes are blocked.
 pub(crate) fn changes_allowed(view: &ClusterView) -> Result<(), Refusal> {
     if let Some(pause) = &view.paused {
         return Err(Refusal::Paused {
@@ -59,7 +59,7 @@ pub(crate) fn changes_allowed(view: &ClusterView) -> Result<(), Refusal> {
     }
 }
 
-/// [`may_act`] without the gate, so that a closed gate still shows what would be done.
+/// Checks only the action's own precondition, so that the plan can show the withheld action while changes are blocked.
 pub(crate) fn may_act_without_gate(
     settings: &ControllerSettings,
     view: &ClusterView,

@@ -1,5 +1,5 @@
-//! May a permission be given or taken back? This protects the pace and the quorum; no permission
-//! changes a copy or a peer.
+//! Preconditions for granting and revoking permissions. They pace rolling updates and protect the quorum; no
+//! permission changes a replica or a peer by itself.
 
 use core::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ pub(super) fn may_grant(view: &ClusterView, grant: &Grant) -> Result<(), Refusal
     }
 }
 
-/// Taking back harms nobody: the task waits a little longer.
+/// Revoking a permission is always safe: the task only waits longer.
 pub(super) fn may_withdraw(view: &ClusterView, grant: &Grant) -> Result<(), Refusal> {
     readable(view)?;
     match view.service.orders.grant.as_ref() == Some(grant) {
@@ -40,8 +40,8 @@ pub(super) fn readable(view: &ClusterView) -> Result<(), Refusal> {
     }
 }
 
-/// A newcomer may join when those who hold data or serve would still be a majority were every other
-/// peer to vanish, the newcomer among them. The second of all peers is admitted by the first alone.
+/// A task may join if the peers that hold data or are ready would keep a majority even if all other peers, including
+/// the new one, failed. A single-peer cluster may always admit a second peer.
 fn may_join(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     let leaves = view.service.orders.leaving.as_ref();
     let waits = view.service.outside.get(task).is_some_and(joins);
@@ -55,17 +55,16 @@ fn may_join(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     }
 }
 
-/// A task may quarantine its data when its PID 1 answers, its Qdrant does not, it says that it
-/// cannot run with what it has, and every copy that is listed there is Active on a peer that lives
-/// and stays as well. Everything must have been read to know that, and whoever did it before must
-/// be out of Raft.
+/// A task may quarantine its data if its entrypoint responds, reports that Qdrant cannot run with the data, and each
+/// of its shards has an Active replica on an eligible peer. Every collection must have been read, and the previous
+/// task to quarantine its data must have left Raft.
 pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     let mut peers = view.peers.iter();
     let there =
         peers.find(|(_, peer)| asks_for_quarantine(peer) && peer.task.as_ref() == Some(task));
     let (peer, _) = there.ok_or_else(|| Refusal::NotWaiting(task.clone()))?;
     undisturbed(view, *peer)?;
-    // One after the other: whoever did it last is out of Raft first.
+    // One quarantine at a time: an unreachable or dead peer may be the previous one, so it must leave Raft first.
     let away =
         |liveness: &Liveness| matches!(liveness, Liveness::Dead { .. } | Liveness::Unsure { .. });
     let mut others = view.peers.iter().filter(|(other, _)| *other != peer);
@@ -81,19 +80,19 @@ pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Re
     Ok(())
 }
 
-/// Whether this peer's task waits for the permission to quarantine its data.
+/// Whether this peer's task is waiting for permission to quarantine its data.
 pub(crate) fn asks_for_quarantine(peer: &Peer) -> bool {
     matches!(peer.liveness, Liveness::Hung { .. })
         && peer.details.recovery.cannot_run.is_some()
         && !peer.details.ending
 }
 
-/// Whether this task waits to be admitted.
+/// Whether this task is waiting for permission to join.
 pub(crate) fn joins(task: &WaitingTask) -> bool {
     matches!(task.state, NodeState::Empty | NodeState::Joining) && !task.details.ending
 }
 
-/// How many peers hold data or serve, and how many are listed.
+/// The number of peers that hold data or are ready, and the total number of Raft members.
 pub(crate) fn settled(view: &ClusterView) -> (usize, usize) {
     let shards = view.known().flat_map(|(_, there)| there.shards.values());
     let active = shards.flat_map(|shard| shard.copies.iter().filter(|(_, copy)| copy.is_active()));
@@ -103,8 +102,8 @@ pub(crate) fn settled(view: &ClusterView) -> (usize, usize) {
     (settled.count(), view.peers.len())
 }
 
-/// A task may be ready while no more tasks are ready than are wanted, so that one more is at most. That
-/// one is what makes ECS stop another, and it must not be this one.
+/// At most one task above the desired count may be ready. That extra task makes ECS stop another one, and ECS must
+/// not pick the new task itself.
 fn may_become_ready(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     let waits = |peer: &Peer| peer.stays() && !peer.details.ready;
     let found = view.peer_of(task).map(|(_, peer)| peer);
@@ -124,9 +123,9 @@ fn may_become_ready(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     }
 }
 
-/// The other task of a service that wants one, with how many copies it still has: as soon as the newcomer
-/// is ready ECS stops it, and nobody else has them. Where neither is ready yet the one with the most goes
-/// first, or both would wait for each other.
+/// In a single-task service, the other peer that still holds replicas, and their number. ECS stops that peer as soon
+/// as the new task is ready, which would lose them. If neither task is ready, the one with more replicas goes first
+/// to avoid a deadlock.
 fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usize)> {
     if view.limit() != Some(1) {
         return None;
@@ -141,9 +140,9 @@ fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usiz
     })
 }
 
-/// Whether ECS might stop this task, once it is healthy, rather than one that it can spare: all are of
-/// the primary deployment, so it takes any that is not protected, and while as many as are wanted are
-/// protected that is the newcomer. It would be started and stopped for ever.
+/// Whether ECS might stop this new task as soon as it is healthy. When all tasks belong to the primary deployment,
+/// ECS stops any unprotected one, and with the desired count already protected that is the new task. ECS would then
+/// start and stop tasks in an endless loop.
 fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
     if service.wanted_revision.is_none() {
@@ -151,7 +150,7 @@ fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
     }
     let mut peers = view.peers.values();
     let old = peers.any(|peer| service.is_outdated(&peer.details) == Some(true));
-    // Where nobody is protected readiness alone paces ECS.
+    // Without task protection, readiness alone paces ECS.
     let protects = view.peers.values().any(Peer::is_protected);
     let safe = peer.is_protected()
         && service

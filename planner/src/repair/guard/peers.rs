@@ -1,4 +1,4 @@
-//! May a peer be removed from the cluster?
+//! Preconditions for removing a peer from the cluster.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -11,8 +11,8 @@ use crate::repair::guard::checks::{known_shard, lives, not_dead, readable, under
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 
-/// May this voter be removed, without force? It must be dead and hold nothing, and every collection
-/// must have been read to know that.
+/// A voter may be removed without `force` if it is dead and holds no replicas. Every collection must have been read
+/// to establish that.
 pub(super) fn may_remove(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if !dead(view, peer)?.voter {
         return Err(Refusal::WrongRole(peer));
@@ -21,7 +21,7 @@ pub(super) fn may_remove(view: &ClusterView, peer: PeerId) -> Result<(), Refusal
     enough_voters(view, peer)
 }
 
-/// May this dead learner be removed? As a voter, only that it never was one.
+/// A learner may be removed if it is dead and holds no replicas. It does not affect the quorum.
 pub(super) fn may_remove_learner(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if dead(view, peer)?.voter {
         return Err(Refusal::WrongRole(peer));
@@ -29,8 +29,8 @@ pub(super) fn may_remove_learner(view: &ClusterView, peer: PeerId) -> Result<(),
     holds_nothing(view, peer)
 }
 
-/// May this living peer be removed because it is being stopped? It must hold nothing and have served its last
-/// clients, somebody must stay, and the voters that remain must be able to commit.
+/// A live peer that is shutting down may be removed once it holds no replicas and has finished serving clients. An
+/// eligible peer must remain, and the remaining voters must have a quorum.
 pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     let there = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
     if !there.details.ending {
@@ -55,8 +55,7 @@ pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusa
     }
 }
 
-/// May the loss of these shards be recorded? Every peer with an Active copy must have been dead for
-/// so long that it does not come back.
+/// Shards may be recorded as lost once every peer with an Active replica has been dead for `lost_copy_timeout`.
 pub(super) fn may_record_loss(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -71,8 +70,8 @@ pub(super) fn may_record_loss(
         .try_for_each(|shard| is_lost_for_good(settings, view, shard, peer))
 }
 
-/// May this dead peer be removed with the copies that Qdrant lists on it? Each must be lost for
-/// good, as things are now, and on record.
+/// A dead peer may be removed together with its replicas if each shard is still permanently lost and is recorded as
+/// lost.
 pub(super) fn may_remove_lost(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -90,9 +89,8 @@ pub(super) fn may_remove_lost(
     Ok(())
 }
 
-/// May Qdrant be made to forget the copies listed on this peer, which is not in the address book?
-/// Each must live elsewhere, or be lost for good and on record, and the peer must not be one of
-/// those that a quorum recovery expects back.
+/// The replicas of a former Raft member may be removed if each shard has a healthy replica elsewhere or is recorded
+/// as permanently lost. The peer must not be a survivor of a quorum recovery that is still expected to rejoin.
 pub(super) fn may_forget_unlisted(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -112,7 +110,7 @@ pub(super) fn may_forget_unlisted(
     }
     held.try_for_each(|shard| {
         let there = view.shard(&shard).ok_or(Refusal::NotThere)?;
-        // Also one that lacks writes: who is not expected any more never joins with its data.
+        // Even an incomplete replica is enough: a peer that is no longer expected can never rejoin with its data.
         if lives(view, there) {
             return Ok(());
         }
@@ -124,8 +122,8 @@ pub(super) fn may_forget_unlisted(
     })
 }
 
-/// For how much longer a peer that is not in the address book may be expected there: for a moment
-/// anybody, and a survivor of a quorum recovery as long as a lost copy.
+/// The remaining time to wait for a peer that is not a Raft member: a short grace period for any peer, and
+/// `lost_copy_timeout` for a survivor of a quorum recovery.
 pub(crate) fn expected(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -139,9 +137,9 @@ pub(crate) fn expected(
     patience.saturating_sub(lasted.unwrap_or_default())
 }
 
-/// The shard is lost for good: whoever has an Active copy has been dead for the whole time-out. So
-/// has `peer`, which holds a copy of whatever state. One that is out of the address book can only
-/// return as another peer, and its disk is asked for what it holds as long as that of a dead one.
+/// Checks that a shard is permanently lost: `peer`, whose replica may be in any state, and every peer with an Active
+/// replica have been dead for `lost_copy_timeout`. A former Raft member can only return under a new peer id, but its
+/// disk may still hold the data, so the same timeout applies.
 pub(crate) fn is_lost_for_good(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -177,7 +175,7 @@ pub(crate) fn is_lost_for_good(
     Ok(())
 }
 
-/// The peer, when it is listed and dead.
+/// The peer, if it is a Raft member and dead.
 fn dead(view: &ClusterView, peer: PeerId) -> Result<&Peer, Refusal> {
     match view.peers.get(&peer) {
         Some(there) if peer != view.us && there.liveness.is_dead() => Ok(there),
@@ -193,8 +191,8 @@ pub(super) fn holds_nothing(view: &ClusterView, peer: PeerId) -> Result<(), Refu
     }
 }
 
-/// Everything was read, nothing is resharded (a removal aborts it), and no transfer has this peer
-/// at one of its ends.
+/// Checks that every collection was read, none is being resharded (a peer removal aborts resharding), and no transfer
+/// involves this peer.
 pub(super) fn undisturbed(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
@@ -211,7 +209,7 @@ pub(super) fn undisturbed(view: &ClusterView, peer: PeerId) -> Result<(), Refusa
     Ok(())
 }
 
-/// The shards of which Qdrant lists a copy on this peer.
+/// The shards for which Qdrant lists a replica on this peer.
 pub(crate) fn holdings(view: &ClusterView, peer: PeerId) -> impl Iterator<Item = ShardRef> {
     view.known().flat_map(move |(name, collection)| {
         let held = collection.shards.iter();
@@ -223,7 +221,7 @@ pub(crate) fn holdings(view: &ClusterView, peer: PeerId) -> impl Iterator<Item =
     })
 }
 
-/// Removing the last voter breaks every node for good, and Qdrant does not refuse it (docs/qdrant.md).
+/// Removing the last voter permanently breaks every node, and Qdrant does not prevent it (docs/qdrant.md).
 fn enough_voters(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     let mut others = view.peers.iter().filter(|(id, _)| **id != peer);
     match others.any(|(_, p)| p.voter && p.liveness == Liveness::Alive) {

@@ -1,4 +1,4 @@
-//! The reasons why a repair may not be done now.
+//! The reasons why a repair action is not allowed now.
 
 use core::fmt;
 use core::time::Duration;
@@ -8,123 +8,122 @@ use crate::names::{CollectionName, ShardRef, Zone};
 use crate::records::Grant;
 use crate::repair::liveness::UnsureReason;
 
-/// Why an action may not be done now. Not an error: the next round decides anew.
+/// Why an action is not allowed now. This is not an error: the next iteration checks again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Somebody has asked for no changes.
+    /// The controller is paused.
     Paused {
-        /// Who.
+        /// The operator or job that requested the pause.
         owner: String,
-        /// What for.
+        /// The reason given for the pause.
         reason: String,
     },
-    /// Consensus does not commit.
+    /// Raft is not committing entries.
     NotCommitting,
-    /// Whether consensus commits is not known.
+    /// It is unknown whether Raft is committing entries.
     CommitUnknown(String),
-    /// What is known of the peers is too old for what cannot be undone.
+    /// The peer status is too old for an irreversible action.
     Stale(Duration),
-    /// A collection could not be read; `None`: not even their list.
+    /// A collection could not be read; `None` means the collection list.
     Unread(Option<CollectionName>, String),
-    /// Qdrant is changing the number of a collection's shards.
+    /// The collection is being restored or resharded.
     Resharding(CollectionName),
-    /// A transfer is under way that this would disturb.
+    /// The action would interfere with a transfer in progress.
     Transfer {
-        /// Of this shard.
+        /// The shard being transferred.
         shard: ShardRef,
-        /// From this peer.
+        /// The source peer.
         from: PeerId,
-        /// To this peer.
+        /// The target peer.
         to: PeerId,
     },
-    /// The address book does not list this peer.
+    /// The peer is not a Raft member.
     NoSuchPeer(PeerId),
-    /// The address book lists this peer.
+    /// The peer is still a Raft member.
     Listed(PeerId),
-    /// There is no such shard, copy or transfer any more.
+    /// The shard, replica or transfer no longer exists.
     NotThere,
-    /// The peer answers.
+    /// The peer is alive.
     Answers(PeerId),
-    /// The peer's PID 1 answers.
+    /// The peer's entrypoint still responds.
     Hung(PeerId),
-    /// The peer does not answer, and that it is dead is not proven.
+    /// The peer is unreachable but not confirmed dead.
     Unsure(PeerId, UnsureReason),
-    /// No Active copy on a living peer would be left.
+    /// No Active replica would remain on a live peer.
     LastCopy(ShardRef),
-    /// Another copy is Active on a peer that may return.
+    /// Another replica is Active on a peer that may come back.
     CopyMayReturn(ShardRef, PeerId),
-    /// Fewer copies than wanted would be left.
+    /// The shard would be under-replicated.
     StillWanted(ShardRef),
-    /// That its copies are the same was not found again and again.
+    /// Consecutive comparisons have not yet found the shard's replicas identical.
     NotCompared(ShardRef),
-    /// Qdrant lists copies on the peer.
+    /// The peer still holds this many replicas.
     Holds(PeerId, usize),
-    /// The peer does not answer, or is about to go.
+    /// The peer is unavailable or about to leave the cluster.
     Unsettled(PeerId),
-    /// Not for long enough yet.
+    /// A required waiting period has not ended.
     TooSoon {
-        /// What is left.
+        /// The remaining wait.
         left: Duration,
     },
-    /// A copy that the peer took with it is not on record as lost.
+    /// A shard that was lost with the peer is not recorded as lost yet.
     NotRecorded(ShardRef),
-    /// Too few voters that live would be left.
+    /// Too few live voters would remain.
     Voters,
-    /// The peer votes, or does not, contrary to what this action is for.
+    /// The action is for a voter and the peer is a learner, or vice versa.
     WrongRole(PeerId),
-    /// The peer was not told to leave.
+    /// The peer is not being drained.
     NotLeaving(PeerId),
-    /// The peer is not being stopped.
+    /// The peer is not shutting down.
     NotEnding(PeerId),
-    /// The peer is being stopped and still answers clients.
+    /// The peer is shutting down but still serves clients.
     Lingers(PeerId),
-    /// The source has no Active copy, or does not live.
+    /// The source peer is not alive or has no Active replica.
     Source(PeerId),
-    /// The source lacks something that another copy has.
+    /// The source replica is missing data that another replica has.
     Outdone(PeerId),
-    /// The target does not live, does not vote, leaves, or holds the shard already.
+    /// The target is not a live voter, is leaving the cluster, or already holds the shard.
     Target(PeerId),
-    /// The target's disk would go below its reserve.
+    /// The target's free disk space would fall below its reserve.
     NoRoom(PeerId),
-    /// The shard is not whole; it is not moved about before it is.
+    /// The shard has missing or unhealthy replicas, which must be repaired first.
     NotWhole(ShardRef),
-    /// The copies would be spread worse than now.
+    /// The move would worsen the spread across zones; `None` if a zone is unknown.
     Crowds(Option<Zone>),
-    /// Both ends of the transfer live and it moves.
+    /// Both peers of the transfer are alive and it is making progress.
     Healthy,
-    /// The factor is not below that.
+    /// The replication factor is already at least the requested one.
     FactorReached,
-    /// The orders in the key map cannot be read.
+    /// The orders in the cluster metadata cannot be read.
     OrdersUnread(String),
-    /// A permission is out already, and there is one at a time.
+    /// Another permission is outstanding, and only one is granted at a time.
     GrantOut(Grant),
-    /// Another task is being emptied.
+    /// Another task is being drained.
     OtherLeaves(TaskId),
-    /// Nothing says that this task should go.
+    /// There is no reason to drain this task.
     NoReason,
-    /// Nobody who could take a copy is as protected from ECS as the one that holds it.
+    /// The replica's current peer has ECS task protection, and no possible target does.
     Unprotected,
-    /// That permission is not out.
+    /// That permission is not currently granted.
     NotGranted,
-    /// No such task waits for that.
+    /// The task is not waiting for that permission.
     NotWaiting(TaskId),
-    /// This peer does not live and is listed still; whoever quarantine its data before us may be
-    /// it.
+    /// This peer is unreachable but still in Raft, and may be the last one that quarantined its data.
     StillListed(PeerId),
-    /// Too few of the peers hold data or serve to carry another that does not.
+    /// Too few peers hold data or are ready to keep a quorum if another empty peer joins and fails.
     Dataless {
-        /// Peers that hold data or serve.
+        /// Peers that hold data or are ready.
         settled: usize,
-        /// All that are listed.
+        /// All Raft members.
         listed: usize,
     },
-    /// ECS would stop this task first, were it healthy: nobody else is unprotected.
+    /// ECS would stop this task as soon as it became healthy, because all other tasks are protected.
     StoppedFirst(TaskId),
-    /// More tasks than wanted serve already.
+    /// More tasks than desired are already ready.
     EnoughReady {
         /// Tasks that are ready.
         ready: usize,
-        /// Tasks that are wanted.
+        /// The desired task count.
         wanted: usize,
     },
 }
@@ -133,12 +132,12 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Paused { owner, reason } => write!(f, "paused by {owner}: {reason}"),
-            Self::NotCommitting => f.write_str("consensus does not commit"),
-            Self::CommitUnknown(why) => write!(f, "whether consensus commits is unknown: {why}"),
+            Self::NotCommitting => f.write_str("Raft is not committing entries"),
+            Self::CommitUnknown(why) => write!(f, "cannot tell whether Raft is committing entries: {why}"),
             Self::Stale(age) => {
                 write!(
                     f,
-                    "what is known of the peers is {} ms old",
+                    "the peer status is stale ({} ms old)",
                     age.as_millis()
                 )
             }
@@ -150,74 +149,74 @@ impl fmt::Display for Refusal {
             Self::Transfer { shard, from, to } => {
                 write!(
                     f,
-                    "a transfer of {shard} from peer {from} to {to} is under way"
+                    "a transfer of {shard} from peer {from} to {to} is in progress"
                 )
             }
-            Self::NoSuchPeer(peer) => write!(f, "peer {peer} is not in the address book"),
-            Self::Listed(peer) => write!(f, "peer {peer} is in the address book"),
-            Self::NotThere => f.write_str("it is not there any more"),
-            Self::Answers(peer) => write!(f, "peer {peer} answers"),
-            Self::Hung(peer) => write!(f, "PID 1 of peer {peer} answers"),
+            Self::NoSuchPeer(peer) => write!(f, "peer {peer} is not a Raft member"),
+            Self::Listed(peer) => write!(f, "peer {peer} is still a Raft member"),
+            Self::NotThere => f.write_str("the shard, replica or transfer no longer exists"),
+            Self::Answers(peer) => write!(f, "peer {peer} is alive"),
+            Self::Hung(peer) => write!(f, "the entrypoint of peer {peer} still responds"),
             Self::Unsure(peer, why) => write!(f, "peer {peer} may be alive: {why}"),
             Self::LastCopy(shard) => {
                 write!(
                     f,
-                    "no other copy of {shard} is Active on a peer that answers"
+                    "shard {shard} has no other Active replica on a reachable peer"
                 )
             }
             Self::CopyMayReturn(shard, peer) => {
-                write!(f, "the copy of {shard} on peer {peer} may return")
+                write!(f, "the replica of {shard} on peer {peer} may still come back")
             }
-            Self::StillWanted(shard) => write!(f, "{shard} has no copies to spare"),
+            Self::StillWanted(shard) => write!(f, "shard {shard} would be under-replicated"),
             Self::NotCompared(shard) => {
-                write!(f, "the copies of {shard} were not found to be the same")
+                write!(f, "the replicas of {shard} have not been verified as identical")
             }
-            Self::Holds(peer, copies) => write!(f, "{copies} copies are listed on peer {peer}"),
-            Self::Unsettled(peer) => write!(f, "peer {peer} does not answer, or is about to go"),
-            Self::TooSoon { left } => write!(f, "{} s too soon", left.as_secs()),
-            Self::NotRecorded(shard) => write!(f, "the loss of {shard} is not on record"),
-            Self::Voters => f.write_str("too few voters that live would be left"),
-            Self::WrongRole(peer) => write!(f, "peer {peer} has another role in Raft"),
-            Self::NotLeaving(peer) => write!(f, "peer {peer} was not told to leave"),
-            Self::NotEnding(peer) => write!(f, "peer {peer} is not being stopped"),
+            Self::Holds(peer, copies) => write!(f, "peer {peer} still holds {copies} replicas"),
+            Self::Unsettled(peer) => write!(f, "peer {peer} is unavailable or about to leave the cluster"),
+            Self::TooSoon { left } => write!(f, "the waiting period ends in {} s", left.as_secs()),
+            Self::NotRecorded(shard) => write!(f, "the loss of {shard} has not been recorded yet"),
+            Self::Voters => f.write_str("too few live Raft voters would remain"),
+            Self::WrongRole(peer) => write!(f, "the Raft role of peer {peer} (voter or learner) does not match the action"),
+            Self::NotLeaving(peer) => write!(f, "peer {peer} is not being drained"),
+            Self::NotEnding(peer) => write!(f, "peer {peer} is not shutting down"),
             Self::Lingers(peer) => {
-                write!(f, "peer {peer} still answers clients that have its address")
+                write!(f, "peer {peer} is still serving clients that have cached its address")
             }
-            Self::Source(peer) => write!(f, "peer {peer} has no Active copy to give"),
+            Self::Source(peer) => write!(f, "peer {peer} has no Active replica to transfer from"),
             Self::Outdone(peer) => {
-                write!(f, "the copy on peer {peer} lacks what another has")
+                write!(f, "the replica on peer {peer} is missing data that another replica has")
             }
-            Self::Target(peer) => write!(f, "peer {peer} cannot take a copy"),
-            Self::NoRoom(peer) => write!(f, "the disk of peer {peer} has no room"),
-            Self::NotWhole(shard) => write!(f, "{shard} is not complete"),
-            Self::Crowds(Some(zone)) => write!(f, "zone {zone} has enough copies"),
-            Self::Crowds(None) => f.write_str("a zone is unknown"),
-            Self::Healthy => f.write_str("both of its ends live and it moves"),
-            Self::OrdersUnread(why) => write!(f, "the orders cannot be read: {why}"),
+            Self::Target(peer) => write!(f, "peer {peer} is not an eligible target"),
+            Self::NoRoom(peer) => write!(f, "not enough free disk space on peer {peer}"),
+            Self::NotWhole(shard) => write!(f, "shard {shard} has missing or unhealthy replicas"),
+            Self::Crowds(Some(zone)) => write!(f, "zone {zone} already has enough replicas of the shard"),
+            Self::Crowds(None) => f.write_str("the zone of the source or target peer is unknown"),
+            Self::Healthy => f.write_str("the transfer is healthy and making progress"),
+            Self::OrdersUnread(why) => write!(f, "the controller's orders cannot be read: {why}"),
             Self::GrantOut(grant) => {
-                write!(f, "task {} may {}, one at a time", grant.task.0, grant.kind)
+                write!(f, "task {} has permission to {}; other tasks wait their turn", grant.task.0, grant.kind)
             }
             Self::OtherLeaves(task) => write!(f, "task {} is being drained", task.0),
-            Self::NoReason => f.write_str("nothing says that it should go"),
-            Self::Unprotected => f.write_str("nobody who could take a copy is protected from ECS"),
-            Self::NotGranted => f.write_str("nobody has that permission"),
-            Self::NotWaiting(task) => write!(f, "task {} does not wait for it", task.0),
+            Self::NoReason => f.write_str("there is no reason to drain the task"),
+            Self::Unprotected => f.write_str("no peer that could take the replica has ECS task protection"),
+            Self::NotGranted => f.write_str("that permission is not currently granted"),
+            Self::NotWaiting(task) => write!(f, "task {} is not waiting for that permission", task.0),
             Self::StillListed(peer) => {
-                write!(f, "peer {peer} does not live and is not out of Raft yet")
+                write!(f, "peer {peer} is unreachable and has not been removed from Raft yet")
             }
             Self::Dataless { settled, listed } => write!(
                 f,
-                "only {settled} of {listed} peers hold data or serve: too few to carry another"
+                "only {settled} of {listed} peers hold data or are ready, so adding another would put the quorum at risk"
             ),
             Self::StoppedFirst(task) => write!(
                 f,
-                "ECS would stop task {} first: as many as are wanted serve, and no other is to be spared yet",
+                "ECS would stop task {} as soon as it became ready: the desired count is reached and no other task has been drained yet",
                 task.0
             ),
             Self::EnoughReady { ready, wanted } => {
-                write!(f, "{ready} tasks serve, and {wanted} are wanted")
+                write!(f, "{ready} tasks are already ready and the desired count is {wanted}")
             }
-            Self::FactorReached => f.write_str("the factor is not below that"),
+            Self::FactorReached => f.write_str("the replication factor is already at least that high"),
         }
     }
 }

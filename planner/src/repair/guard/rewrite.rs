@@ -7,14 +7,14 @@ use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Copy, Peer};
 use crate::repair::missing_writes::MissingData;
 
-/// May outvoted points on `to` be overwritten with their values on `from`?
+/// Checks that outvoted points on `to` may be overwritten with their values from `from`.
 ///
-/// The overwrite can undo a client's concurrent write on `to`, until the next read finds that. So `to` must
-/// already be marked in the cluster metadata, which keeps it from being a source or outvoting another replica.
-/// And all replicas, at least three, must be Active, so that two others take that write.
+/// The overwrite can undo a client's concurrent write on `to` until the next read detects that. So `to` must already
+/// be marked as incomplete in the cluster metadata, which stops it from being a source or outvoting another replica.
+/// All replicas, at least three, must also be Active, so that two others receive that write.
 ///
 /// # Errors
-/// The reason against it.
+/// The first precondition that does not hold.
 pub fn may_rewrite(
     view: &ClusterView,
     shard: &ShardRef,

@@ -1,4 +1,4 @@
-//! Step: abort transfers that will never end.
+//! Step: abort transfers that will never finish.
 
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
@@ -6,8 +6,7 @@ use crate::repair::cluster_view::Peer;
 use crate::repair::guard::{away, doomed};
 use crate::repair::plan_builder::PlanBuilder;
 
-/// Qdrant ends a transfer whose target died, after some tries; one whose source died it never
-/// ends (docs/qdrant.md).
+/// Qdrant aborts a transfer to a dead target after a few retries, but never one from a dead source (docs/qdrant.md).
 pub(crate) fn abort_stuck_transfers(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     let mut chosen = false;

@@ -1,5 +1,4 @@
-//! Steps: permit one task at a time to join, to be ready, or to quarantine its data, and take that
-//! back when it was used.
+//! Steps: allow one task at a time to join, become ready or quarantine its data, and clear the permission afterwards.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::short_shard;
 use crate::repair::waiting::Waiting;
 
-/// Takes back the permission that is out when nobody needs it any more.
+/// Clears the outstanding permission once it is no longer needed.
 pub(crate) fn withdraw_permission(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     if let Some(why) = &view.service.orders_unread {
@@ -32,7 +31,7 @@ pub(crate) fn withdraw_permission(round: &mut PlanBuilder<'_>) -> bool {
     }
 }
 
-/// Why this permission is not needed any more.
+/// The reason why this permission is no longer needed, if any.
 fn over(round: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
     let (view, settings) = (round.view, round.settings);
     let peer = view.peer_of(&grant.task).map(|(_, peer)| peer);
@@ -46,7 +45,7 @@ fn over(round: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
             peer.is_some_and(|peer| peer.details.ready),
             outside.is_none() && peer.is_none_or(|peer| peer.stays()),
         ),
-        // Whoever did is outside now, and the peer that it was is not coming back.
+        // A task that has quarantined its data is no longer a member, and its old peer id never returns.
         GrantKind::Quarantine => {
             let may = may_quarantine(view, &grant.task).is_ok();
             (outside.is_some(), may)
@@ -62,8 +61,8 @@ fn over(round: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
     }
 }
 
-/// Lets one of the waiting tasks join, into the zone with the fewest peers first. Before the first
-/// formation was complete everybody joins as it comes.
+/// Allows one waiting task to join, preferring the zone with the fewest peers. During the initial cluster formation,
+/// tasks join without permission.
 pub(crate) fn admit_next_task(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     if !may_grant(view) {
@@ -85,7 +84,7 @@ pub(crate) fn admit_next_task(round: &mut PlanBuilder<'_>) -> bool {
     })
 }
 
-/// Lets one of those whose Qdrant cannot run quarantine its data.
+/// Allows one task whose Qdrant cannot run to quarantine its data.
 pub(crate) fn permit_quarantine(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     if view.service.orders_unread.is_some() || view.service.orders.grant.is_some() {
@@ -106,9 +105,9 @@ pub(crate) fn permit_quarantine(round: &mut PlanBuilder<'_>) -> bool {
     })
 }
 
-/// Lets one of the members be ready for the load balancer: those that hold copies first. Not while
-/// copies are missing that could be there, for ECS may end another task for each that is ready. For
-/// copies that nothing can be done for it is waited as long as for a lost one.
+/// Allows one member to report ready to the load balancer, preferring those that hold replicas. It waits while shards
+/// are under-replicated, because ECS may stop an old task for each new ready one. If no repair makes progress, the
+/// wait ends after `lost_copy_timeout`.
 pub(crate) fn permit_next_ready_task(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     if !may_grant(view) {
@@ -145,7 +144,7 @@ pub(crate) fn permit_next_ready_task(round: &mut PlanBuilder<'_>) -> bool {
         .any(|(_, task)| round.offer(give(GrantKind::Serve, task), purpose.clone()))
 }
 
-/// The formation is complete, and no permission is out.
+/// Whether the initial formation has finished and no permission is outstanding.
 fn may_grant(view: &ClusterView) -> bool {
     let service = &view.service;
     service.complete && service.orders_unread.is_none() && service.orders.grant.is_none()

@@ -1,8 +1,8 @@
 //! Step: balance the load between peers, as far as the zones allow.
 //!
-//! Three rules, each only where the ones before it have nothing to do: copies of one collection
-//! (its queries go to all of its holders), copies of all collections, bytes. Every move lowers
-//! the sum of squares of its own rule and raises none of those before it, so it comes to an end.
+//! Three rules apply in order, each only if the earlier ones have nothing to do: replicas per collection (its queries
+//! go to every peer that holds it), total replicas, and bytes. Every move decreases the sum of squares for its own
+//! rule without increasing that of an earlier rule, so rebalancing terminates.
 
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, crowd, wanted_copies};
 use crate::repair::waiting::Waiting;
 
-/// Not while anything about the collections is unknown: the counts would be wrong.
+/// Does nothing while any collection is unreadable, because the counts would be wrong.
 pub(crate) fn balance_load(round: &mut PlanBuilder<'_>) -> bool {
     if round.view.unknown().is_some() || round.somebody_goes() {
         return false;
@@ -33,7 +33,7 @@ enum Rule {
     Bytes,
 }
 
-/// One move and how much it evens out.
+/// A candidate move and how much it improves the balance.
 struct Offer<'a> {
     gain: u64,
     collection: &'a CollectionName,
@@ -43,7 +43,7 @@ struct Offer<'a> {
     purpose: Purpose,
 }
 
-/// The seats of each zone, the least loaded first.
+/// The eligible peers of each zone, least loaded first.
 type Order<'a> = BTreeMap<Option<&'a Zone>, Vec<PeerLoad<'a>>>;
 
 fn even_by(round: &mut PlanBuilder<'_>, rule: Rule) -> bool {
@@ -62,7 +62,7 @@ fn even_by(round: &mut PlanBuilder<'_>, rule: Rule) -> bool {
             let order = order(&round.facts, rule, Some(name));
             offers_of(round, rule, name, collection, &order, &mut offers);
         }
-        // Each collection is even by itself, so the first uneven one will do.
+        // Each collection is balanced independently, so the first unbalanced one is enough.
         if !offers.is_empty() {
             break;
         }
@@ -71,11 +71,11 @@ fn even_by(round: &mut PlanBuilder<'_>, rule: Rule) -> bool {
         return false;
     }
     if let Some(left) = round.replacement_due() {
-        // It would take its share by a second move of the same copies.
+        // Rebalancing now would move the same replicas a second time once the replacement task joins.
         round.wait(Waiting::BalanceLater { left });
         return false;
     }
-    // The greatest gain first; the sort is stable, so among equals names and ids decide.
+    // Largest gain first. The sort is stable, so ties are broken by name and id.
     offers.sort_by_key(|offer| Reverse(offer.gain));
     offers.into_iter().any(|offer| {
         let action = RepairAction::MoveReplica {
@@ -109,7 +109,7 @@ fn order<'a>(facts: &ClusterCounts<'a>, rule: Rule, name: Option<&CollectionName
     order
 }
 
-/// The best move of every copy of this collection into every zone where it may go.
+/// Collects the best move of each of the collection's replicas into each zone that it may move to.
 fn offers_of<'a>(
     round: &PlanBuilder<'a>,
     rule: Rule,
@@ -152,7 +152,7 @@ fn offers_of<'a>(
     }
 }
 
-/// The least loaded seat that this copy may move to, when that evens anything out.
+/// The least loaded peer that this replica may move to, if the move improves the balance.
 fn target(
     round: &PlanBuilder<'_>,
     rule: Rule,
@@ -166,7 +166,7 @@ fn target(
     let here = facts.of_collection(name, from.peer);
     for to in seats {
         let there = facts.of_collection(name, to.peer);
-        // The seats are in order: where one is too loaded, so are all that follow.
+        // The peers are sorted by load: if this one is too loaded, so are all that follow.
         let enough = match rule {
             Rule::Collection => there + 2 <= here,
             Rule::Count => to.copies + 2 <= from.copies,
@@ -207,7 +207,7 @@ fn target(
     None
 }
 
-/// Beyond the threshold: as a share and in bytes.
+/// Whether the size difference exceeds both the relative and the absolute threshold.
 fn bytes_apart(round: &PlanBuilder<'_>, from: &PeerLoad<'_>, to: &PeerLoad<'_>) -> bool {
     let share = to.bytes.saturating_mul(round.settings.balance_percent) / 100;
     from.bytes >= share

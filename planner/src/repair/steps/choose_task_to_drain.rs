@@ -1,5 +1,5 @@
-//! Steps: choose the task that ECS may end next, and follow the order to drain it. Its copies are
-//! moved by [`super::drain_task`].
+//! Steps: choose the next task to drain, and clear its drain order afterwards. [`super::drain_task`] moves the
+//! replicas.
 
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use crate::repair::guard::{baseless, blocks};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::waiting::Waiting;
 
-/// Looks after the order that is out.
+/// Clears the current drain order if it is no longer needed, its task is gone, or ECS has not stopped the task in time.
 pub(crate) fn follow_drain_order(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     if view.service.orders_unread.is_some() {
@@ -34,8 +34,8 @@ pub(crate) fn follow_drain_order(round: &mut PlanBuilder<'_>) -> bool {
     end.is_some_and(|purpose| round.offer(RepairAction::EndDrain(leaving), purpose))
 }
 
-/// Drains one task of the fullest zone: of an earlier deployment, one of too many, or one that blocks a
-/// deployment. The controller's own comes last, except for those that ECS did not stop after their drain.
+/// Drains one task that is outdated, surplus or blocking a deployment, from the zone with the most peers. The
+/// controller's own task comes last, followed only by tasks that ECS did not stop after an earlier drain.
 pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     let service = &view.service;
@@ -59,8 +59,8 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
         let old = staying.into_iter().filter(|(_, p)| old(p));
         (DrainReason::Revision, old.collect())
     } else if too_many {
-        // What is wanted is asked of ECS every few seconds: for a moment a task that was just wanted
-        // besides looks like one too many.
+        // The desired count is polled from ECS every few seconds, so just after a scale-out a new task briefly looks
+        // like a surplus one.
         let left = (round.settings.surplus_delay).saturating_sub(round.memory.surplus());
         if !left.is_zero() {
             round.wait(Waiting::Surplus { left });
@@ -77,7 +77,7 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
             .into_iter()
             .filter(|(_, p)| blocks(view, p) && (old(p) || !any_old))
             .collect();
-        // What a task says of its protection is as old as its last question.
+        // A task's protection status is only as recent as its last request to ECS.
         let left = (round.settings.surplus_delay).saturating_sub(round.memory.blocked());
         if !service.full && !left.is_zero() {
             if !blocked.is_empty() {
@@ -91,8 +91,8 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
     for peer in view.peers.values().filter(|peer| peer.stays()) {
         *zones.entry(peer.zone.as_ref()).or_default() += 1;
     }
-    // After a scale-in ECS stops any task, and the youngest holds least. If it has started one more by itself, as
-    // when Fargate retires tasks, or has kept a drained one, it wants an old one.
+    // On scale-in ECS stops any task, so drain the youngest, which holds the least data. If ECS started an extra task
+    // by itself (Fargate task retirement) or did not stop a drained one, it wants to replace an old task instead.
     let kept = round.memory.kept_by_ecs();
     let replaces = !kept.is_empty() || view.peers.values().any(|p| p.stays() && !p.details.ready);
     let oldest_first = why == DrainReason::Surplus && replaces;
@@ -103,7 +103,7 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
             let key = (
                 kept.iter().position(|task| p.task.as_ref() == Some(task)),
                 id == view.us,
-                // ECS stops what is healthy.
+                // Prefer ready tasks, because ECS stops healthy ones.
                 !p.details.ready,
                 Reverse(zone),
                 p.details.created.filter(|_| oldest_first),
@@ -128,8 +128,8 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
     })
 }
 
-/// A task of the wanted revision is on its way in, or the place of one that went is still open: who
-/// blocks a deployment goes one at a time.
+/// Whether a replacement task is still missing, joining or not ready. Tasks that block a deployment are drained one
+/// at a time, so the next one waits for that.
 fn successor_comes(view: &ClusterView) -> bool {
     let mut outside = view.service.outside.values();
     let newer = outside.any(|task| view.service.is_outdated(&task.details) == Some(false));

@@ -1,4 +1,4 @@
-//! Step: move the copies off the task that is drained.
+//! Step: move the replicas off the draining task.
 //!
 //! The task stays ready until ECS stops it. ECS would replace an unready one with a task of the old
 //! revision.
@@ -14,9 +14,8 @@ use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, kept_copies, wanted_copies};
 use crate::repair::waiting::Waiting;
 
-/// Moves the copies of the one that was told to leave to others, one after the other, and lets ECS
-/// end it when there are none. It stays in Raft and serves what others hold: until ECS has taken it
-/// from the load balancer it still gets traffic.
+/// Moves the draining task's replicas to other peers one at a time, then allows ECS to stop it. The task stays in Raft
+/// and forwards requests, because it receives traffic until ECS deregisters it from the load balancer.
 pub(crate) fn drain_task(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     let Some(leaving) = view.service.orders.leaving.clone() else {
@@ -36,7 +35,7 @@ pub(crate) fn drain_task(round: &mut PlanBuilder<'_>) -> bool {
         return round.offer(RepairAction::LetEcsStop(released), Purpose::Emptied);
     }
     if leaving.released && !held.is_empty() {
-        // Qdrant places the shards of a new collection on whoever is in Raft.
+        // Qdrant places the shards of a new collection on any Raft member, including a drained one.
         let again = DrainOrder {
             released: false,
             ..leaving
@@ -46,10 +45,10 @@ pub(crate) fn drain_task(round: &mut PlanBuilder<'_>) -> bool {
     held.iter().any(|shard| clear(round, shard, leaving.peer))
 }
 
-/// Moves the copy to another peer, or drops it when the others are all that is wanted.
+/// Moves the replica to another peer, or drops it if the other replicas already meet the desired count.
 fn clear(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
     let view = round.view;
-    // What could not be read or is being resharded stands among the reasons already.
+    // `report_unknowns` has already reported unreadable and resharding collections.
     let Some(collection) = view.collection(&name.collection) else {
         return false;
     };
@@ -69,14 +68,14 @@ fn clear(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
         return round.offer(drop(), Purpose::Leaving);
     }
     if living.is_empty() {
-        // What is left of a lost shard is not thrown away.
+        // Keep whatever remains of a shard that has no healthy replica.
         round.wait(Waiting::Refused {
             action: drop(),
             why: Refusal::LastCopy(name.clone()),
         });
     }
     if !living.contains(&from) || !round.no_transfer_runs() {
-        // Not Active here, so it does not count: another step makes another, then this one is dropped.
+        // An unhealthy replica cannot be moved: another step creates a replacement, and then this one is dropped.
         return false;
     }
     let places = places(view, &round.facts, &name.collection, shard, Some(from));
@@ -91,6 +90,6 @@ fn clear(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
         };
         round.offer(action, Purpose::Leaving)
     });
-    // Where nobody can take it, it is enough that as many are left as will be wanted.
+    // If no peer can take the replica, drop it as long as enough remain for the final cluster size.
     moves || (rest >= kept_copies(collection.factor, view) && round.offer(drop(), Purpose::Leaving))
 }

@@ -1,4 +1,4 @@
-//! Step: drop copies that were made for others which are back.
+//! Step: drop the extra replicas that remain after a replaced replica came back.
 
 use core::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::repair::shard_health::{ShardHealth, crowd};
 use crate::repair::steps::spread_over_zones::crowded_first;
 use crate::repair::waiting::Waiting;
 
-/// The longest that everybody must have stayed.
+/// The upper limit for the required period of stability.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Drops one from the most crowded zone, else from the most loaded peer. Not before everybody has stayed for as
-/// long as somebody was away in all: for a peer that comes and goes copies would be made again and again.
+/// Drops one replica from the zone with the most, or else from the most loaded peer. The cluster must first be stable
+/// for as long as peers were unavailable in total, so that a flapping peer does not cause repeated replication.
 pub(crate) fn drop_extra_copies(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     let extra = &view.service.extra;

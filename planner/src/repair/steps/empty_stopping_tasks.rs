@@ -1,5 +1,5 @@
-//! Step: take copies and peers of stopping tasks out of the cluster. There is little time, so only a
-//! last copy is moved; what lives elsewhere is dropped. The controller's own peer comes last.
+//! Step: remove the replicas and peers of tasks that are shutting down. Time is short, so only a shard's last replica
+//! is moved; the others are dropped. The controller's own peer comes last.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
@@ -34,8 +34,9 @@ fn clear(round: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
         || held.iter().any(|shard| save(round, shard, peer))
 }
 
-/// Moves the only copy of a shard that is to have one. While the peer lingers, all others may be asked to stop as
-/// well, and then nothing is moved any more. An earlier image does not say it, and would not wait for the end of it.
+/// Moves the only replica of a shard with replication factor 1. It waits until the peer has stopped serving clients,
+/// because ECS may stop all other tasks meanwhile, which makes the move pointless. A task on an older image does not
+/// report that state and would not wait for the transfer, so its replicas are not moved.
 fn save(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
     let view = round.view;
     let waits = view

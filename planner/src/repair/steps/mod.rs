@@ -1,5 +1,4 @@
-//! The steps of the repair plan, the most urgent first. Each tries to choose an action and says
-//! whether it did.
+//! The steps of the repair plan, most urgent first.
 
 mod abort_stuck_transfers;
 mod admit_tasks;
@@ -19,10 +18,10 @@ pub(crate) use report_unknowns::report_unknowns;
 
 use crate::repair::plan_builder::PlanBuilder;
 
-/// A step: chooses an action and returns true, or says why not and returns false.
+/// A planning step. It returns true if it chose an action; otherwise it records why it must wait, if it must.
 pub(crate) type Step = fn(&mut PlanBuilder<'_>) -> bool;
 
-/// All steps after the gate, the most urgent first.
+/// All steps, most urgent first.
 pub(crate) const ALL: [Step; 19] = [
     abort_stuck_transfers::abort_stuck_transfers,
     stream_to_older_qdrant::stream_to_older_qdrant,
@@ -45,7 +44,7 @@ pub(crate) const ALL: [Step; 19] = [
     raise_replication_factor::raise_replication_factors,
 ];
 
-/// What remains where no copy is to be touched: otherwise a task that waits would wait for ever.
+/// The steps that still run when repairs are disabled; without them, new tasks would wait forever.
 pub(crate) const ORDERS: [Step; 3] = [
     admit_tasks::withdraw_permission,
     admit_tasks::admit_next_task,

@@ -1,5 +1,5 @@
-//! Step: raise the replication factor of collections that ask for fewer copies than this service
-//! wants. Last, because it makes new work.
+//! Step: raise replication factors that are below the one configured for the service. It runs last, because it
+//! creates new work.
 
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::plan_builder::PlanBuilder;
@@ -9,7 +9,7 @@ pub(crate) fn raise_replication_factors(round: &mut PlanBuilder<'_>) -> bool {
     let Some(wanted) = round.settings.wanted_factor else {
         return false;
     };
-    // Fewer tasks cannot hold more copies; when more come, it is raised again.
+    // Cap the factor at the number of tasks; it is raised again after a scale-out.
     let tasks = view.wanted_tasks.unwrap_or(0).max(round.facts.seats.len());
     let factor = wanted.min(u32::try_from(tasks).unwrap_or(u32::MAX));
     let low = view.known().filter(|(_, there)| there.factor < factor);

@@ -1,8 +1,7 @@
-//! Steps: drop the copies of dead peers and remove them from Raft; forget copies on peers that are
-//! not listed.
+//! Steps: drop the replicas of dead peers and remove the peers from Raft; clean up the replicas of former members.
 //!
-//! A peer goes as soon as it is dead: silent for `ENTRYPOINT_DEAD_TIMEOUT`, with a second witness (`liveness_tracker.rs`).
-//! One with the last copy of a shard stays for `ENTRYPOINT_LOST_COPY_TIMEOUT`.
+//! A peer is removed as soon as it is dead: unreachable for `ENTRYPOINT_DEAD_TIMEOUT` and confirmed by a second signal
+//! (`liveness_tracker.rs`). A peer with a shard's last replica stays for `ENTRYPOINT_LOST_COPY_TIMEOUT`.
 
 use core::time::Duration;
 
@@ -20,7 +19,7 @@ pub(crate) fn remove_dead_peers(round: &mut PlanBuilder<'_>) -> bool {
         let peers = view.peers.iter();
         peers.filter(|(_, there)| there.liveness.is_dead())
     };
-    // Voters first: each one that is dead weighs on the quorum.
+    // Voters first: each dead voter counts against the quorum.
     let voters = dead().filter(|(_, there)| there.voter);
     let learners = dead().filter(|(_, there)| !there.voter);
     voters
@@ -47,13 +46,12 @@ fn remove_dead_peer(round: &mut PlanBuilder<'_>, peer: PeerId, there: &Peer) -> 
             let removal = RepairAction::RemoveLostPeer { peer };
             give_up(round, peer, last, removal, spare.is_empty())
         }
-        // What could not be dropped has said why.
+        // `drop_copies` has already recorded why the replicas cannot be dropped.
         (false, true, _) => false,
     }
 }
 
-/// Copies on peers that are not in the address book: the cluster was made to go on without them
-/// (quorum recovery), and nothing else will ever take them off the list.
+/// Removes the replicas listed on peers that quorum recovery excluded from Raft. Qdrant never removes them by itself.
 pub(crate) fn forget_unlisted_peers(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     let unlisted: Vec<(PeerId, Vec<ShardRef>)> = round
@@ -73,14 +71,14 @@ pub(crate) fn forget_unlisted_peers(round: &mut PlanBuilder<'_>) -> bool {
     })
 }
 
-/// Whether no peer that answers, and is not about to end, has an Active copy.
+/// Whether the shard has no Active replica on a live peer that is not about to stop.
 fn is_last(round: &PlanBuilder<'_>, shard: &ShardRef) -> bool {
     let there = round.view.shard(shard);
     !there.is_some_and(|there| lives(round.view, there))
 }
 
-/// Last copies protect their peer only while they can come back. Then their loss is recorded, and
-/// the peer is removed: else dead voters would pile up until the quorum is lost.
+/// A peer with last replicas is kept only while it may come back. After that the loss is recorded and the peer is
+/// removed; otherwise dead voters would accumulate until the quorum is lost.
 fn give_up(
     round: &mut PlanBuilder<'_>,
     peer: PeerId,

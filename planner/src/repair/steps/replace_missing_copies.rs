@@ -1,5 +1,4 @@
-//! Steps: make missing copies, as many at once as their sources and targets carry, and remake
-//! incomplete ones.
+//! Steps: create missing replicas, in parallel as far as the transfer limits allow, and rebuild incomplete ones.
 
 use core::time::Duration;
 
@@ -12,8 +11,7 @@ use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, wanted_copies};
 use crate::repair::waiting::Waiting;
 
-/// One living copy, and nothing else that comes or returns soon. At once, whatever the
-/// zone.
+/// Replicates shards that are down to one healthy replica, immediately and into any zone.
 pub(crate) fn replicate_single_copies(round: &mut PlanBuilder<'_>) -> bool {
     each_short(round, |round, short| {
         if !short
@@ -26,7 +24,7 @@ pub(crate) fn replicate_single_copies(round: &mut PlanBuilder<'_>) -> bool {
     })
 }
 
-/// Everything else that is missing or does not recover.
+/// Replaces all other missing replicas, and resynchronises those that do not recover.
 pub(crate) fn replace_missing_copies(round: &mut PlanBuilder<'_>) -> bool {
     each_short(round, |round, short| {
         let present = short.health.present(round.settings, round.view);
@@ -46,7 +44,7 @@ pub(crate) fn replace_missing_copies(round: &mut PlanBuilder<'_>) -> bool {
     }) || each_short(round, resync)
 }
 
-/// Copies that lack what others have are made anew from one that lacks nothing.
+/// Rebuilds replicas that are proven to be missing data from a complete replica.
 pub(crate) fn remake_incomplete_copies(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     for (name, collection) in view.known().filter(|(_, there)| !there.resharding) {
@@ -73,7 +71,7 @@ pub(crate) fn remake_incomplete_copies(round: &mut PlanBuilder<'_>) -> bool {
     false
 }
 
-/// A shard that is not whole, or has fewer copies than wanted.
+/// A shard that is under-replicated or has an unhealthy replica.
 struct Short<'a> {
     name: ShardRef,
     collection: &'a CollectionName,
@@ -82,8 +80,8 @@ struct Short<'a> {
     wanted: usize,
 }
 
-/// Asks `what` about every shard that is not whole or short of copies, those with the fewest living ones
-/// first, while there is room for another change. Collections in resharding are left alone.
+/// Calls the closure for every degraded shard, those with the fewest healthy replicas first, until the plan is full.
+/// Collections that are being resharded are skipped.
 fn each_short(
     round: &mut PlanBuilder<'_>,
     mut what: impl FnMut(&mut PlanBuilder<'_>, &Short<'_>) -> bool,
@@ -118,9 +116,9 @@ fn each_short(
     chosen
 }
 
-/// Replicates onto the best peer that nothing speaks against. With `patience`, a copy that would be
-/// moved again when the replacement task comes waits for it. For a peer that is busy it waits as well, but
-/// neither for one with a slow transfer nor where only one copy is left.
+/// Replicates to the best allowed target. While a replacement task is expected, a replica that would later have to
+/// move again waits for it. A replica also waits for a busy target, unless that target's transfer is slow or the
+/// shard has only one replica left.
 fn replicate(
     round: &mut PlanBuilder<'_>,
     short: &Short<'_>,
@@ -167,7 +165,7 @@ fn replicate(
         }
         blocked &= !has_way;
         if !has_way && only.is_none() && !round.memory.is_slow(round.settings, place.peer) {
-            // From the next best place it would be moved away again when the load is evened out.
+            // Rebalancing would later move the replica off the next best target, so wait for this one.
             return false;
         }
     }
@@ -177,10 +175,10 @@ fn replicate(
     false
 }
 
-/// A copy that Qdrant has not made Active by itself is synchronised again.
+/// Resynchronises a replica that Qdrant has not made Active by itself.
 fn resync(round: &mut PlanBuilder<'_>, short: &Short<'_>) -> bool {
     if short.health.living.is_empty() {
-        // Nothing to synchronise from, and [`replace_missing_copies`] has said so.
+        // There is no source, which `replace_missing_copies` has already reported.
         return false;
     }
     for to in &short.health.coming {

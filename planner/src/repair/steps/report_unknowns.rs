@@ -1,4 +1,4 @@
-//! Reports in every round what is unclear about the cluster. It never acts.
+//! Reports unreadable collections, unresponsive peers and other unknowns in every iteration. It never acts.
 
 use crate::observed::Observed;
 use crate::repair::liveness::Liveness;

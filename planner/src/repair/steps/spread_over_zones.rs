@@ -1,4 +1,4 @@
-//! Step: spread the copies of a shard over the zones.
+//! Step: spread the replicas of each shard across zones.
 
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,8 +12,8 @@ use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::shard_health::{ShardHealth, crowd, wanted_copies};
 use crate::repair::waiting::Waiting;
 
-/// Moves a copy out of a zone that has at least two more of the shard than another. Only shards
-/// that are whole, and only between known zones.
+/// Moves a replica out of a zone that has at least two more replicas of the shard than another. It only moves healthy,
+/// fully replicated shards, and only between known zones.
 pub(crate) fn spread_over_zones(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     if round.somebody_goes() {
@@ -91,7 +91,7 @@ fn spread(
     })
 }
 
-/// The holders of a shard: from the most crowded zone first, then the most loaded.
+/// The peers that hold a shard: those in the zone with the most replicas first, then the most loaded.
 pub(super) fn crowded_first(
     round: &PlanBuilder<'_>,
     name: &ShardRef,

@@ -1,13 +1,12 @@
-//! Step: restart transfers that bring files to an older Qdrant, point by point. Qdrant begins them
-//! by itself when a copy has to catch up (docs/qdrant.md); an old one may fail to open the files and
-//! ask for them for ever.
+//! Step: restart snapshot transfers to an older Qdrant version with `stream_records`. Qdrant starts such transfers by
+//! itself when a replica has to catch up (docs/qdrant.md). The older version may fail to open the files and retry
+//! forever.
 
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::transfer_method::is_too_new;
 
-/// Has them begin anew, point by point.
 pub(crate) fn stream_to_older_qdrant(round: &mut PlanBuilder<'_>) -> bool {
     let view = round.view;
     for (name, collection) in view.known() {
