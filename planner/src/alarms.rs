@@ -1,7 +1,7 @@
-//! The list of all alarms: the name of each, when it is raised, what it means and what to do first.
+//! The catalog of alarms: each one's name, trigger condition, impact and first response.
 //!
-//! From this list come the runbook's table, the rules for Prometheus, the alarms of the CloudFormation
-//! templates, and what `entrypoint status` and the page say. A name is never reused for something else.
+//! The runbook's alarm reference, the Prometheus rules, the CloudWatch alarms in the templates, `entrypoint status`
+//! and the status page are all generated from this list. A name is never reused with another meaning.
 
 pub mod standing;
 
@@ -10,36 +10,36 @@ use core::fmt;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
-/// How soon a person has to look.
+/// How urgently an operator must respond.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Now: data or service is in danger, or nothing more is done without a person.
+    /// Respond now: data or availability is at risk, or the cluster cannot proceed without an operator.
     #[display("critical")]
     Critical,
-    /// In working hours: it mends itself, or there is time left.
+    /// Respond during working hours: the problem resolves itself, or there is still time.
     #[display("warning")]
     Warning,
 }
 
-/// What is written down of one alarm.
+/// The documentation of one alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Entry {
-    /// Its name.
+    /// The stable name used in logs, metrics and CloudWatch.
     pub name: &'static str,
-    /// How soon a person has to look.
+    /// How urgently an operator must respond.
     pub severity: Severity,
-    /// When it is raised.
+    /// The condition that raises the alarm.
     pub condition: &'static str,
-    /// What it means for data and clients.
+    /// The impact on data and clients.
     pub meaning: &'static str,
-    /// What to do first.
+    /// The operator's first step.
     pub action: &'static str,
 }
 
 macro_rules! alarms {
     ($($name:ident = $text:literal, $severity:ident, $condition:literal, $meaning:literal, $action:literal;)*) => {
-        /// Which alarm.
+        /// Identifies an alarm in the catalog.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum AlarmName {
             $(
@@ -50,10 +50,10 @@ macro_rules! alarms {
         }
 
         impl AlarmName {
-            /// All of them, in the order of the documentation.
+            /// Every alarm, in the order of the documentation.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// What is written down of it.
+            /// Returns the alarm's documentation.
             pub const fn entry(self) -> Entry {
                 match self {
                     $(Self::$name => Entry {
@@ -71,169 +71,169 @@ macro_rules! alarms {
 
 alarms! {
     ShardLost = "shard_lost", Critical,
-        "Every copy of a shard was on nodes that are dead for good; the loss is on record.",
-        "The points of this shard are gone from the cluster.",
+        "All replicas of a shard were on permanently failed nodes.",
+        "The shard's points are gone from the cluster, and the loss has been recorded.",
         "Restore the collection from a backup, or delete the collection or its shard key.";
     ShardUnavailable = "shard_unavailable", Critical,
-        "For two minutes no node that answers has had an Active copy of a shard.",
-        "Reads and writes of this shard fail. Its data may come back with its nodes.",
-        "Look at the tasks that held a copy. Do not end them: their disks may hold the last one.";
+        "No reachable node has had an Active replica of a shard for two minutes.",
+        "Reads and writes on the shard fail. Its data may return when its nodes do.",
+        "Check the tasks that held a replica. Do not stop them: their disks may hold the last one.";
     AddressOccupied = "address_occupied", Critical,
-        "For two minutes a dead node with the only copy of a shard has been waited for, and another task has its address.",
-        "Qdrant lets nobody in at the address of a node that holds something.",
-        "End that task, so that the next one gets another address; or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which that copy is given up.";
+        "A new task has had the address of a dead node with a shard's only replica for two minutes.",
+        "Qdrant does not let a peer join at the address of a peer that still holds replicas.",
+        "Stop the new task so that its replacement gets another address, or wait for ENTRYPOINT_LOST_COPY_TIMEOUT, after which the replica is declared lost.";
     QuorumLost = "quorum_lost", Critical,
-        "Nothing commits: fewer than a majority of the voters answer.",
-        "Reads of live shards go on. Collections cannot be changed and nothing is repaired.",
-        "Read the end of the alarm's text: it says whether the survivors go on by themselves and what is in the way.";
+        "Raft cannot commit: a majority of the voters is not reachable.",
+        "Reads of available shards continue. Collections cannot be changed and no repairs run.",
+        "Read the end of the alarm message: it states whether quorum recovery starts automatically and what blocks it.";
     QuorumRecovery = "quorum_recovery", Critical,
-        "The survivors of a lost majority begin a new generation with their data.",
-        "The cluster comes back within seconds. The last changes to collections, aliases and indexes may be missing.",
-        "Compare collections and aliases with what your applications created.";
+        "Quorum was lost, and the surviving nodes are forming a new generation with their data.",
+        "The cluster returns within seconds. The latest changes to collections, aliases and indexes may be missing.",
+        "Check that the collections and aliases match what your applications created.";
     QuorumRecoveryStuck = "quorum_recovery_stuck", Critical,
-        "A task has left its generation, or waits to, for a new one that was not formed.",
-        "The data is kept and not served.",
-        "Bring back the store and the task that the text names.";
+        "Quorum recovery has stalled: a task is waiting for a generation that has not formed.",
+        "The task keeps its data but does not serve it.",
+        "Restore access to the store and to the task named in the alarm message.";
     ClusterLost = "cluster_lost", Critical,
-        "All members were lost and a new cluster takes their place.",
-        "What was written after the newest backup is lost; without a backup, everything.",
-        "Watch the restore on the page. Then find out what ended all tasks at once.";
+        "All members were lost, and a new cluster is replacing them.",
+        "Writes made after the latest backup are lost. Without a backup, all data is lost.",
+        "Follow the restore on the status page, then find out what stopped all tasks at once.";
     RestoreWaits = "restore_waits", Critical,
-        "Everything was lost, backups exist, and nothing is restored without a person.",
+        "The cluster was lost and backups exist, but the restore needs an operator.",
         "No task is ready.",
-        "Read why in the text. Set ENTRYPOINT_RESTORE=auto, or put `identity.json` back into the store.";
+        "The alarm message gives the cause. Set ENTRYPOINT_RESTORE=auto, or put `identity.json` back into the store.";
     RestoreFails = "restore_fails", Critical,
-        "A restore does not go on.",
-        "A restore of everything keeps all tasks unready; one by hand keeps its collections out.",
-        "Do what the text says: choose another backup, or accept the loss.";
+        "A restore is not making progress.",
+        "During disaster recovery no task is ready. During a manual restore the collections being restored are unavailable.",
+        "Follow the alarm message: choose another backup, or accept the loss.";
     DataForeign = "data_foreign", Critical,
-        "The storage directory holds Qdrant data that no cluster of this service wrote.",
-        "The task does not start Qdrant, and touches nothing.",
+        "The storage directory holds Qdrant data that this service did not write.",
+        "The task does not start Qdrant and leaves the data untouched.",
         "Mount an empty volume, or move the data away.";
     StoreForeign = "store_foreign", Critical,
-        "The store belongs to another service, another stack, or another cluster.",
-        "Nothing is read from it or written into it.",
-        "Give every service a store of its own with ENTRYPOINT_STORE.";
+        "The store belongs to another service, stack or cluster.",
+        "The task does not use the store for records or backups.",
+        "Give each service its own store with ENTRYPOINT_STORE.";
     ClustersContradict = "clusters_contradict", Critical,
-        "Nodes, or nodes and the store, name generations that do not follow from each other.",
-        "Nothing is decided and no data is touched.",
-        "Find out which cluster is the right one, and stop the other.";
+        "Possible split brain: nodes, or nodes and the store, report conflicting generations.",
+        "The task takes no action and leaves all data untouched.",
+        "Determine which cluster is the correct one, and stop the other.";
     NodeUnreadable = "node_unreadable", Critical,
-        "Something answers at a known address and cannot be read.",
-        "New tasks wait, because it may be a living member.",
-        "Was the API key changed, or does the address belong to something else now?";
+        "A known address responds, but not with a valid node report.",
+        "New tasks wait, because a live member may be at that address.",
+        "Check whether the API key changed, or whether another service now uses the address.";
     DataFenced = "data_fenced", Critical,
-        "The cluster goes on without this node, whose disk still holds collections.",
+        "This node was removed from the cluster, but its disk still holds collections.",
         "The data is kept and Qdrant stays stopped.",
-        "Nothing while copies are missing elsewhere: the task quarantines its data by itself once the cluster is complete.";
+        "Leave the task running while replicas are missing elsewhere. It quarantines its data automatically once the cluster is fully replicated.";
     DataCannotRun = "data_cannot_run", Critical,
-        "Qdrant cannot run or does not serve with the data on this disk.",
-        "The data is kept. The task starts empty once every copy has another Active one elsewhere.",
-        "Look at Qdrant's log. If all tasks say so, roll the image back or give more memory.";
+        "Qdrant cannot start or serve with the data on this disk.",
+        "The data is kept. The task restarts empty once each of its shards has an Active replica elsewhere.",
+        "Check Qdrant's log. If all tasks raise this alarm, roll back the image or add memory.";
     FoundingFails = "founding_fails", Critical,
-        "A new cluster could not be formed by this task.",
-        "Other tasks try.",
-        "Look at Qdrant's log, DNS and the store.";
+        "This task failed to bootstrap a new cluster.",
+        "Other tasks try next.",
+        "Check Qdrant's log, DNS and the store.";
     NotAMember = "not_a_member", Critical,
-        "For three loss time-outs this task has not belonged to a working cluster, and no other alarm says why.",
-        "It holds no copy and serves nobody.",
-        "Read `reason` in `entrypoint status`.";
+        "This task has been outside a working cluster for three times ENTRYPOINT_LOSS_TIMEOUT.",
+        "The task serves no replicas and no clients, and no other alarm explains why.",
+        "Check `reason` in `entrypoint status`.";
     QuarantineBlocks = "quarantine_blocks", Critical,
-        "The cluster is lost, and this task keeps quarantined data.",
-        "No new cluster is formed while that data could be the last there is.",
-        "Save `.entrypoint/aside/` from its disk, or end the task.";
+        "The cluster is lost, and this task holds quarantined data.",
+        "No new cluster is formed, because the quarantined data may be all that is left.",
+        "Copy `.entrypoint/aside/` off the task's disk, or stop the task.";
     DiskUnreadable = "disk_unreadable", Critical,
         "This task cannot read its own disk.",
-        "Nothing is decided or changed there; Qdrant goes on.",
-        "Let its copies exist elsewhere before you end the task.";
+        "The entrypoint takes no action on this task. Qdrant keeps running.",
+        "Make sure that the task's shards have replicas elsewhere, then stop the task.";
     DiskFull = "disk_full", Critical,
         "Less than 512 MiB, or 2 %, of the disk is free.",
-        "Qdrant refuses writes when twice the size of its write-ahead log is left (64 MiB by default).",
+        "Qdrant rejects writes once free space falls to twice the size of its write-ahead log (64 MiB by default).",
         "Delete points or collections, add tasks, or give the task a larger disk.";
     DiskHigh = "disk_high", Warning,
-        "The disk is filled to 80 % (until it is below 75 % again).",
-        "Repairs and snapshots need room as well.",
+        "Disk usage has reached 80 %. The alarm clears below 75 %.",
+        "Repairs and snapshots also need free space.",
         "Give the task definition a larger disk, or add tasks.";
     DiskFillsSoon = "disk_fills_soon", Warning,
-        "At the pace of the last hour the disk is full within six hours.",
-        "Writes will be refused.",
-        "See what is written; give a larger disk, or add tasks, before it is full.";
+        "At the last hour's growth rate, the disk will be full within six hours.",
+        "Qdrant will reject writes.",
+        "Find out what is being written. Enlarge the disk or add tasks before it fills up.";
     MemoryHigh = "memory_high", Warning,
-        "Memory that cannot be given back, or the number of memory mappings, is at 80 % of its limit.",
-        "At the limit the kernel ends Qdrant, or refuses to map its files.",
-        "Give the task more memory, add tasks, or keep vectors on disk. For mappings use fewer collections or shards.";
+        "Non-reclaimable memory, or the number of memory mappings, has reached 80 % of its limit.",
+        "At the limit, the kernel kills Qdrant or refuses to map its files.",
+        "Give the task more memory, add tasks, or store vectors on disk. To reduce mappings, use fewer collections or shards.";
     MemoryFillsSoon = "memory_fills_soon", Warning,
-        "At the pace of the last hour the memory limit is reached within six hours.",
-        "The kernel will end Qdrant.",
+        "At the last hour's growth rate, memory will run out within six hours.",
+        "The kernel will kill Qdrant.",
         "Give the task more memory, or add tasks.";
     OutOfMemory = "out_of_memory", Critical,
-        "In the last ten minutes the kernel ended a process of this task for lack of memory.",
-        "Qdrant starts again and loads its data; meanwhile its copies are missing.",
+        "The OOM killer terminated a process in this task in the last ten minutes.",
+        "Qdrant restarts and reloads its data. Its replicas are unavailable until then.",
         "Give the task more memory.";
     KeyRefused = "key_refused", Critical,
-        "This task's own Qdrant refuses the API key that the entrypoint has.",
+        "This task's Qdrant rejects the entrypoint's API key.",
         "The task is not ready and cannot be repaired.",
-        "`entrypoint check-config` prints what is read: give both the same key. If only new tasks say so in a rollout, TLS was switched (docs/configuration.md).";
+        "Run `entrypoint check-config` and give both the same key. If only the new tasks of a rolling update raise this alarm, the TLS setting was changed (docs/configuration.md).";
     QdrantRestarts = "qdrant_restarts", Critical,
-        "Qdrant has ended five times without a calm run between.",
-        "This node's copies are not served.",
-        "`qdrant.exited` in the log says how it ended; Qdrant's own log says why.";
+        "Qdrant is in a crash loop: it has exited five times in a row.",
+        "This node's replicas are unavailable.",
+        "The `qdrant.exited` log event shows how it exited, and Qdrant's own log shows why.";
     NodeSilent = "node_silent", Warning,
-        "A node of the cluster is unreachable, or its Qdrant does not serve.",
-        "Its copies are missing until it is back or replaced. Nothing is lost while each shard has another copy.",
-        "Nothing: it is replaced and its copies are made anew. Look at its task if this lasts for minutes.";
+        "A node is unreachable, or its Qdrant is not serving.",
+        "Its replicas are unavailable until it returns or is replaced. No data is lost while each shard has another replica.",
+        "Usually none: the node is replaced and its replicas are rebuilt. Check its task if the alarm lasts several minutes.";
     CopiesMissing = "copies_missing", Warning,
-        "A shard has fewer Active copies on nodes that answer than it should have.",
-        "Reads and writes go on. The next failure may hurt.",
-        "Nothing while a repair is under way; the page says what it waits for.";
+        "A shard has fewer reachable Active replicas than its replication factor.",
+        "Reads and writes continue, but another failure may cause an outage or data loss.",
+        "None while a repair is in progress. The status page shows what the repair is waiting for.";
     CopiesDiverged = "copies_diverged", Critical,
         "The Active replicas of a shard differ in their clocks or points.",
-        "Reads give different answers, depending on the node.",
-        "Nothing while it is repaired. If the text names points without a majority, write or delete them again (docs/runbook.md).";
+        "Reads return different results depending on the node.",
+        "None while the repair is in progress. If the alarm message lists points without a majority, write or delete them again (docs/runbook.md).";
     RepairBlind = "repair_blind", Critical,
-        "For two minutes the controller has not been able to look at the cluster.",
-        "Nothing is repaired and no task joins.",
-        "`entrypoint plan` on the task that leads says what cannot be read.";
+        "The controller has been unable to read the cluster state for two minutes.",
+        "No repairs run and no task can join.",
+        "Run `entrypoint plan` on the leader to see what cannot be read.";
     RepairFails = "repair_fails", Critical,
-        "Qdrant has refused the same repair six times in a row.",
-        "Copies stay missing.",
-        "The lines `heal.failed` in the log say what Qdrant answered.";
+        "Qdrant has rejected the same repair six times in a row.",
+        "Missing replicas are not replaced.",
+        "The `heal.failed` log events contain Qdrant's response.";
     RepairStuck = "repair_stuck", Critical,
-        "A repair has waited for twice ENTRYPOINT_LOST_COPY_TIMEOUT (a transfer: four times).",
-        "Copies stay missing, or a deployment does not go on.",
-        "`entrypoint plan` on the task that leads says what it waits for.";
+        "A repair has been blocked for twice ENTRYPOINT_LOST_COPY_TIMEOUT (four times for a transfer).",
+        "Missing replicas are not replaced, or a deployment is stalled.",
+        "Run `entrypoint plan` on the leader to see what the repair is waiting for.";
     BackupOverdue = "backup_overdue", Critical,
-        "The newest complete backup is older than two intervals and ten minutes.",
-        "A total loss now costs everything written since.",
-        "The page and `backups` in `entrypoint status` of the task that leads say what they wait for.";
+        "The latest complete backup is older than two backup intervals plus ten minutes.",
+        "If the cluster is lost now, all writes since that backup are lost.",
+        "Check the status page, or `backups` in `entrypoint status` on the leader, to see what blocks the backup.";
     BackupsNeedAttention = "backups_need_attention", Critical,
-        "Backups cannot be made, or not as they should be.",
-        "The text says what is at risk.",
-        "Do what the text says.";
+        "Backups are failing or degraded.",
+        "The alarm message states what is at risk.",
+        "Follow the instructions in the alarm message.";
     VerificationFails = "verification_fails", Critical,
-        "The newest backup that was verified is bad.",
-        "That backup does not count; older ones do.",
-        "Look at the store. The next backup is a new copy of everything.";
+        "The most recently verified backup is corrupt.",
+        "That backup is not used. Older backups remain usable.",
+        "Check the store. The next backup writes all data again.";
     StoreFails = "store_fails", Warning,
         "The store cannot be read or written.",
-        "The cluster goes on. No backup is made and no new cluster can be formed.",
-        "Look at the file system or the bucket: mount target, permissions, room.";
+        "The cluster keeps running, but no backups are made and no new cluster can be formed.",
+        "Check the file system or bucket: mount target, permissions and free space.";
     StoreUnrecorded = "store_unrecorded", Critical,
-        "The store was emptied under a living cluster and another record stands in its place.",
-        "After a total loss the cluster could not be told from another.",
-        "Remove the store's `generations` directory: the members write theirs again.";
+        "The store was wiped while the cluster was running and now holds a conflicting generation record.",
+        "After a total loss, this cluster could not be distinguished from another one.",
+        "Delete the store's `generations` directory. The members recreate their records.";
     CanaryFails = "canary_fails", Critical,
-        "The canary could not create, write, read, search or delete on every node, twice in a row.",
-        "Clients probably see the same.",
-        "`entrypoint canary` says which step fails, and on which node.";
+        "The canary check (create, write, read, search, delete) has failed twice in a row.",
+        "Clients probably see the same errors.",
+        "Run `entrypoint canary` to see which step fails on which node.";
     NotProtected = "not_protected", Warning,
-        "ECS does not confirm that it will not stop this task, which holds data.",
-        "Deployments are paced by readiness alone.",
-        "Allow ecs:UpdateTaskProtection in the task role, and a way to the API of ECS.";
+        "This task holds data, but ECS has not confirmed its scale-in protection.",
+        "Only readiness paces deployments.",
+        "Allow ecs:UpdateTaskProtection in the task role, and make sure that the task can reach the ECS API.";
     NoTaskWanted = "no_task_wanted", Critical,
-        "ECS wants no task of this service any more.",
-        "The data ends with the tasks; backups stay.",
-        "If that is not intended, raise the desired count now.";
+        "The desired count of the ECS service is zero.",
+        "The data is deleted when the tasks stop. Backups are kept.",
+        "If this is unintended, raise the desired count immediately.";
 }
 
 impl fmt::Display for AlarmName {
@@ -242,17 +242,17 @@ impl fmt::Display for AlarmName {
     }
 }
 
-/// An alarm that holds now.
+/// An alarm that is currently active.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Raised {
-    /// Which.
+    /// The alarm's entry in the catalog.
     pub name: AlarmName,
-    /// What exactly is wrong, and where.
+    /// The message, with the details of this occurrence.
     pub text: String,
 }
 
 impl Raised {
-    /// With its text.
+    /// Creates an active alarm with the given message.
     pub fn new(name: AlarmName, text: impl fmt::Display) -> Self {
         Self {
             name,
@@ -261,14 +261,14 @@ impl Raised {
     }
 }
 
-/// What holds now, in the words in which it was raised: an alarm of which nothing changed but a running
-/// number, such as for how many seconds something has been silent, is still the same one.
+/// Returns the active alarms, keeping the previous message of any alarm in which only a number changed (such as the
+/// seconds a peer has been unreachable), so that it is not reported as a new alarm.
 pub fn steady(before: &[Raised], now: Vec<Raised>) -> Vec<Raised> {
     let alone = |all: &[Raised], name| all.iter().filter(|one| one.name == name).count() == 1;
     let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
     let mut steady = now.clone();
     for alarm in &mut steady {
-        // Where there are several, the number may be what tells them apart: shard 1 and shard 2.
+        // If several alarms share a name, the number may be all that distinguishes them: shard 1 and shard 2.
         let named = is_named(alarm.name) || !alone(before, alarm.name) || !alone(&now, alarm.name);
         let same = before.iter().find(|one| one.name == alarm.name);
         if let (false, Some(same)) = (named, same)
@@ -280,7 +280,7 @@ pub fn steady(before: &[Raised], now: Vec<Raised>) -> Vec<Raised> {
     steady
 }
 
-/// Its text names a shard, a node or a task by number.
+/// Whether the alarm's message identifies a shard, node or task by number.
 fn is_named(name: AlarmName) -> bool {
     matches!(
         name,
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_number_makes_no_new_alarm() {
+    fn a_changing_counter_does_not_raise_a_new_alarm() {
         let at = |text: &str| vec![Raised::new(AlarmName::QuorumLost, text)];
         let first = at("2 of 5 answer; silent for 9 s");
         let then = steady(&first, at("2 of 5 answer; silent for 10 s"));
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_names_something_stays() {
+    fn a_changed_identifier_raises_a_new_alarm() {
         let lost = |text: &str| vec![Raised::new(AlarmName::ShardLost, text)];
         let second = lost("every copy of c/2 is lost");
         assert_eq!(

@@ -1,92 +1,91 @@
-//! Decides when the canary may begin, and which collections it may delete.
+//! Decides when the canary may run, and which collections it may delete.
 //!
-//! The canary is a small collection that the controller's task creates, writes, reads and deletes, to see
-//! what a client would. Deleting is what can do harm, so three things have to say that a collection is one
-//! of ours: its name, the record that was written before it was created, and how little is in it.
+//! The canary is a small collection that the controller's task creates, writes, reads and deletes to test the cluster
+//! as a client would. Deleting the wrong collection would lose data, so a canary must be identified in three ways: by
+//! its name, by the record written before its creation, and by its small point count.
 
 use derive_more::Display;
 
-/// How the names of all canaries begin.
 const PREFIX: &str = "entrypoint-canary-";
-/// The rest of the name: so many hexadecimal digits.
+/// The number of hexadecimal digits that follow the prefix in a canary's name.
 const TOKEN: usize = 16;
-/// So many points a canary holds.
+/// The number of points that a canary writes.
 pub const POINTS: u64 = 8;
 
-/// The name of a canary.
+/// A collection name in the format that canaries use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CanaryName(String);
 
 impl CanaryName {
-    /// For a token of 16 hexadecimal digits.
+    /// Builds the name from a token, formatted as 16 hexadecimal digits.
     pub fn new(token: u64) -> Self {
         Self(format!("{PREFIX}{token:016x}"))
     }
 
-    /// The name, when it is one of a canary.
+    /// Returns `None` unless `name` has the format of a canary's name.
     pub fn parse(name: &str) -> Option<Self> {
         let token = name.strip_prefix(PREFIX)?;
         let hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
         (token.len() == TOKEN && token.bytes().all(hex)).then(|| Self(name.to_owned()))
     }
 
-    /// As Qdrant knows it.
+    /// Returns the collection name to use with Qdrant.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// What was seen of the cluster just before a canary.
+/// The state of the cluster just before a canary run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CanaryInput {
-    /// This task's Qdrant leads, and belongs to a verified generation.
+    /// This task's Qdrant is the leader of a verified generation.
     pub leads: bool,
-    /// The last write through consensus committed; `None` when that is not known.
+    /// Whether the last Raft write committed; `None` if unknown.
     pub commits: Option<bool>,
-    /// The cluster restores a backup of everything.
+    /// Disaster recovery is in progress.
     pub restoring: bool,
-    /// Somebody has asked for no changes.
+    /// An operator has paused the controller.
     pub paused: bool,
-    /// A signal has asked this task to stop, or nobody of the service is wanted.
+    /// This task is shutting down, or the service's desired count is zero.
     pub ending: bool,
-    /// Nodes that do not answer; `None` when that is not known.
+    /// The number of unreachable nodes; `None` if unknown.
     pub silent: Option<usize>,
-    /// How many more collections the owner's limit allows; `None` without a limit.
+    /// How many more collections `storage.max_collections` allows; `None` without a limit.
     pub free_collections: Option<usize>,
 }
 
-/// Why no canary begins.
+/// Why the canary does not run.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum CanaryPause {
-    /// Another task does it.
-    #[display("the task whose Qdrant leads does it")]
+    /// Another task is the leader.
+    #[display("only the leader runs the canary")]
     NotController,
-    /// Consensus does not commit, or that is not known.
-    #[display("consensus is not known to commit")]
+    /// The last Raft write failed, or its result is unknown.
+    #[display("cannot confirm that Raft commits")]
     NoCommits,
     /// A backup is being restored.
     #[display("a backup is being restored")]
     Restoring,
-    /// Somebody has asked for no changes.
-    #[display("somebody has asked for no changes (`entrypoint resume` ends that)")]
+    /// An operator has paused the controller.
+    #[display("the controller is paused (run `entrypoint resume` to continue)")]
     Paused,
-    /// This task ends.
+    /// This task is shutting down.
     #[display("this task is being stopped")]
     Ending,
-    /// A node does not answer, and creating a collection would wait for it.
-    #[display("not every node answers")]
+    /// A node is unreachable, and creating a collection would block on it.
+    #[display("not all nodes are reachable")]
     NodesSilent,
-    /// The limit on collections is reached, or the canary would take a user's last one.
-    #[display("storage.max_collections leaves no room for it")]
+    /// The collection limit is reached, or the canary would use the last free slot.
+    #[display("storage.max_collections leaves no room for the canary collection")]
     CollectionLimit,
 }
 
-/// Whether a canary may begin.
+/// Checks whether the canary may run.
 ///
 /// # Errors
-/// Why not.
-pub fn may_begin(sight: &CanaryInput) -> Result<(), CanaryPause> {
-    match sight {
+/// Returns the first condition that prevents it.
+pub fn may_begin(input: &CanaryInput) -> Result<(), CanaryPause> {
+    match input {
         CanaryInput { leads: false, .. } => Err(CanaryPause::NotController),
         CanaryInput { ending: true, .. } => Err(CanaryPause::Ending),
         CanaryInput { paused: true, .. } => Err(CanaryPause::Paused),
@@ -103,49 +102,49 @@ pub fn may_begin(sight: &CanaryInput) -> Result<(), CanaryPause> {
     }
 }
 
-/// What was read of a collection just before it is deleted.
+/// The state of a collection, read just before it is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leftover<'a> {
-    /// Its name.
+    /// The collection's name.
     pub name: &'a str,
-    /// The latest canaries on record in Qdrant's key map; none when that cannot be read.
+    /// The recent canaries recorded in the cluster metadata; empty if it cannot be read.
     pub recorded: &'a [String],
-    /// The points in it; `None` when they could not be counted.
+    /// The collection's point count; `None` if counting failed.
     pub points: Option<u64>,
-    /// An alias leads to it; `None` when that is not known.
+    /// Whether an alias points to the collection; `None` if unknown.
     pub aliased: Option<bool>,
 }
 
 /// Why a collection is not deleted.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum KeepCollection {
-    /// Its name is no canary's.
-    #[display("its name is not that of a canary")]
+    /// The name does not have the canary format.
+    #[display("its name is not a canary name")]
     Name,
-    /// No record says that a canary made it.
-    #[display("no record says that a canary made it")]
+    /// The cluster metadata does not list the collection as a canary.
+    #[display("it is not recorded as a canary")]
     Record,
-    /// It holds more than a canary writes, or nobody knows how much.
-    #[display("it is not known to hold only what a canary writes")]
+    /// The collection has more points than a canary writes, or the count is unknown.
+    #[display("it may hold points that the canary did not write")]
     Points,
-    /// An alias leads to it, or that is not known.
-    #[display("it is not known that no alias leads to it")]
+    /// An alias points to the collection, or the aliases are unknown.
+    #[display("an alias may point to it")]
     Alias,
 }
 
-/// Whether this collection is a canary's and may be deleted. Every unknown keeps it.
+/// Checks that a collection is a canary and may be deleted. If any fact is unknown, the collection is kept.
 ///
 /// # Errors
-/// Why it is kept.
-pub fn may_delete(there: &Leftover<'_>) -> Result<CanaryName, KeepCollection> {
-    let name = CanaryName::parse(there.name).ok_or(KeepCollection::Name)?;
-    if !there.recorded.iter().any(|name| name == there.name) {
+/// Returns the reason to keep the collection.
+pub fn may_delete(leftover: &Leftover<'_>) -> Result<CanaryName, KeepCollection> {
+    let name = CanaryName::parse(leftover.name).ok_or(KeepCollection::Name)?;
+    if !leftover.recorded.iter().any(|name| name == leftover.name) {
         return Err(KeepCollection::Record);
     }
-    if there.points.is_none_or(|points| points > POINTS) {
+    if leftover.points.is_none_or(|points| points > POINTS) {
         return Err(KeepCollection::Points);
     }
-    if there.aliased != Some(false) {
+    if leftover.aliased != Some(false) {
         return Err(KeepCollection::Alias);
     }
     Ok(name)
@@ -167,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_of_canaries_are_names_of_canaries() {
+    fn only_well_formed_canary_names_parse() {
         assert_eq!(CanaryName::new(255).as_str(), NAME);
         assert_eq!(CanaryName::parse(NAME).unwrap().as_str(), NAME);
         for name in [
@@ -183,12 +182,12 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_not_known_keeps_a_collection() {
+    fn a_collection_is_kept_unless_every_check_passes() {
         let before = "entrypoint-canary-0000000000000001";
         let recorded = [before, NAME, "docs"].map(str::to_owned);
         let left = left(&recorded);
         assert_eq!(may_delete(&left).unwrap().as_str(), NAME);
-        let kept = |there: Leftover<'_>| may_delete(&there).unwrap_err();
+        let kept = |leftover: Leftover<'_>| may_delete(&leftover).unwrap_err();
         let name = "docs";
         assert_eq!(kept(Leftover { name, ..left }), KeepCollection::Name);
         for recorded in [&recorded[..0], &recorded[..1]] {
@@ -203,52 +202,58 @@ mod tests {
     }
 
     #[test]
-    fn a_canary_rests_while_anything_is_wrong_or_unknown() {
-        let well = CanaryInput {
+    fn the_canary_pauses_while_anything_is_wrong_or_unknown() {
+        let healthy = CanaryInput {
             leads: true,
             commits: Some(true),
             silent: Some(0),
             ..CanaryInput::default()
         };
-        assert_eq!(may_begin(&well), Ok(()));
-        let no = |sight: CanaryInput| may_begin(&sight).unwrap_err();
+        assert_eq!(may_begin(&healthy), Ok(()));
+        let no = |input: CanaryInput| may_begin(&input).unwrap_err();
         let (leads, yes) = (false, true);
         let free = |free| CanaryInput {
             free_collections: Some(free),
-            ..well
+            ..healthy
         };
         assert_eq!([0, 1].map(free).map(no), [CanaryPause::CollectionLimit; 2]);
         assert_eq!(may_begin(&free(2)), Ok(()));
         assert_eq!(
-            no(CanaryInput { leads, ..well }),
+            no(CanaryInput { leads, ..healthy }),
             CanaryPause::NotController
         );
         assert_eq!(
             no(CanaryInput {
                 ending: yes,
-                ..well
+                ..healthy
             }),
             CanaryPause::Ending
         );
         assert_eq!(
             no(CanaryInput {
                 paused: yes,
-                ..well
+                ..healthy
             }),
             CanaryPause::Paused
         );
         assert_eq!(
             no(CanaryInput {
                 restoring: yes,
-                ..well
+                ..healthy
             }),
             CanaryPause::Restoring
         );
         for commits in [None, Some(false)] {
-            assert_eq!(no(CanaryInput { commits, ..well }), CanaryPause::NoCommits);
+            assert_eq!(
+                no(CanaryInput { commits, ..healthy }),
+                CanaryPause::NoCommits
+            );
         }
         for silent in [None, Some(1)] {
-            assert_eq!(no(CanaryInput { silent, ..well }), CanaryPause::NodesSilent);
+            assert_eq!(
+                no(CanaryInput { silent, ..healthy }),
+                CanaryPause::NodesSilent
+            );
         }
     }
 }

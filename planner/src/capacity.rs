@@ -1,21 +1,22 @@
-//! Tells whether a disk or the memory is nearly full, by its level and by how fast that grows.
+//! Detects a nearly full disk or memory from its usage and growth rate.
 //!
-//! Time is passed in. What is raised stays raised until there is clearly more room, so that a value on
-//! the edge is one alarm and not many.
+//! The caller passes in the time. The thresholds have hysteresis, so that a value near a threshold does not make the
+//! alarm flap.
 
 use core::time::Duration;
 use std::collections::VecDeque;
 
-/// An alarm is raised from this part of the size on, and is over below the other one.
+/// The usage at which the alarm is raised, and the usage below which it clears.
 const HIGH: (f64, f64) = (0.80, 0.75);
-/// Raised when it will be full within this time, and over when that is further away than the other one.
+/// The projected time until full at which the alarm is raised, and the time above which it clears.
 const SOON: (Duration, Duration) = (hours(6), hours(12));
-/// So far back the pace is measured; a shorter time than the least says too little.
-const PACE: Duration = hours(1);
-const LEAST: Duration = Duration::from_secs(20 * 60);
-/// One sample in so much time is kept.
+/// The period over which the growth rate is measured.
+const WINDOW: Duration = hours(1);
+/// Samples that span less than this give no reliable growth rate.
+const MIN_WINDOW: Duration = Duration::from_secs(20 * 60);
+/// The minimum interval between stored samples.
 const SAMPLE: Duration = Duration::from_secs(60);
-/// Less than this is left, in bytes or as a part of the size: it is as good as full.
+/// With less free space than this, in bytes or as a fraction of the size, the resource counts as full.
 const RESERVE: u64 = 512 << 20;
 const RESERVE_PART: f64 = 0.02;
 
@@ -23,17 +24,17 @@ const fn hours(count: u64) -> Duration {
     Duration::from_secs(count * 3600)
 }
 
-/// How much is used of how much.
+/// The usage and total size of a disk or of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
     /// Bytes in use.
     pub used: u64,
-    /// All there are.
+    /// Total size in bytes.
     pub size: u64,
 }
 
 impl Level {
-    /// The part that is used; 0 when there is no size.
+    /// The fraction in use; 0 if the size is zero.
     pub fn part(self) -> f64 {
         match self.size {
             0 => 0.0,
@@ -41,67 +42,67 @@ impl Level {
         }
     }
 
-    /// What is left.
+    /// The number of free bytes.
     pub fn free(self) -> u64 {
         self.size.saturating_sub(self.used)
     }
 }
 
-/// What is to be said of it.
+/// The alarm conditions that currently apply to a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pressure {
-    /// Much of it is used.
+    /// Usage is above the high threshold.
     pub high: bool,
-    /// It will be full soon if this goes on.
+    /// The resource will soon be full at the current growth rate.
     pub soon: bool,
-    /// Next to nothing is left.
+    /// Almost no space is left.
     pub full: bool,
 }
 
-/// What is remembered of one disk, or of the memory.
+/// The usage history of one disk, or of memory.
 #[derive(Clone, Debug, Default)]
 pub struct Capacity {
     samples: VecDeque<(Duration, u64)>,
-    said: Pressure,
+    pressure: Pressure,
 }
 
 impl Capacity {
-    /// Takes in what is used `at` this time, by any clock that does not go back.
+    /// Records the usage at time `at`, which may come from any monotonic clock.
     pub fn observe(&mut self, at: Duration, level: Level) -> Pressure {
         let due = |(last, _): &(Duration, u64)| at.saturating_sub(*last) >= SAMPLE;
         if self.samples.back().is_none_or(due) {
             self.samples.push_back((at, level.used));
         }
         while let Some((first, _)) = self.samples.front()
-            && at.saturating_sub(*first) > PACE
+            && at.saturating_sub(*first) > WINDOW
         {
             self.samples.pop_front();
         }
         let part = level.part();
         let left = self.full_in(level);
-        let limit = if self.said.soon { SOON.1 } else { SOON.0 };
-        self.said = Pressure {
-            high: part >= if self.said.high { HIGH.1 } else { HIGH.0 },
+        let limit = if self.pressure.soon { SOON.1 } else { SOON.0 };
+        self.pressure = Pressure {
+            high: part >= if self.pressure.high { HIGH.1 } else { HIGH.0 },
             soon: left.is_some_and(|left| left <= limit),
             full: level.size > 0 && (level.free() < RESERVE || part > 1.0 - RESERVE_PART),
         };
-        self.said
+        self.pressure
     }
 
-    /// When it will be full, at the pace of the samples; `None` when it does not grow, or too little is known.
+    /// The projected time until full; `None` if usage is not growing or there are too few samples.
     fn full_in(&self, level: Level) -> Option<Duration> {
         let (first, last) = (self.samples.front()?, self.samples.back()?);
-        if last.0.saturating_sub(first.0) < LEAST {
+        if last.0.saturating_sub(first.0) < MIN_WINDOW {
             return None;
         }
-        let pace = slope(&self.samples)?;
-        let seconds = level.free() as f64 / pace;
-        // Further away than anybody plans for.
-        (pace > 0.0 && seconds < 1e9).then(|| Duration::from_secs_f64(seconds))
+        let rate = slope(&self.samples)?;
+        let seconds = level.free() as f64 / rate;
+        // Ignore projections of decades or more, which could also overflow a `Duration`.
+        (rate > 0.0 && seconds < 1e9).then(|| Duration::from_secs_f64(seconds))
     }
 }
 
-/// Bytes a second, by least squares: a single jump, as when segments are merged, is no pace.
+/// The growth in bytes per second. A least-squares fit keeps a single spike, such as a segment merge, from dominating.
 fn slope(samples: &VecDeque<(Duration, u64)>) -> Option<f64> {
     let count = samples.len() as f64;
     let points = || {
@@ -134,23 +135,23 @@ mod tests {
     }
 
     #[test]
-    fn eighty_percent_is_high_until_it_is_clearly_less() {
+    fn high_is_raised_at_eighty_percent_and_clears_with_hysteresis() {
         let mut disk = Capacity::default();
         let mut high = |minute, part| disk.observe(minutes(minute), at(part * GIB)).high;
         assert!(!high(0, 79));
         assert!(high(1, 80));
-        assert!(high(2, 76), "on the edge it stays");
+        assert!(high(2, 76), "stays raised just below the threshold");
         assert!(!high(3, 74));
     }
 
     #[test]
-    fn steady_growth_is_foreseen() {
+    fn steady_growth_is_projected() {
         let mut disk = Capacity::default();
-        // 100 MiB a minute: 60 GiB are full in ten hours, 30 GiB in five.
+        // At 100 MiB per minute, 60 GiB fill up in ten hours and 30 GiB in five.
         let mut soon = None;
         for minute in 0..600 {
-            let said = disk.observe(minutes(minute), at(40 * GIB + minute * (100 << 20)));
-            if said.soon && soon.is_none() {
+            let pressure = disk.observe(minutes(minute), at(40 * GIB + minute * (100 << 20)));
+            if pressure.soon && soon.is_none() {
                 soon = Some(minute);
             }
         }
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_a_pause_and_little_time_are_no_pace() {
+    fn a_short_history_or_flat_usage_projects_no_growth() {
         let mut disk = Capacity::default();
         assert!(!disk.observe(minutes(0), at(10 * GIB)).soon);
         assert!(!disk.observe(minutes(5), at(50 * GIB)).soon, "five minutes");
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn next_to_nothing_left_is_full_on_disks_of_any_size() {
+    fn almost_no_free_space_counts_as_full_at_any_disk_size() {
         let mut disk = Capacity::default();
         assert!(!disk.observe(minutes(0), at(97 * GIB)).full);
         assert!(disk.observe(minutes(1), at(99 * GIB)).full);

@@ -1,4 +1,4 @@
-//! Decides one round of a task: updates the memory, then asks the module for what is on this disk.
+//! One iteration of a task's reconcile loop: updates the task's memory, then dispatches on the data label's stage.
 
 use core::time::Duration;
 
@@ -10,11 +10,10 @@ use crate::observation::Observation;
 use crate::records::{NodeState, RecoveryStatus, Stage};
 use crate::settings::Settings;
 
-/// Decides one round.
+/// Decides one iteration of the reconcile loop.
 ///
-/// `passed` is the time since the observation of the round before. The disk says which role we
-/// have: the data label is written before Qdrant first touches a disk, so a disk without a data
-/// label and with Qdrant's data is foreign.
+/// `passed` is the time since the previous observation. The data label determines the task's role. It is written
+/// before Qdrant first touches a disk, so Qdrant data without a label is foreign.
 pub fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -39,10 +38,10 @@ pub fn decide(
     decision
 }
 
-/// Whatever is waited for, it is not waited for in silence.
+/// Raises a catch-all alarm if the task stays outside a working cluster and no other alarm explains why.
 fn report_adrift(settings: &Settings, memory: &mut TaskMemory, decision: &mut Decision) {
     let limit = settings.loss_timeout * 3;
-    // A Qdrant that hangs under us is a member that does not work.
+    // A member whose Qdrant does not respond does not count as working.
     let works = decision.state == NodeState::Member && decision.reason != Reason::QdrantStarting;
     memory.adrift = match works {
         true => Duration::ZERO,
@@ -75,7 +74,7 @@ fn by_role(settings: &Settings, memory: &mut TaskMemory, seen: &Observation) -> 
 }
 
 impl Decision {
-    /// A decision to do nothing, for this reason; the starting point of all others.
+    /// Creates a decision without an action. All other decisions are built from it.
     pub(crate) fn wait(phase: Phase, reason: Reason) -> Self {
         Self {
             phase,
@@ -94,7 +93,6 @@ impl Decision {
         }
     }
 
-    /// A decision to act.
     pub(crate) fn act(phase: Phase, action: Action, reason: Reason) -> Self {
         Self {
             action,
@@ -102,12 +100,11 @@ impl Decision {
         }
     }
 
-    /// What we say of ourselves meanwhile.
+    /// Sets the state that this task reports to other tasks.
     pub(crate) fn state(self, state: NodeState) -> Self {
         Self { state, ..self }
     }
 
-    /// Adds an alarm.
     pub(crate) fn alarm(mut self, alarm: Alarm) -> Self {
         self.alarms.push(alarm);
         self

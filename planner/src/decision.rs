@@ -1,4 +1,4 @@
-//! The decision of one round: what to do, and why. The output of [`crate::decide`].
+//! The output of [`crate::decide`]: what one iteration of the reconcile loop does, and why.
 
 mod alarm;
 mod fault;
@@ -18,117 +18,116 @@ use derive_more::Display;
 use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::records::{ClaimMode, ClusterIdentity, Grant, HoldMark, NodeState, RecoveryStatus};
 
-/// One round's decision. At most one action; everything else that was not done has its reason in
-/// `reason` or `alarms`.
+/// One iteration's decision. It contains at most one action; `reason` and `alarms` explain why nothing more is done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Where the task stands.
+    /// The task's lifecycle phase.
     pub phase: Phase,
-    /// What to do now.
+    /// The action to execute in this iteration.
     pub action: Action,
-    /// Why this, and not more.
+    /// Why this action was chosen.
     pub reason: Reason,
-    /// What a person must look at.
+    /// Problems that need an operator's attention.
     pub alarms: Vec<Alarm>,
-    /// What we say of ourselves until the next round.
+    /// The state that this task reports to other tasks until the next iteration.
     pub state: NodeState,
-    /// Our generation, as we say it to others.
+    /// The generation that this task reports to other tasks.
     pub generation: Option<GenerationId>,
-    /// Our Qdrant must be suspended: it may have been removed without knowing it.
+    /// Qdrant must be suspended, because its peer may have been removed without its knowledge.
     pub suspend: bool,
     /// Renew the lease of our claim with the next heartbeat.
     pub renew_lease: bool,
-    /// Find out by a write whether consensus still commits.
+    /// Make a probe write to check whether Raft still commits.
     pub probe_commit: bool,
-    /// The load balancer may send traffic here.
+    /// Whether the load balancer may send traffic to this task.
     pub ready: Result<(), NotReady>,
-    /// We say that nothing has committed here for the loss time-out.
+    /// Report to other tasks that nothing has committed here for the loss timeout.
     pub quorum_lost: bool,
-    /// We say that this is the last entry that is known here to be committed.
+    /// The last known commit index, to report to other tasks.
     pub commit: Option<u64>,
-    /// What else we say when our data does not serve.
+    /// The recovery details to report while this task's data is not being served.
     pub recovery: RecoveryStatus,
 }
 
-/// Where a task stands.
+/// A task's lifecycle phase.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// Looks for others and for the right to found.
+    /// Discovering other tasks and checking whether it may bootstrap a cluster.
     #[display("discovering")]
     Discovering,
-    /// Waits for somebody else, or for something to become known.
+    /// Waiting for another task, or for missing information.
     #[display("waiting")]
     Waiting,
-    /// Has claimed a generation and brings it up.
+    /// Bootstrapping a generation that it has claimed.
     #[display("founding")]
     Founding,
-    /// Joins a formed generation.
+    /// Joining a formed generation.
     #[display("joining")]
     Joining,
-    /// Belongs to the cluster.
+    /// A member of the cluster.
     #[display("member")]
     Member,
-    /// Survived a lost majority and begins a new generation with the others, its data kept.
+    /// Forming a new generation with the other survivors of a quorum loss, keeping its data.
     #[display("regrouping")]
     RecoveringQuorum,
-    /// Was told that the cluster is elsewhere; its Qdrant is stopped.
+    /// Qdrant is stopped because the cluster continues without this node.
     #[display("fenced")]
     Fenced,
-    /// Cannot go on without a person.
+    /// Unable to proceed without an operator.
     #[display("blocked")]
     Blocked,
 }
 
-/// What the shell does. Each is idempotent; each destructive one names what must still hold when
-/// it is carried out (see [`crate::destruction`]).
+/// An action for the entrypoint to execute. Every action is idempotent. Destructive actions carry the precondition
+/// to recheck just before execution (see [`crate::destruction`]).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// Nothing.
+    /// Do nothing in this iteration.
     Wait,
-    /// Write the local data label (stage founding) with a new token, then create identity and
-    /// claim, for a new, empty cluster.
+    /// Claim a new, empty cluster: write the data label (stage `Founding`) with a new token, then create the store
+    /// identity and the claim.
     Claim {
         /// The number to claim.
         number: u64,
         /// The formed generation it follows.
         previous: Option<GenerationId>,
-        /// *Found*, or *restore*.
+        /// Either `Found` or `Restore`.
         mode: ClaimMode,
     },
-    /// Mark our disk as that of a claimant by quorum recovery, with a new token, then create the
-    /// claim.
+    /// Claim a generation for quorum recovery: record the claim in the data label with a new token, then create it in
+    /// the store.
     ClaimRecovery {
         /// The number to claim.
         number: u64,
-        /// The formed generation whose majority is lost.
+        /// The generation that lost its quorum.
         previous: GenerationId,
-        /// Who goes on with its data, ourselves included.
+        /// The peers that keep their data, including this one.
         survivors: BTreeMap<PeerId, TaskId>,
-        /// Who is silent.
+        /// The unreachable peers.
         missing: BTreeSet<PeerId>,
-        /// The last entry that is known here to be committed.
+        /// The last commit index known to this node.
         commit: u64,
-        /// Whose data has not changed while others went on.
+        /// The survivors whose data may be stale, because they were stopped while others accepted writes.
         behind: BTreeSet<PeerId>,
     },
-    /// Create the identity and the claim of our data label again: the last try has left no trace.
+    /// Retry creating the store identity and the claim named in the data label, because the store lacks them.
     RepeatClaim,
-    /// Create `abandoned` for an undecided claim.
+    /// Record the outcome `abandoned` for an open claim.
     Abandon {
         /// The claim's number.
         number: u64,
-        /// Why, for people.
+        /// A human-readable reason.
         why: String,
     },
-    /// Create `formed` for our own claim.
+    /// Record the outcome `formed` for this task's claim.
     Form,
-    /// Our generation is formed: mark our disk as a member's.
+    /// Advance the data label to stage `Member` of this formed generation.
     Settle(ClusterIdentity),
     /// Start Qdrant as the first peer of our claimed generation.
     StartFounder,
     /// Mark the disk as joining this generation and start Qdrant with this peer as bootstrap.
     StartJoiner {
-        /// The generation, as proven by the peer.
+        /// The generation, as read from the peer's cluster metadata.
         formed: ClusterIdentity,
         /// The peer's address.
         via: IpAddr,
@@ -137,39 +136,38 @@ pub enum Action {
     },
     /// Start Qdrant with the data of this disk.
     StartMember,
-    /// Mark that this peer has left the old generation, and start Qdrant with `--reinit` as the only
-    /// voter of the claimed one.
+    /// Record on disk that this peer has left the old generation, and start Qdrant with `--reinit` as the only voter
+    /// of the claimed one.
     StartReinit,
-    /// Mark on our disk that Qdrant is stopped for the claim of another survivor, then stop it at
-    /// once.
+    /// Record on disk that Qdrant is stopped for another survivor's claim, then stop it immediately.
     StopForClaim(HoldMark),
-    /// Our claim by quorum recovery came to nothing and Raft was not begun anew: take the mark off.
+    /// Remove a failed quorum recovery claim from the data label. Only valid if the Raft state was not reset.
     Resume,
-    /// Mark the disk as rejoining, and start Qdrant with `--reinit` and this peer as bootstrap: the
-    /// data stays, Raft begins anew.
+    /// Mark the disk as rejoining, and start Qdrant with `--reinit` and this peer as bootstrap. This keeps the data and
+    /// resets the Raft state.
     StartRejoin {
-        /// The generation, as proven by the peer.
+        /// The generation, as read from the peer's cluster metadata.
         formed: ClusterIdentity,
         /// The peer's address.
         via: IpAddr,
         /// The peer's URI for `--bootstrap`.
         uri: String,
     },
-    /// Raft has let us in with our data: drop the copies that a settled member holds as well, because
-    /// ours may have missed writes, then mark our disk as a member's.
+    /// Complete a rejoin: drop the local replicas that a settled member also holds, because they may have missed
+    /// writes, then advance the data label to stage `Member`.
     FinishRejoin {
-        /// The generation.
+        /// The generation that was rejoined.
         formed: ClusterIdentity,
-        /// The peers that are members of it.
+        /// The stable members whose replicas are at least as recent as the local ones.
         settled: BTreeSet<PeerId>,
     },
-    /// Write the formed record into Qdrant's key map, committed.
+    /// Write the cluster identity to the cluster metadata and wait for the commit.
     Publish(ClusterIdentity),
-    /// The restore into our generation is finished: take that mark off our data label.
+    /// Clear the data label's `restore` flag, because the restore has finished.
     FinishRestore,
     /// Write identity, claim and outcome of our generation into a store that lost them.
     Recreate(ClusterIdentity),
-    /// Stop Qdrant at once (SIGKILL): it must not serve a moment longer.
+    /// Kill Qdrant with SIGKILL, because it must stop serving immediately.
     Kill,
     /// Have Qdrant replace its view of the cluster with a snapshot of the leader's.
     RequestRaftSnapshot,
@@ -179,27 +177,27 @@ pub enum Action {
     Quarantine(QuarantineReason),
 }
 
-/// On what ground data is quarantined. Nothing is deleted by it, but the task begins anew, empty.
+/// Why data is quarantined. Quarantine deletes nothing, but the task starts over as an empty node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum QuarantineReason {
     /// A higher generation is formed.
     Superseded {
-        /// It.
+        /// The generation that replaced this disk's.
         newer: GenerationId,
     },
-    /// The cluster goes on without this peer, and every shard of it is whole there.
+    /// This peer was removed, and every shard is fully replicated without it.
     Removed {
-        /// The member that leads and says so.
+        /// The address of the leader that reports this.
         leader: IpAddr,
     },
-    /// Our Qdrant cannot run with it, and the controller permits it.
+    /// Qdrant cannot run with the data, and the controller permits the quarantine.
     Permitted {
-        /// The member that leads, in whose key map the permission stands.
+        /// The address of the leader whose cluster metadata holds the permission.
         leader: IpAddr,
     },
 }
 
-/// On what ground a disk is wiped.
+/// Why a disk is wiped.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DiscardReason {
     /// The claim was abandoned, so nothing here was ever served.
@@ -207,9 +205,9 @@ pub enum DiscardReason {
         /// The abandoned claim.
         generation: GenerationId,
     },
-    /// Another task's claim has our number: ours never came to be.
+    /// Another task claimed the same generation number first.
     ClaimLost {
-        /// Our would-be claim.
+        /// The generation that this task tried to claim.
         generation: GenerationId,
     },
     /// There is no collection on this disk, and this Qdrant must not run again.
@@ -219,26 +217,26 @@ pub enum DiscardReason {
 /// Why the load balancer gets a 503.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum NotReady {
-    /// Not a member.
+    /// This task is not a member of the cluster.
     NotMember,
-    /// Qdrant's own readiness has not come.
+    /// Qdrant's own `/readyz` has not returned 200 yet.
     Qdrant,
-    /// Qdrant has a fault, or is not known to list the same replica states as the leader.
+    /// Qdrant has a fault, or its replica states are not yet confirmed to match the leader's.
     Unconfirmed,
-    /// A learner.
+    /// Qdrant is a Raft learner, not a voter yet.
     Learner,
-    /// The controller lets members be ready for the first time one after the other.
+    /// The controller lets new members become ready one at a time, and has not admitted this one yet.
     NotAdmitted(Option<Grant>),
-    /// The first formation is not complete.
+    /// The new cluster has not reached its initial size.
     Forming {
-        /// Members that answer, ourselves included.
+        /// The number of reachable members, including this task.
         members: usize,
-        /// Members wanted.
+        /// The number of members required.
         wanted: usize,
     },
-    /// The generation began with a restore, and nothing says yet that it is finished.
+    /// The generation started with a restore that is not known to have finished.
     Restoring,
-    /// Qdrant hangs, and the controller says that nothing is lost when ECS replaces this task.
+    /// Qdrant is hung, and the controller confirms that ECS can replace this task without data loss.
     Hangs,
 }
 
@@ -248,21 +246,21 @@ impl fmt::Display for NotReady {
             Self::NotMember => f.write_str("this task is not a member of the cluster"),
             Self::Qdrant => f.write_str("Qdrant on this task is not ready"),
             Self::Unconfirmed => f.write_str(
-                "Qdrant on this task is not yet known to be healthy and to list the leader's replica states",
+                "Qdrant on this task is not yet confirmed to be healthy and to match the leader's replica states",
             ),
-            Self::Learner => f.write_str("Qdrant on this task does not vote yet"),
+            Self::Learner => f.write_str("Qdrant on this task is not a Raft voter yet"),
             Self::NotAdmitted(grant) => {
-                f.write_str("this task waits for the controller's permission to serve")?;
+                f.write_str("this task is waiting for the controller's permission to serve")?;
                 others(f, grant.as_ref())
             }
             Self::Forming { members, wanted } => {
-                write!(f, "the first formation has {members} of {wanted} members")
+                write!(f, "the cluster is still forming: it has {members} of {wanted} members")
             }
             Self::Hangs => f.write_str(
-                "Qdrant on this task hangs, and everything that is here is on other tasks as well",
+                "Qdrant on this task is hung, and all its shards have replicas on other tasks",
             ),
             Self::Restoring => f.write_str(
-                "restoring: what was in the backups is not all back in this cluster yet",
+                "restoring: the backups are not yet fully restored into this cluster",
             ),
         }
     }

@@ -1,7 +1,7 @@
-//! The preconditions of everything that cannot be undone.
+//! The preconditions of all irreversible actions.
 //!
-//! [`crate::decide`] proposes; whoever carries it out reads disk and store once more and asks
-//! here. A refusal is not an error: the next round decides anew.
+//! [`crate::decide`] only proposes an action. The executor rereads the disk and the store and calls the matching
+//! check in this module. A refusal is not an error: the next iteration decides again.
 
 use core::net::IpAddr;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use crate::observed::Observed;
 use crate::records::backup::{BackupManifest, BackupOrigin, BackupScope};
 use crate::records::{CleanShutdown, ClusterIdentity, DataLabel, FORMAT, RejoinMark, Stage};
 
-/// Why something that cannot be undone was not done.
+/// Why an irreversible action was refused.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub struct Refused(pub String);
 
@@ -27,15 +27,14 @@ fn refuse<T>(why: impl Into<String>) -> Result<T, Refused> {
 fn label_of(disk: &Disk) -> Result<&DataLabel, Refused> {
     disk.label
         .as_ref()
-        .ok_or_else(|| Refused("this disk has no data label of ours".to_owned()))
+        .ok_or_else(|| Refused("this disk has no data label".to_owned()))
 }
 
-/// May Qdrant's files on this disk be deleted, on this ground, as things are *now*?
+/// Checks that Qdrant's files on this disk may be deleted for the given reason.
 ///
-/// `store` is what was read just before. Never for a disk that ran a formed generation and holds
-/// a collection.
+/// `store` must be a fresh read. A disk that holds a collection is never wiped.
 pub fn may_discard(
-    ground: &DiscardReason,
+    reason: &DiscardReason,
     disk: &Disk,
     child_runs: bool,
     store: &Observed<Store>,
@@ -44,10 +43,10 @@ pub fn may_discard(
         return refuse("Qdrant is still running");
     }
     let label = label_of(disk)?;
-    match ground {
+    match reason {
         DiscardReason::Dataless => {
             if label.stage == Stage::Founding {
-                return refuse("the fate of our claim is not known");
+                return refuse("the outcome of this task's claim is unknown");
             }
             if disk.collections {
                 return refuse("the disk holds collections");
@@ -59,29 +58,31 @@ pub fn may_discard(
                 return refuse("the disk does not belong to this claim");
             }
             if disk.collections {
-                // Nobody was admitted, but Qdrant's port was open.
+                // No peer was admitted, but Qdrant's port was open, so a client could have written to it.
                 return refuse("the disk holds collections");
             }
             let store = match store {
                 Observed::Known(store) => store,
-                Observed::Unknown(why) => return refuse(format!("the store is unknown: {why}")),
+                Observed::Unknown(why) => {
+                    return refuse(format!("the store cannot be read: {why}"));
+                }
             };
-            let there = store.generations.get(&generation.number);
-            match (ground, there) {
+            let entry = store.generations.get(&generation.number);
+            match (reason, entry) {
                 (_, None) => refuse("the claim is not in the store"),
-                (DiscardReason::ClaimLost { .. }, Some(there)) => {
-                    if there.claim.token == generation.token {
-                        return refuse("the claim is ours");
+                (DiscardReason::ClaimLost { .. }, Some(entry)) => {
+                    if entry.claim.token == generation.token {
+                        return refuse("the claim belongs to this task");
                     }
                     Ok(())
                 }
-                (_, Some(there)) if there.claim.token != generation.token => {
-                    refuse("the claim is another's")
+                (_, Some(entry)) if entry.claim.token != generation.token => {
+                    refuse("the claim belongs to another task")
                 }
-                // Any end but our own *formed*: it was abandoned, or a record of an earlier life
-                // of the store has taken its place.
-                (_, Some(there))
-                    if there.outcome.is_some() && there.formed(generation.number).is_none() =>
+                // Any outcome other than our own `formed` ends the claim: it was abandoned, or a late write from
+                // before the store was wiped took its place.
+                (_, Some(entry))
+                    if entry.outcome.is_some() && entry.formed(generation.number).is_none() =>
                 {
                     Ok(())
                 }
@@ -91,37 +92,37 @@ pub fn may_discard(
     }
 }
 
-/// May Qdrant's files on this disk be quarantined, on this ground?
+/// Checks that Qdrant's files on this disk may be quarantined for the given reason.
 ///
-/// `proven` is the highest formed generation, read just before from the store or from a believed
-/// peer's key map; `word` is who said in this round that nothing here is needed, or that it is
-/// permitted ([`member_that_permits`]).
+/// `proven` is the highest formed generation, freshly read from the store or from a confirmed member's cluster
+/// metadata. `authorised_by` is the leader that reported in this iteration that the data is not needed, or that the
+/// controller permits the quarantine ([`member_that_permits`]).
 pub fn may_quarantine(
-    ground: &QuarantineReason,
+    reason: &QuarantineReason,
     disk: &Disk,
     child_runs: bool,
     proven: Option<&GenerationId>,
-    word: Option<IpAddr>,
+    authorised_by: Option<IpAddr>,
 ) -> Result<(), Refused> {
     if child_runs {
         return refuse("Qdrant is still running");
     }
     let label = label_of(disk)?;
     if label.stage == Stage::Founding {
-        return refuse("the fate of our claim is not known");
+        return refuse("the outcome of this task's claim is unknown");
     }
-    let newer = match ground {
+    let newer = match reason {
         QuarantineReason::Superseded { newer } => newer,
         QuarantineReason::Removed { .. } => {
-            return match word {
+            return match authorised_by {
                 Some(_) => Ok(()),
-                None => refuse("nobody says that the cluster is complete without this peer"),
+                None => refuse("no leader confirms that the cluster is complete without this peer"),
             };
         }
         QuarantineReason::Permitted { .. } => {
-            return match word {
+            return match authorised_by {
                 Some(_) => Ok(()),
-                None => refuse("the controller does not permit it"),
+                None => refuse("the controller does not permit the quarantine"),
             };
         }
     };
@@ -136,70 +137,69 @@ pub fn may_quarantine(
     }
 }
 
-/// The member whose word this ground rests on, as things were seen in this round; `None` when nobody
-/// says so, and for a ground that rests on records.
+/// Returns the leader that authorises this quarantine in the current observation. Returns `None` if there is none, or
+/// if the reason depends on generation records instead of a leader.
 pub fn member_that_permits(
-    ground: &QuarantineReason,
+    reason: &QuarantineReason,
     service: &str,
     task: &TaskId,
     seen: &Observation,
     label: &DataLabel,
 ) -> Option<IpAddr> {
-    match ground {
+    match reason {
         QuarantineReason::Superseded { .. } => None,
         QuarantineReason::Removed { .. } => complete_without_us(service, seen, label),
         QuarantineReason::Permitted { .. } => quarantine_permitted_by(service, task, seen, label),
     }
 }
 
-/// May *formed* be created for the claim of this disk, as things are *now*?
+/// Checks that the outcome `formed` may be recorded for this disk's claim.
 ///
-/// Not destructive by itself, but it ends every lower generation and cannot be undone. `store` is
-/// what was read just before; a task that slept since it decided finds out here.
+/// Forming deletes nothing, but it irreversibly ends every lower generation. `store` must be a fresh read, so that a
+/// task that was paused after deciding notices what changed in the meantime.
 pub fn may_form(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refused> {
     let store = match store {
         Observed::Known(store) => store,
-        Observed::Unknown(why) => return refuse(format!("the store is unknown: {why}")),
+        Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
     };
     if store.identity.as_ref().map(|identity| &identity.store_id) != Some(&label.store_id) {
-        return refuse("the store is not the one of our claim");
+        return refuse("the store is not the one in which this task made its claim");
     }
     let Some((claim, previous)) = label.claims() else {
-        return refuse("this disk claims nothing");
+        return refuse("the data label records no claim");
     };
     let formed = store.formed().map(|formed| &formed.generation);
     if formed != previous {
-        return refuse("the highest formed generation is not the one our claim follows");
+        return refuse("the highest formed generation is not the one this task's claim follows");
     }
     match store.undecided() {
-        Some((number, there)) if number == claim.number && there.claim.token == claim.token => {
+        Some((number, entry)) if number == claim.number && entry.claim.token == claim.token => {
             Ok(())
         }
-        _ => refuse("our claim is not the one that is open"),
+        _ => refuse("this task's claim is not the open claim"),
     }
 }
 
-/// What our Qdrant said while nobody else could reach it, after the final backup was made.
+/// The Raft status of the local Qdrant after the final backup, read while it was isolated from all other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SoleVoter {
-    /// Its peer.
+    /// The local peer id.
     pub peer: PeerId,
-    /// Whom it lists.
+    /// The peers in its Raft configuration.
     pub peers: BTreeSet<PeerId>,
-    /// It votes, and leads itself.
+    /// Whether it is a voter and the leader.
     pub leads: bool,
-    /// A write of its own committed: with nobody to reach, that proves that nobody else votes.
+    /// Whether a write committed. In isolation, that proves that it is the only voter.
     pub commits: bool,
 }
 
-/// May it be put on record that the generation of this disk has ended with this final backup, as
-/// things are *now*?
+/// Checks that this disk's generation may be recorded as cleanly shut down with this final backup.
 ///
-/// From then on an empty task may begin the next generation with the backup, without waiting; what
-/// is here never runs in the old one again. `store` is what was read just before.
+/// Once the record exists, an empty task may restore the backup into the next generation without waiting, and this
+/// disk never runs in the old generation again. `store` must be a fresh read.
 ///
 /// # Errors
-/// What speaks against it; then silence has to be waited for, as ever.
+/// Returns the failed precondition. Without the record, the next task waits for the loss timeout as usual.
 pub fn may_end(
     disk: &Disk,
     child_runs: bool,
@@ -214,40 +214,40 @@ pub fn may_end(
     let label = label_of(disk)?;
     let busy = label.recovery_claim.is_some() || label.rejoin.is_some() || label.held.is_some();
     if label.stage != Stage::Member || busy {
-        return refuse("this disk is not an undisputed member's");
+        return refuse("this task is not a full member, or is taking part in a quorum recovery");
     }
     if label.restore {
-        return refuse("a restore has not been seen finished");
+        return refuse("a restore is not known to have finished");
     }
     if disk.peer_id != Some(alone.peer) {
-        return refuse("another peer answered than the one on this disk");
+        return refuse("Qdrant reported a different peer id than the one on this disk");
     }
     if alone.peers != BTreeSet::from([alone.peer]) {
-        return refuse("our Qdrant lists other peers");
+        return refuse("the local Qdrant lists other peers");
     }
-    // One that was removed lists nobody either.
+    // A removed peer also lists no other peers, so the peer list alone proves nothing.
     if !alone.leads || !alone.commits {
-        return refuse("our Qdrant has not proven that it is the only voter");
+        return refuse("the local Qdrant has not proven that it is the only voter");
     }
     let of_all = manifest.scope == BackupScope::All && manifest.origin == BackupOrigin::Stop;
     if !of_all || manifest.source.generation != label.generation {
         return refuse("the backup is not the final one of this generation");
     }
     if manifest.source.cluster != label.store_id {
-        return refuse("the backup is of another cluster");
+        return refuse("the backup belongs to another cluster");
     }
-    if manifest.collections.iter().any(|there| !there.complete) {
+    if manifest.collections.iter().any(|entry| !entry.complete) {
         return refuse("not every collection is complete in the backup");
     }
     let store = match store {
         Observed::Known(store) => store,
-        Observed::Unknown(why) => return refuse(format!("the store is unknown: {why}")),
+        Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
     };
     if store.identity.as_ref().map(|identity| &identity.store_id) != Some(&label.store_id) {
-        return refuse("the store is not the one of our generation");
+        return refuse("the store does not belong to this cluster");
     }
     if store.formed().map(|formed| &formed.generation) != Some(&label.generation) {
-        return refuse("the highest formed generation is not ours");
+        return refuse("this task's generation is not the highest formed one");
     }
     if let Some((number, open)) = store.undecided() {
         return refuse(format!(
@@ -264,34 +264,34 @@ pub fn may_end(
     })
 }
 
-/// May Raft be begun anew on this disk, as the only voter of the generation that we claim (R8)?
+/// Checks that this disk's Raft state may be reset, making this peer the only voter of its claimed generation (R8).
 ///
-/// The data stays, but this peer can never vote in its old generation again, and entries that were
-/// not known to be committed are cut off. `store` is what was read just before.
+/// The data is kept, but this peer can never vote in its old generation again, and entries that were not known to be
+/// committed are discarded. `store` must be a fresh read.
 pub fn may_reinit(disk: &Disk, child_runs: bool, store: &Observed<Store>) -> Result<(), Refused> {
     if child_runs {
         return refuse("Qdrant is still running");
     }
     let label = label_of(disk)?;
     let Some(mark) = &label.recovery_claim else {
-        return refuse("this disk claims nothing by quorum recovery");
+        return refuse("the data label records no quorum recovery claim");
     };
     if label.stage != Stage::Member || !disk.collections {
-        return refuse("this disk is not a survivor's");
+        return refuse("this disk does not hold a member's collections");
     }
     if disk
         .peer_id
         .is_none_or(|us| !mark.survivors.contains_key(&us))
     {
-        return refuse("our claim does not name the peer on this disk");
+        return refuse("this task's claim does not list the peer on this disk");
     }
     may_form(label, store)
 }
 
-/// May Raft be begun anew on this disk, to join this generation with the data (R8)?
+/// Checks that the Raft state on this disk may be reset in order to rejoin `formed` with the local data (R8).
 ///
-/// `proven` is the highest formed generation, read just before from the store or from a believed
-/// peer's key map.
+/// `proven` is the highest formed generation, freshly read from the store or from a confirmed member's cluster
+/// metadata.
 pub fn may_rejoin(
     formed: &ClusterIdentity,
     disk: &Disk,
@@ -303,7 +303,7 @@ pub fn may_rejoin(
     }
     let label = label_of(disk)?;
     if label.store_id != formed.store_id {
-        return refuse("the generation is of another store");
+        return refuse("the generation belongs to another store");
     }
     let mark = label
         .rejoin
@@ -311,19 +311,19 @@ pub fn may_rejoin(
         .filter(|_| label.generation == formed.generation);
     let again = mark.is_some();
     if mark.is_some_and(|mark| has_rejoined(disk, &formed.generation, mark)) {
-        // Qdrant ends with 101 when it is begun anew with a vote (conformance `reinit`).
-        return refuse("the Raft state on this disk is that of the generation already");
+        // Qdrant exits with code 101 if `--reinit` is repeated after it has become a voter (conformance test `reinit`).
+        return refuse("the Raft state on this disk already belongs to the new generation");
     }
     if !again
         && (label.stage == Stage::Founding || label.generation.number >= formed.generation.number)
     {
-        return refuse("the data on this disk is not of an earlier generation");
+        return refuse("the data on this disk is not from an earlier generation");
     }
     if disk
         .peer_id
         .is_none_or(|us| !formed.survivors.contains(&us))
     {
-        return refuse("the generation does not count on the peer on this disk");
+        return refuse("the generation does not list the peer on this disk as a survivor");
     }
     match proven {
         Some(proven) if *proven == formed.generation => Ok(()),
@@ -332,66 +332,65 @@ pub fn may_rejoin(
     }
 }
 
-/// The Raft state on this disk is that of the generation that we go over into: it was admitted. Its
-/// terms tell ([`GenerationId::first_term`]); so do its voters, when one of the old ones is not in
-/// the new one.
+/// Whether the Raft state on this disk already belongs to the generation being rejoined. Either the term shows it
+/// ([`GenerationId::first_term`]), or the voters no longer include any peer that the recovery left behind.
 pub fn has_rejoined(disk: &Disk, generation: &GenerationId, mark: &RejoinMark) -> bool {
     let by_term = disk.term >= generation.first_term();
-    let told = !mark.left.is_empty() && !disk.voters.is_empty();
-    let by_voters = told && disk.voters.is_disjoint(&mark.left);
+    let comparable = !mark.left.is_empty() && !disk.voters.is_empty();
+    let by_voters = comparable && disk.voters.is_disjoint(&mark.left);
     disk.joined && (by_term || by_voters)
 }
 
-/// May the mark of our claim by quorum recovery be taken off, so that this peer runs in its old
-/// generation again?
+/// Checks that this task's quorum recovery claim may be removed from the data label, so that the peer runs in its old
+/// generation again.
 pub fn may_resume(disk: &Disk, store: &Observed<Store>) -> Result<(), Refused> {
     let Some(mark) = &label_of(disk)?.recovery_claim else {
-        return refuse("this disk claims nothing by quorum recovery");
+        return refuse("the data label records no quorum recovery claim");
     };
     if mark.begun {
-        return refuse("Raft may have been begun anew");
+        return refuse("the Raft state may already have been reset");
     }
     let store = match store {
         Observed::Known(store) => store,
-        Observed::Unknown(why) => return refuse(format!("the store is unknown: {why}")),
+        Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
     };
     match store.generations.get(&mark.claim.number) {
-        Some(there) if there.claim.token != mark.claim.token => Ok(()),
-        Some(there) if there.outcome.is_some() && there.formed(mark.claim.number).is_none() => {
+        Some(entry) if entry.claim.token != mark.claim.token => Ok(()),
+        Some(entry) if entry.outcome.is_some() && entry.formed(mark.claim.number).is_none() => {
             Ok(())
         }
-        _ => refuse("our claim may still be formed"),
+        _ => refuse("this task's claim may still be formed"),
     }
 }
 
-/// May Qdrant be started again that is stopped for the claim of another survivor? Only when that
-/// claim can never be formed: what were written here now would be missing there.
+/// Checks that a Qdrant stopped for another survivor's claim may restart. It may only if that claim can never be
+/// formed, because writes accepted here would be missing from the new generation.
 pub fn may_restart_after_claim(label: &DataLabel, store: &Observed<Store>) -> Result<(), Refused> {
     let Some(held) = &label.held else {
         return Ok(());
     };
     let store = match store {
         Observed::Known(store) => store,
-        Observed::Unknown(why) => return refuse(format!("the store is unknown: {why}")),
+        Observed::Unknown(why) => return refuse(format!("the store cannot be read: {why}")),
     };
     match store.generations.get(&held.claim.number) {
-        Some(there) if there.claim.token != held.claim.token => Ok(()),
-        Some(there) if there.outcome.is_some() && there.formed(held.claim.number).is_none() => {
+        Some(entry) if entry.claim.token != held.claim.token => Ok(()),
+        Some(entry) if entry.outcome.is_some() && entry.formed(held.claim.number).is_none() => {
             Ok(())
         }
-        _ => refuse("the claim that it is stopped for may still be formed"),
+        _ => refuse("the claim for which Qdrant was stopped may still be formed"),
     }
 }
 
-/// May our own copy of a shard be dropped after going over, because a settled member holds it too?
+/// Checks that the local replica of a shard may be dropped after a rejoin, because a settled member also holds one.
 ///
-/// `active_at` are the other peers with an Active copy of it, as the cluster says.
+/// `active_at` are the other peers that the cluster lists with an Active replica of the shard.
 pub fn may_drop_own_copy(
     active_at: &BTreeSet<PeerId>,
     settled: &BTreeSet<PeerId>,
 ) -> Result<(), Refused> {
     match active_at.is_disjoint(settled) {
         false => Ok(()),
-        true => refuse("no settled member holds another active copy"),
+        true => refuse("no settled member holds another Active replica"),
     }
 }

@@ -1,4 +1,4 @@
-//! The ids of tasks, peers, stores and generations, each with a type of its own.
+//! Newtypes for the ids of tasks, peers, stores and generations.
 
 use core::fmt;
 
@@ -25,11 +25,11 @@ text_id! {
     TaskId
 }
 text_id! {
-    /// The random word that makes one claim different from every other claim.
+    /// A random string that uniquely identifies a claim.
     Token
 }
 text_id! {
-    /// The name that a store got when it was first used; it is also the cluster's id.
+    /// The id assigned to a store on first use. It is also the cluster's id.
     StoreId
 }
 
@@ -38,7 +38,7 @@ text_id! {
 #[serde(transparent)]
 pub struct PeerId(pub u64);
 
-// Not derived: the derive would honour a width, as in `{peer:<2}`, and this does not.
+// Written manually because a derived `Display` would honour a width such as `{peer:<2}`.
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
@@ -47,22 +47,23 @@ impl fmt::Display for PeerId {
 
 /// One generation of the cluster: its number and the token of the claim that began it.
 ///
-/// The number orders generations, the token tells two generations of the same number apart, which
-/// only an emptied or exchanged store can produce.
+/// The number orders generations. The token distinguishes two generations with the same number, which can only
+/// occur if the store was wiped or replaced.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[display("{number} ({token})")]
 pub struct GenerationId {
-    /// 1, 2, 3, …
+    /// The sequence number, starting at 1.
     pub number: u64,
     /// The token of the claim.
     pub token: Token,
 }
 
 impl GenerationId {
-    /// The first Raft term of a generation that begins by quorum recovery: each has so many of its
-    /// own. Raft messages carry no cluster id, so a former majority that wakes could depose the new
-    /// leader; messages of a lower term are ignored. Fencing alone is too slow: a woken Qdrant acts
-    /// before its entrypoint has looked around.
+    /// The first Raft term of a generation created by quorum recovery. Each generation has its own range of 2^32 terms.
+    ///
+    /// Raft messages carry no cluster id, so the old majority could depose the new leader when it resumes. The higher
+    /// term prevents that, because Raft ignores messages from lower terms. Fencing alone is too slow: a resumed Qdrant
+    /// sends messages before its entrypoint has observed the cluster.
     pub fn first_term(&self) -> u64 {
         self.number.saturating_mul(1 << 32)
     }

@@ -1,18 +1,18 @@
-//! Every decision of the entrypoint, as functions from what was observed to what to do.
+//! The entrypoint's decision logic, as pure functions from observations to actions.
 //!
-//! No input or output, no clock, no async: [`decide`] takes one [`observation::Observation`] and the
-//! time since the last one, updates a [`membership::memory::TaskMemory`] and returns one
-//! [`decision::Decision`]. The same code runs in PID 1 and under the model checker (`tests/model`).
+//! The crate has no I/O, no clock and no async code. [`decide`] takes one [`observation::Observation`] and the time
+//! since the previous one, updates a [`membership::memory::TaskMemory`] and returns one [`decision::Decision`]. The
+//! same code runs in PID 1 and under the model checker (`tests/model`).
 //!
-//! | room | decides |
+//! | module | responsibility |
 //! |---|---|
-//! | [`membership`] | for one task: found, join, fence, recover the quorum, be ready |
-//! | [`repair`] | what the controller does for the cluster |
+//! | [`membership`] | one task's bootstrap, join, fencing, quorum recovery and readiness |
+//! | [`repair`] | the controller's repairs to the cluster |
 //! | [`backup`] | when backups are made, verified, deleted and restored |
-//! | [`shutdown`] | what happens when a task is stopped |
-//! | [`records`] | nothing: it holds what is stored or sent |
+//! | [`shutdown`] | what a task does when it is stopped |
+//! | [`records`] | the types that are stored or sent; no decisions |
 //!
-//! The rules R1 to R9 that the comments name are in `docs/architecture.md`.
+//! Comments cite the rules R1 to R10 from `docs/architecture.md`.
 
 pub mod alarms;
 pub mod backup;

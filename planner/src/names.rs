@@ -3,7 +3,7 @@
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
-/// A collection.
+/// The name of a Qdrant collection.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct CollectionName(pub String);
@@ -12,20 +12,20 @@ pub struct CollectionName(pub String);
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Zone(pub String);
 
-/// A shard of a collection. Unique in its collection, with custom shard keys too.
+/// A shard's id. It is unique within its collection, even with custom shard keys.
 #[derive(
     Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct ShardId(pub u32);
 
-/// A shard of the cluster.
+/// Identifies a shard across all collections.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[display("{collection}/{}", shard.0)]
 pub struct ShardRef {
-    /// Its collection.
+    /// The collection that the shard belongs to.
     pub collection: CollectionName,
-    /// Which of its shards.
+    /// The shard's id within the collection.
     pub shard: ShardId,
 }
 

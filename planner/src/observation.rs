@@ -1,4 +1,4 @@
-//! What one round observed. The input of [`crate::decide`].
+//! The input of [`crate::decide`]: what one iteration of the reconcile loop observed.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,20 +10,20 @@ use crate::records::{
     NodeReport, StoreIdentity,
 };
 
-/// Everything that one round saw.
+/// Everything that one iteration observed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Observation {
     /// This task's own disk.
     pub disk: Disk,
-    /// The store.
+    /// The records in the shared store.
     pub store: Observed<Store>,
-    /// One DNS answer.
+    /// The result of this iteration's DNS lookup.
     pub dns: Dns,
-    /// Who lives at each address that DNS or the store named. Without our own address.
+    /// The probe result for each address found in DNS or the store, excluding this task's own.
     pub peers: BTreeMap<IpAddr, Probe>,
-    /// Our own Qdrant.
+    /// The local Qdrant process.
     pub child: Child,
-    /// It ends again and again on this disk without a calm run between; the last end, for people.
+    /// A description of Qdrant's last exit, if it is in a crash loop on this disk.
     pub crash_loop: Option<String>,
 }
 
@@ -40,18 +40,18 @@ impl Observation {
 /// This task's own disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Disk {
-    /// Our data label; `None` when no generation ever touched this disk.
+    /// The data label; `None` if no generation has used this disk.
     pub label: Option<DataLabel>,
     /// Raft state with a term above 0: Qdrant has been a member (docs/qdrant.md).
     pub joined: bool,
-    /// At least one collection directory exists. Every peer has one for every collection, so this
-    /// is also how a node without shards knows that data exists somewhere.
+    /// At least one collection directory exists. Every peer has a directory for every collection, so even a node
+    /// without shards can tell that the cluster holds data.
     pub collections: bool,
     /// Data of an earlier generation was quarantined here.
     pub quarantined: bool,
     /// The peer id in the Raft state, when there is one.
     pub peer_id: Option<PeerId>,
-    /// This task was ready before, in an earlier process upon this disk.
+    /// An earlier entrypoint process on this disk had become ready.
     pub served: bool,
     /// The voters in the Raft state.
     pub voters: BTreeSet<PeerId>,
@@ -93,49 +93,48 @@ impl Disk {
     }
 }
 
-/// The store as read in one round. A record that is truncated, or of a newer format, makes the
-/// whole store `Unknown`: half a chain is no chain.
+/// The store as read in one iteration. A single truncated record, or one in a newer format, makes the whole store
+/// `Unknown`, because an incomplete chain of generations cannot be trusted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Store {
-    /// Whose store it is; absent in an unused store.
+    /// The store's owner; `None` in an unused store.
     pub identity: Option<StoreIdentity>,
     /// All generations that have a claim.
     pub generations: BTreeMap<u64, Generation>,
-    /// The tasks that heartbeat, ourselves not among them.
+    /// The heartbeat records of all other tasks.
     pub members: BTreeMap<TaskId, MemberRecord>,
-    /// Our own newest heartbeat was read back in this round.
+    /// This task's latest heartbeat was read back in this iteration.
     pub own_heartbeat_seen: bool,
-    /// At least one backup exists, so a lost cluster is restored, not founded anew; `None` where
-    /// this was not looked for, which is neither.
+    /// Whether any backup exists, in which case a lost cluster is restored instead of starting empty. `None` if this
+    /// was not checked.
     pub backups: Option<bool>,
-    /// How the highest formed generation has ended, when it did so in order; `None` also where that was
-    /// not looked for.
+    /// The clean-shutdown record of the highest formed generation; `None` if there is none or it was not checked.
     pub ended: Option<ReadCleanShutdown>,
 }
 
-/// The clean-shutdown record of a generation, and what is left of its final backup.
+/// A generation's clean-shutdown record, with the current state of its final backup.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReadCleanShutdown {
-    /// What it says.
+    /// The record as stored.
     pub end: CleanShutdown,
-    /// Its backup has a manifest and no tombstone, and no later one has a manifest.
+    /// The final backup has a manifest and no tombstone, and no later backup has a manifest.
     pub is_newest: bool,
 }
 
 /// One generation in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Generation {
-    /// The claim.
+    /// The claim that reserved this generation number.
     pub claim: Claim,
     /// The last heartbeat of the claimant's lease; `None` before the first.
     pub lease: Option<u64>,
-    /// How it ended; `None` while undecided.
+    /// The claim's outcome; `None` while the claim is open.
     pub outcome: Option<ClaimOutcome>,
 }
 
 impl Generation {
-    /// How this claim was formed. An outcome that names another claim landed late, in a store that
-    /// was emptied in between: then this one can never be formed, and nothing else was.
+    /// Returns the cluster identity if this claim was formed. An outcome that names another claim is a late write from
+    /// before the store was wiped. It means that this claim can never be formed.
     pub fn formed(&self, number: u64) -> Option<&ClusterIdentity> {
         match &self.outcome {
             Some(ClaimOutcome::Formed(formed))
@@ -162,8 +161,8 @@ impl Store {
             .find_map(|(number, generation)| Some((generation, generation.formed(*number)?)))
     }
 
-    /// The stack that the cluster in this store belongs to: that of the highest formed generation,
-    /// else the one that made the store.
+    /// The deployment stack that owns this store's cluster: the stack of the highest formed generation, or else the
+    /// one that created the store.
     pub fn stack(&self) -> Option<&str> {
         match self.highest_formed() {
             Some((generation, _)) => generation.claim.stack.as_deref(),
@@ -193,84 +192,82 @@ impl Store {
 pub enum Dns {
     /// No name is configured (single node).
     NotConfigured,
-    /// An answer arrived; it may be empty or say that the name does not exist.
+    /// The lookup returned these addresses. The set is empty if there are none or the name does not exist.
     Arrived(BTreeSet<IpAddr>),
-    /// No answer: time-out, SERVFAIL, refused. For people.
+    /// The lookup timed out, returned SERVFAIL or was refused. Holds the error message.
     Failed(String),
 }
 
-/// Who lives at an address.
+/// The result of probing one address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "a few of them live for one round"
+    reason = "only a few values exist, and only for one iteration"
 )]
 pub enum Probe {
-    /// A task of ours answered, and, when it says that it is a member, what its Qdrant's key map
-    /// says. Only the key map makes it believed.
+    /// An entrypoint returned a node report. It counts as a confirmed member only if its cluster metadata holds a
+    /// cluster identity.
     Task {
-        /// What the task says of itself.
+        /// The task's own account of its state.
         report: Box<NodeReport>,
-        /// What its Qdrant's replicated key map says.
+        /// The cluster identity in its Qdrant's cluster metadata. Read only if the task reports that it is a member.
         cluster_identity: Option<ClusterIdentity>,
-        /// What the controller has ordered, as its Qdrant's key map says; `None` where that was not
-        /// asked for or could not be read.
+        /// The controller's orders in its Qdrant's cluster metadata; `None` if they were not requested or not readable.
         orders: Option<ControllerOrders>,
     },
-    /// Somebody is alive there whom we cannot read: 401, 403, an open Qdrant port, another
-    /// service, nonsense. For people.
+    /// Something is running at the address but gave no valid node report: a 401 or 403, an open Qdrant port, another
+    /// service or a malformed response. Holds a description.
     Opaque(String),
-    /// We could not ask there, for a reason of our own: this says nothing of the other side, not even
-    /// that it is silent. For people.
+    /// The probe failed for a local reason, so nothing is known about the address, not even that it is unreachable.
+    /// Holds the error message.
     Unasked(String),
-    /// Nothing answered on any port; or only a stale record names the address, and the answer
-    /// proves that no task of ours is there.
+    /// No port responded. Also used if only a stale record names the address and the response proves that no
+    /// entrypoint runs there.
     Silent,
 }
 
-/// Our own Qdrant.
+/// The state of the local Qdrant process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "a few of them live for one round"
+    reason = "only a few values exist, and only for one iteration"
 )]
 pub enum Child {
     /// Not running, and may be started.
     Stopped,
-    /// Not running, and the back-off after its last end is not over. For people.
+    /// Not running, and the restart backoff has not elapsed. Holds a description of the last exit.
     Resting(String),
-    /// Running; what its REST interface says, unknown while it loads or joins.
+    /// Running, with the status from its REST API. The status is unknown while Qdrant loads or joins.
     Running(Observed<Qdrant>),
 }
 
-/// What our own Qdrant says of its cluster.
+/// The cluster status reported by the local Qdrant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Qdrant {
-    /// Its peer id.
+    /// The local peer id.
     pub peer_id: PeerId,
-    /// It leads, and has committed its own first entries: `leader == peer_id`,
-    /// `commit >= 2`, and it lists itself (docs/qdrant.md).
+    /// Whether it is the leader and has committed its first entries: `leader == peer_id`, `commit >= 2`, and it lists
+    /// itself as a peer (docs/qdrant.md).
     pub leads: bool,
-    /// Some leader is known.
+    /// Whether it knows of any leader.
     pub has_leader: bool,
-    /// It votes.
+    /// Whether it is a Raft voter, as opposed to a learner.
     pub is_voter: bool,
-    /// The peers that it lists.
+    /// The peers in its Raft configuration.
     pub peers: BTreeSet<PeerId>,
-    /// Its consensus thread has ended: it was removed from the cluster, or broke.
+    /// Whether its consensus thread has exited, either on removal from the cluster or on an error.
     pub consensus_stopped: bool,
-    /// Its `/readyz` says 200. Sticky (docs/qdrant.md).
+    /// Whether its `/readyz` returns 200. Once it does, Qdrant never reverts it (docs/qdrant.md).
     pub ready: bool,
-    /// What its own key map holds under [`crate::records::CLUSTER_IDENTITY_KEY`].
+    /// The value of [`crate::records::CLUSTER_IDENTITY_KEY`] in its cluster metadata.
     pub cluster_identity: Observed<Option<ClusterIdentity>>,
-    /// The last probe write: committed or not; `None` when none was asked for.
+    /// Whether the last probe write committed; `None` if none was requested.
     pub commits: Option<bool>,
-    /// The last entry that it knows to be committed.
+    /// Its Raft commit index.
     pub commit: u64,
-    /// What the controller has ordered, as its own key map says.
+    /// The controller's orders, from its cluster metadata.
     pub orders: Observed<ControllerOrders>,
-    /// The restore into its generation is finished, as its own key map says: known to be so only
-    /// when the record was read and says it. Asked only while the data label says that there is
-    /// one.
+    /// Whether its cluster metadata records that the restore into this generation has finished. Read only while the
+    /// data label's `restore` flag is set.
     pub restored: Observed<bool>,
 }

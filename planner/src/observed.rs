@@ -1,17 +1,17 @@
 //! A value that was observed, or the reason why it is unknown.
 
-/// A fact from outside. `Unknown` is a value of its own: it never authorises destruction and it
-/// resets every count of silence.
+/// The result of reading external state. `Unknown` never authorises a destructive action, and it resets every timer
+/// that measures how long a node has been unreachable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Observed<T> {
-    /// Read in this round.
+    /// The value read in this iteration.
     Known(T),
-    /// Could not be read; the reason is for people.
+    /// The read failed, with this error message.
     Unknown(String),
 }
 
 impl<T> Observed<T> {
-    /// The value, when it is known.
+    /// Returns the value if the read succeeded.
     pub fn known(&self) -> Option<&T> {
         match self {
             Self::Known(value) => Some(value),

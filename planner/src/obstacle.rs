@@ -1,8 +1,8 @@
-//! An error that is only text.
+//! An error that consists only of a message.
 
 use derive_more::Display;
 
-/// What is in the way, as a sentence for people. Nothing decides on it: where a caller must, the error has a type of its own.
+/// A human-readable explanation of what blocks an action. Errors that callers must match on have their own types.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub struct Obstacle(String);
 

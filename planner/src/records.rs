@@ -1,7 +1,7 @@
-//! Everything that tasks store or send: records of the store, of the local disk, of Qdrant's key
-//! map, and the node report.
+//! The records that tasks store or send: in the store, on the local disk, in Qdrant's cluster metadata and in the
+//! node report.
 //!
-//! All are JSON with a `format` number. A reader refuses a newer format instead of guessing.
+//! All are JSON with a `format` number. A reader rejects a newer format instead of guessing its meaning.
 
 pub mod backup;
 mod clean_shutdown;
@@ -27,29 +27,29 @@ use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;
 
-/// The key of [`ClusterIdentity`] in Qdrant's replicated key map (`/cluster/metadata/keys/…`).
+/// The key of [`ClusterIdentity`] in Qdrant's cluster metadata (`/cluster/metadata/keys/…`).
 pub const CLUSTER_IDENTITY_KEY: &str = "entrypoint.generation";
 
-/// The key that a member writes, waiting for the commit, to learn whether consensus still works.
+/// The key that a member writes, waiting for the commit, to test whether Raft still works.
 pub const PROBE_KEY: &str = "entrypoint.probe";
 
-/// The key of [`ControllerOrders`] in Qdrant's replicated key map.
+/// The key of [`ControllerOrders`] in Qdrant's cluster metadata.
 pub const ORDERS_KEY: &str = "entrypoint.orders";
 
-/// `identity.json`: whose store this is. Created once, by the first claimant.
+/// `identity.json`: the owner of the store. Created once, by the first claimant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StoreIdentity {
     /// Format of this record.
     pub format: u32,
-    /// Names this store, and with it the cluster.
+    /// Identifies the store, and therefore the cluster.
     pub store_id: StoreId,
     /// The service that owns the store (`ENTRYPOINT_SERVICE`).
     pub service: String,
-    /// The deployment stack that made it (`ENTRYPOINT_STACK`), when one was named.
+    /// The deployment stack that created the store (`ENTRYPOINT_STACK`), if set.
     pub stack: Option<String>,
 }
 
-/// Why a generation begins.
+/// How a generation starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClaimMode {
@@ -57,17 +57,17 @@ pub enum ClaimMode {
     Found,
     /// A new, empty cluster into which the newest backup is restored before it serves (rule R7).
     Restore,
-    /// The survivors of a generation whose quorum is lost go on with their data (rule R8).
+    /// The survivors of a quorum loss continue with their data (rule R8).
     #[serde(rename = "requorum")]
     QuorumRecovery,
 }
 
-/// `generations/N/claim.json`: who wants to begin generation N, and upon which one.
+/// `generations/N/claim.json`: a task's exclusive attempt to start generation N.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Claim {
     /// Format of this record.
     pub format: u32,
-    /// Makes this claim unlike any other.
+    /// Uniquely identifies this claim.
     pub token: Token,
     /// What the claimant is about to do.
     pub mode: ClaimMode,
@@ -77,80 +77,80 @@ pub struct Claim {
     pub uri: String,
     /// The formed generation that this one follows; `None` for the first.
     pub previous: Option<GenerationId>,
-    /// The claimant's deployment stack (`ENTRYPOINT_STACK`), when one is named: whose cluster this
-    /// will be, also in a store that another stack made.
+    /// The claimant's deployment stack (`ENTRYPOINT_STACK`), if set. It owns the new cluster, even if another stack
+    /// created the store.
     #[serde(default)]
     pub stack: Option<String>,
-    /// Only in mode *quorum recovery*: the peers with data that go on, the claimant among them, and
-    /// their tasks. Nobody else keeps its data.
+    /// Quorum recovery only: the peers that keep their data, including the claimant, with their tasks. No other peer's
+    /// data is carried over.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub survivors: BTreeMap<PeerId, TaskId>,
-    /// Only in mode *quorum recovery*: the peers that Raft listed and that were silent.
+    /// Quorum recovery only: the Raft peers that were unreachable.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub missing: BTreeSet<PeerId>,
-    /// Only in mode *quorum recovery*: the survivors whose data has not changed since an earlier
-    /// claim began Raft anew there. What others hold as well is newer.
+    /// Quorum recovery only: the survivors that have been stopped since an earlier claim reset their Raft state. Other
+    /// replicas of their shards are more recent.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub behind: BTreeSet<PeerId>,
 }
 
-/// `generations/N/lease.json`: the claimant is still at work. Overwritten by the claimant alone.
+/// `generations/N/lease.json`: the claimant's heartbeat while its claim is open. Only the claimant overwrites it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Lease {
     /// Format of this record.
     pub format: u32,
     /// The claim that is renewed.
     pub token: Token,
-    /// Counts up; observers watch whether it moves, by their own clocks.
+    /// Incremented on each renewal. Observers measure on their own clocks how long it stays unchanged.
     #[serde(rename = "beat")]
     pub heartbeat: u64,
 }
 
-/// `generations/N/outcome.json`: how the claim ended, whichever was written first.
+/// `generations/N/outcome.json`: the outcome of a claim. The first write wins.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClaimOutcome {
     /// The generation exists and is the cluster until a higher one is formed.
     Formed(ClusterIdentity),
-    /// The claim came to nothing.
+    /// The claim will never be formed.
     Abandoned {
         /// Format of this record.
         format: u32,
-        /// Who gave it up, for people.
+        /// The task that abandoned the claim. Informational only.
         by: TaskId,
-        /// Why, for people.
+        /// A human-readable reason.
         why: String,
     },
 }
 
-/// The formed generation: in `outcome.json`, and in Qdrant's own key map as the cluster identity by
-/// which a peer is believed.
+/// Describes a formed generation. It is stored in `outcome.json` and in Qdrant's cluster metadata, where it confirms
+/// that a peer is a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClusterIdentity {
     /// Format of this record.
     pub format: u32,
-    /// The service, so that a foreign cluster on a reused address is told apart (docs/qdrant.md).
+    /// The service name, which distinguishes a foreign cluster at a reused address (docs/qdrant.md).
     pub service: String,
     /// The store in which the generation was formed.
     pub store_id: StoreId,
-    /// The generation.
+    /// The generation's number and token.
     pub generation: GenerationId,
     /// The generation it followed.
     pub previous: Option<GenerationId>,
-    /// The founder's peer id.
+    /// The id of the peer that bootstrapped the generation.
     pub founder: PeerId,
-    /// Only in the key map: the first formation reached its wanted size once.
+    /// Whether the cluster has reached its initial size at least once. Set only in the cluster metadata.
     #[serde(default)]
     pub complete: bool,
-    /// The peers of the generation before that go on in this one with their data: not empty exactly
-    /// when it began by quorum recovery.
+    /// The peers that carried their data over from the previous generation. Non-empty if and only if this generation
+    /// started with a quorum recovery.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub survivors: BTreeSet<PeerId>,
-    /// The survivors whose data has not changed since an earlier claim, see [`Claim::behind`].
+    /// The survivors whose data may be stale; see [`Claim::behind`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub behind: BTreeSet<PeerId>,
-    /// The generation began with a restore, or goes on from one that did, and whoever wrote this had not
-    /// seen it finished: nobody serves before that.
+    /// The generation started with a restore, or inherited one, that had not finished when this was written. No task
+    /// serves until it has.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub restore: bool,
 }

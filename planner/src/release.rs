@@ -1,7 +1,7 @@
-//! Compares releases of Qdrant.
+//! Compares Qdrant versions.
 //!
-//! A Qdrant opens files of its own release and of earlier ones. That it opens those of a later one nobody
-//! promises, so files go from newer to older only where somebody has seen that it works.
+//! Qdrant opens files written by its own or an earlier version. It does not guarantee to open those of a later one, so
+//! data moves from a newer to an older version only where that has been tested.
 
 use core::cmp::Ordering;
 
@@ -10,26 +10,26 @@ use semver::Version;
 use crate::ids::TaskId;
 use crate::obstacle::Obstacle;
 
-/// Stands for a release that is not known: it cannot be compared with any.
+/// The placeholder for an unknown version, which is not comparable with any other.
 pub const UNKNOWN: &str = "unknown";
 
-/// Whether `one` is an older release than `other`; `None`: one of them is not known.
+/// Whether `one` is an older version than `other`; `None` if either is unknown.
 pub fn is_older(one: Option<&str>, other: Option<&str>) -> Option<bool> {
     let read = |release: Option<&str>| Version::parse(release?).ok();
     let (one, other) = (read(one)?, read(other)?);
     Some(one.cmp_precedence(&other) == Ordering::Less)
 }
 
-/// The oldest Qdrant of these tasks, each with what it says that it runs.
+/// Returns the oldest of the Qdrant versions that these tasks report.
 ///
 /// # Errors
-/// A task that does not say it, or there is none; for people.
+/// Fails if there are no tasks, or if a task reports no valid version.
 pub fn oldest<'a>(
     tasks: impl IntoIterator<Item = (&'a TaskId, Option<&'a str>)>,
 ) -> Result<String, Obstacle> {
     let mut oldest: Option<&str> = None;
     for (task, runs) in tasks {
-        let unknown = || format!("task {} does not say which Qdrant it runs", task.0);
+        let unknown = || format!("task {} does not report its Qdrant version", task.0);
         let runs = runs.ok_or_else(unknown)?;
         let older = match oldest {
             None => is_older(Some(runs), Some(runs)).map(|_| true),
@@ -39,6 +39,6 @@ pub fn oldest<'a>(
             oldest = Some(runs);
         }
     }
-    let none = || "no task says which Qdrant it runs".into();
+    let none = || "no task reports its Qdrant version".into();
     oldest.map(str::to_owned).ok_or_else(none)
 }

@@ -1,42 +1,42 @@
-//! Decides how long to wait before Qdrant is started again, and what counts as a crash loop.
+//! Qdrant's restart backoff and crash loop detection.
 
 use std::time::Duration;
 
-/// Exits without a calm run between them that make a crash loop.
+/// The number of consecutive exits, with no stable run between them, that counts as a crash loop.
 const CRASH_LOOP: u32 = 5;
 
-/// Bounds of the back-off.
+/// The bounds of the restart backoff.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestartPolicy {
-    /// Wait after the first exit.
+    /// The delay after the first exit.
     pub min: Duration,
-    /// The longest wait. If it is below `min`, `min` holds.
+    /// The maximum delay. If it is below `min`, `min` applies.
     pub max: Duration,
-    /// A run longer than this ends a streak: the next wait is `min` again.
+    /// A run longer than this counts as stable and resets the delay to `min`.
     pub calm: Duration,
 }
 
-/// The exits so far, as far as they matter.
+/// Counts Qdrant's exits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Restarts {
     streak: u32,
     total: u64,
 }
 
-/// What follows from an exit.
+/// When to restart Qdrant after an exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Restart {
     /// How long to wait before the next start: `min`, doubled with every exit of the streak, up to
     /// `max`.
     pub delay: Duration,
-    /// Exits in a row without a calm run between them, this one included.
+    /// The number of consecutive exits with no stable run between them, including this one.
     streak: u32,
-    /// The streak has come to `CRASH_LOOP`.
+    /// Whether the streak has reached `CRASH_LOOP`.
     pub crash_loop: bool,
 }
 
 impl Restarts {
-    /// Notes an exit of a child that ran for `uptime`.
+    /// Records the exit of a child process that ran for `uptime`.
     pub fn on_exit(&mut self, policy: &RestartPolicy, uptime: Duration) -> Restart {
         if uptime > policy.calm {
             self.streak = 0;
@@ -57,13 +57,13 @@ impl Restarts {
         }
     }
 
-    /// The last exits make a crash loop, unless what runs now does so calmly.
+    /// Whether the recent exits form a crash loop. Ignores how long the current process has been running.
     #[must_use]
     pub fn is_crash_loop(&self) -> bool {
         self.streak >= CRASH_LOOP
     }
 
-    /// All exits noted.
+    /// The total number of recorded exits.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.total
@@ -82,7 +82,7 @@ mod tests {
     };
 
     #[test]
-    fn the_wait_doubles_up_to_its_bound_and_starts_over_after_a_calm_run() {
+    fn the_backoff_doubles_up_to_its_maximum_and_resets_after_a_stable_run() {
         let mut r = Restarts::default();
         let short = Duration::from_secs(1);
         let waits: Vec<u128> = (0..8)
@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(
             r.on_exit(&POLICY, POLICY.calm).streak,
             9,
-            "exactly calm is not longer"
+            "a run of exactly the threshold does not reset the streak"
         );
         let after = r.on_exit(&POLICY, POLICY.calm + Duration::from_nanos(1));
         assert_eq!(
@@ -102,7 +102,7 @@ mod tests {
                 streak: 1,
                 crash_loop: false
             },
-            "a calm run ends the streak"
+            "a stable run resets the streak"
         );
         assert_eq!(r.total(), 10);
     }

@@ -1,54 +1,53 @@
-//! The time limits and settings of one task's decisions.
+//! The identity, timeouts and options on which a task's decisions depend.
 
 use core::net::IpAddr;
 use core::time::Duration;
 
 use crate::ids::TaskId;
 
-/// How many arrived DNS answers in a row a founder needs.
+/// The number of consecutive DNS responses required before bootstrapping.
 pub(crate) const DNS_ANSWERS: usize = 3;
 
-/// Cloud Map answers at most this many addresses; a shorter answer is a whole one.
+/// Cloud Map returns at most this many addresses, so a shorter response is complete.
 /// <https://docs.aws.amazon.com/cloud-map/latest/api/API_DnsConfig.html>
 pub const DNS_LIMIT: usize = 8;
 
-/// How long a joiner waits for a member that leads before it tries any: elections take 2 to 4 s
-/// (docs/qdrant.md).
+/// How long a joining task waits for a leader before it tries any member. Elections take 2 to 4 s (docs/qdrant.md).
 pub const ELECTION: Duration = Duration::from_secs(6);
 
-/// What a task knows of itself and of how patient it should be.
+/// A task's identity, timeouts and options.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
-    /// This task.
+    /// This task's id.
     pub task: TaskId,
     /// This task's address.
     pub address: IpAddr,
-    /// Our service.
+    /// The service name (`ENTRYPOINT_SERVICE`).
     pub service: String,
-    /// Our deployment stack, when one is named.
+    /// The deployment stack (`ENTRYPOINT_STACK`), if set.
     pub stack: Option<String>,
-    /// A store made by another stack may be taken over, its cluster given up (`fresh`).
+    /// Take over a store created by another stack and abandon its cluster (`ENTRYPOINT_ADOPT_STORE=fresh`).
     pub adopt_fresh: bool,
-    /// Members that must be in before anyone is ready for the first time.
+    /// The number of members required before any task of a new cluster becomes ready.
     pub ready_peers: usize,
-    /// The pause between two heartbeats of a member.
+    /// The interval between a member's heartbeats.
     pub heartbeat: Duration,
-    /// The longest time between two rounds that still counts; a longer one means that this task
-    /// itself was paused, and breaks every count. Two heartbeats and the deadlines of a slow round.
+    /// The longest normal interval between iterations: two heartbeats plus the deadlines of a slow iteration. A longer
+    /// one means that this task was paused, and resets all timers.
     pub gap: Duration,
-    /// A task that did not run for so long may have been removed from the cluster meanwhile: half of the
-    /// silence that takes.
+    /// A task that was paused for this long may have been removed from the cluster in the meantime. It is half of the
+    /// time for which a peer must be unreachable to be removed.
     pub sleep: Duration,
-    /// A claim whose lease has not moved for so long may be abandoned.
+    /// A claim whose lease has not been renewed for this long may be abandoned.
     pub claim_timeout: Duration,
-    /// A generation whose members were all silent for so long is lost.
+    /// A generation whose members have all been unreachable for this long is lost.
     pub loss_timeout: Duration,
-    /// How long DNS must have answered without our own address before we believe that it never
-    /// will list us. Longer than members need to re-create the records of an emptied store.
+    /// How long DNS responses must be stable before they are trusted without listing this task. Must exceed the time
+    /// that members need to recreate their records in a wiped store.
     pub dns_settle: Duration,
-    /// Survivors of a lost majority go on by themselves (rule R8); otherwise they call a person.
+    /// Recover from a quorum loss automatically (rule R8). If false, raise an alarm and wait for an operator.
     pub quorum_recovery: bool,
-    /// A new cluster begins with what the backups of a lost one hold (rule R7); otherwise a person
-    /// is called.
+    /// Restore a lost cluster from its backups automatically (rule R7). If false, raise an alarm and wait for an
+    /// operator.
     pub restore: bool,
 }

@@ -1,25 +1,25 @@
-//! Moments of the UTC wall clock, in whole seconds, and the civil dates that they are.
+//! UTC timestamps with one-second resolution, and their conversion to calendar dates.
 //!
-//! Only the schedule, the names of backups and the retention know such moments; they are passed in,
-//! and nothing here reads a clock. Written by hand rather than with a crate for dates, because such
-//! crates can read the clock, which the planner may not be able to do; a test compares it with one.
+//! Only the backup schedule, backup ids and retention use wall-clock time, and the caller always passes it in. The
+//! planner avoids date crates because they can read the clock, which it must not be able to do. A test checks this
+//! implementation against such a crate.
 
 use core::fmt;
 use core::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// The seconds of a day. UTC as computers count it has no leap seconds.
+/// Seconds per day. Unix time has no leap seconds.
 pub(crate) const DAY: u64 = 24 * 60 * 60;
 
-/// A moment between the years 1970 and 9999.
+/// A UTC timestamp between the years 1970 and 9999.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Utc(u64);
 
-/// The date and time of day of a moment.
+/// A calendar date and time of day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Civil {
-    /// The year, with its century.
+    /// The four-digit year.
     pub year: u64,
     /// 1 to 12.
     pub month: u64,
@@ -34,15 +34,15 @@ pub struct Civil {
 }
 
 impl Utc {
-    /// The last moment that can be written with a year of four digits.
+    /// The last timestamp with a four-digit year.
     pub const LAST: Self = Self(253_402_300_799);
 
-    /// The moment so many seconds after the beginning of 1970.
+    /// Converts from Unix time; `None` after [`Utc::LAST`].
     pub fn from_unix(seconds: u64) -> Option<Self> {
         (seconds <= Self::LAST.0).then_some(Self(seconds))
     }
 
-    /// The moment of a date that exists.
+    /// Converts from a calendar date; `None` if the date is invalid or out of range.
     pub fn from_civil(civil: Civil) -> Option<Self> {
         let exists = (1970..=9999).contains(&civil.year)
             && (1..=12).contains(&civil.month)
@@ -58,7 +58,7 @@ impl Utc {
         Self::from_unix(days * DAY + civil.hour * 3600 + civil.minute * 60 + civil.second)
     }
 
-    /// The seconds since the beginning of 1970.
+    /// Returns the Unix time in seconds.
     pub fn unix(self) -> u64 {
         self.0
     }
@@ -66,7 +66,7 @@ impl Utc {
     /// The date and time of day.
     pub fn civil(self) -> Civil {
         let days = self.0 / DAY + days_before(1970);
-        // 400 years have 146,097 days. The quotient may be one off around new year.
+        // 400 years have 146,097 days. The estimate can be off by one near New Year, which the loops correct.
         let mut year = days * 400 / 146_097 + 1;
         while days_before(year) > days {
             year -= 1;
@@ -90,22 +90,22 @@ impl Utc {
         }
     }
 
-    /// How long ago `earlier` was; nothing when it is not earlier.
+    /// The time elapsed since `earlier`, or zero if `earlier` is in the future.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_secs(self.0.saturating_sub(earlier.0))
     }
 
-    /// So much later, but not after [`Utc::LAST`]. Parts of seconds are dropped.
+    /// Adds the whole seconds of `time`, saturating at [`Utc::LAST`].
     pub fn plus(self, time: Duration) -> Self {
         Self(self.0.saturating_add(time.as_secs()).min(Self::LAST.0))
     }
 
-    /// So much earlier, but not before 1970. Parts of seconds are dropped.
+    /// Subtracts the whole seconds of `time`, saturating at the start of 1970.
     pub fn minus(self, time: Duration) -> Self {
         Self(self.0.saturating_sub(time.as_secs()))
     }
 
-    /// Reads what `write` writes, and nothing else: the digits are taken out and written again.
+    /// Parses exactly the format that `write` produces, by extracting the digits and checking that they round-trip.
     pub(crate) fn read(text: &str, write: impl Fn(Civil) -> String) -> Option<Self> {
         let digits: Option<Vec<u64>> = text
             .bytes()
@@ -143,7 +143,7 @@ fn days_of_month(year: u64, month: u64) -> u64 {
     }
 }
 
-/// As in RFC 3339, which people and `jq` read.
+/// Formats as RFC 3339, which both operators and `jq` can read.
 fn extended(civil: Civil) -> String {
     let Civil {
         year,
@@ -173,7 +173,7 @@ impl<'de> Deserialize<'de> for Utc {
         let text = String::deserialize(from)?;
         Self::read(&text, extended).ok_or_else(|| {
             de::Error::custom(format_args!(
-                "`{text}` is not a moment like 2026-02-28T09:15:00Z"
+                "`{text}` is not a timestamp like 2026-02-28T09:15:00Z"
             ))
         })
     }

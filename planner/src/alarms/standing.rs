@@ -1,4 +1,5 @@
-//! Decides on the alarms beside a task's own decision: silent nodes, missing copies, late backups, a failing canary.
+//! Alarms that are independent of a task's membership decision: unreachable nodes, missing replicas, overdue backups
+//! and a failing canary.
 
 use core::time::Duration;
 
@@ -7,49 +8,50 @@ use crate::ids::PeerId;
 use crate::repair::cluster_view::Peer;
 use crate::repair::liveness::Liveness;
 
-/// One question that is not answered, or a copy that is a moment late, is no news.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// A backup may take so long beside its interval.
-const BACKUP_TAKES: Duration = Duration::from_secs(600);
+/// A single failed probe or a briefly missing replica does not raise an alarm.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// The time allowed for a backup to run, on top of the backup intervals.
+const BACKUP_DURATION: Duration = Duration::from_secs(600);
 
-/// That a node does not answer. One that said that it ends is expected to.
+/// Raises `node_silent` for an unreachable or hung node, unless the node has announced that it is shutting down.
 pub fn node_silent(id: PeerId, peer: &Peer) -> Option<Raised> {
     let (what, lasted) = match &peer.liveness {
         Liveness::Alive => return None,
-        Liveness::Hung { lasted } => ("its task answers and its Qdrant does not", *lasted),
-        Liveness::Unsure { lasted, .. } => ("it does not answer", *lasted),
-        Liveness::Dead { .. } => ("it does not answer", Duration::MAX),
+        Liveness::Hung { lasted } => ("its task is reachable, but Qdrant is not serving", *lasted),
+        Liveness::Unsure { lasted, .. } => ("unreachable", *lasted),
+        Liveness::Dead { .. } => ("unreachable", Duration::MAX),
     };
-    (lasted >= PATIENCE && !peer.details.ending).then(|| {
+    (lasted >= GRACE_PERIOD && !peer.details.ending).then(|| {
         let zone = peer.zone.as_ref().map_or("an unknown zone", |zone| &zone.0);
         let text = format!("node {id} in {zone} ({}): {what}", peer.uri);
         Raised::new(AlarmName::NodeSilent, text)
     })
 }
 
-/// That copies have been missing for so long.
+/// Raises `copies_missing` once replicas have been missing for longer than a short grace period.
 pub fn copies_missing(lasted: Duration) -> Option<Raised> {
-    let text = "shards have fewer copies on nodes that answer than they should: `entrypoint plan` on this task says what is done about it";
-    (lasted >= PATIENCE).then(|| Raised::new(AlarmName::CopiesMissing, text))
+    let text = "some shards have fewer reachable replicas than their replication factor; run `entrypoint plan` on this task to see the planned repairs";
+    (lasted >= GRACE_PERIOD).then(|| Raised::new(AlarmName::CopiesMissing, text))
 }
 
-/// That the newest complete backup, of this age, is old, while there has been something to back up for `filled`.
+/// Raises `backup_overdue`. `age` is the age of the latest complete backup, and `filled` is how long the cluster has
+/// had collections to back up.
 pub fn backup_overdue(
     interval: Duration,
     filled: Duration,
     age: Option<Duration>,
 ) -> Option<Raised> {
-    let limit = interval * 2 + BACKUP_TAKES;
-    let text = "no complete backup was made for two intervals: `entrypoint status` on this task says what it waits for";
+    let limit = interval * 2 + BACKUP_DURATION;
+    let text = "no complete backup has been made for two backup intervals; run `entrypoint status` on this task to see what blocks it";
     (filled >= limit && age.is_none_or(|age| age > limit))
         .then(|| Raised::new(AlarmName::BackupOverdue, text))
 }
 
-/// That the canary has failed again, the last time in these steps.
+/// Raises `canary_fails` from the second consecutive failure. `steps` are the steps that failed in the last run.
 pub fn canary_fails(in_a_row: u32, steps: &[&str]) -> Option<Raised> {
     (in_a_row >= 2).then(|| {
         let steps = steps.join(", ");
-        let text = format!("the canary fails to {steps}: `entrypoint canary` says where and why");
+        let text = format!("the canary failed to {steps}; run `entrypoint canary` for details");
         Raised::new(AlarmName::CanaryFails, text)
     })
 }

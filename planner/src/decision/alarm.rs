@@ -1,4 +1,4 @@
-//! The alarms that a decision can raise.
+//! The alarms that a membership decision can raise.
 
 use crate::alarms::AlarmName;
 use crate::decision::Fault;
@@ -7,95 +7,94 @@ use crate::records::ClaimMode;
 use core::fmt;
 use core::time::Duration;
 
-/// What a person must look at. Each names what is wrong, where, and what to do.
+/// A problem that needs an operator's attention. Its message states what is wrong, where, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Alarm {
-    /// The disk holds Qdrant data that we never labelled.
+    /// The disk holds Qdrant data but no data label.
     ForeignData,
-    /// The store belongs to somebody else.
+    /// The store belongs to another service, stack or cluster.
     ForeignStore(String),
-    /// Believed peers, or peers and store, contradict each other.
+    /// Confirmed members disagree with each other, or with the store, about the current cluster.
     Contradiction(String),
-    /// A generation is lost for good, or has left no record, and a new one takes its place.
+    /// A generation is permanently lost or has no record in the store, and a new one replaces it.
     ClusterLost {
-        /// It; `None` where only its backups are left.
+        /// The lost generation; `None` if only its backups remain.
         lost: Option<GenerationId>,
-        /// How the new one begins: empty, or with what the backups hold.
+        /// Whether the new generation starts empty or from the backups.
         mode: ClaimMode,
     },
-    /// Backups exist and the cluster that made them is lost, or has left no record; nobody restores
-    /// them without a person's word.
+    /// The cluster is lost or has no record in the store, and restoring its backups needs an operator.
     RestoreNeeded {
-        /// It; `None` where only its backups are left.
+        /// The lost generation; `None` if only its backups remain.
         lost: Option<GenerationId>,
-        /// Why a person is asked.
+        /// Why the restore is not automatic.
         why: &'static str,
     },
-    /// Our peer was removed while it held data; the data is kept and needs a person's word.
+    /// This peer was removed from the cluster while it held data. The data is kept.
     RemovedWithData,
-    /// Somebody is alive whom we cannot read, and has been for a while.
+    /// An address has been responding without a valid node report for the claim timeout.
     Unreadable(String),
-    /// The tokens of two generations do not chain.
+    /// The current generation does not descend from the one on this disk.
     BrokenChain(String),
-    /// Data of this generation is here and its consensus cannot commit: too few voters are left.
+    /// This node holds data, but too few voters remain for Raft to commit.
     QuorumLost {
-        /// The generation.
+        /// The generation that lost its quorum.
         generation: GenerationId,
-        /// Tasks of the generation that answer, ourselves included.
+        /// The number of reachable voters, including this task.
         answering: usize,
-        /// Peers in Raft.
+        /// The number of Raft peers.
         voters: usize,
-        /// What will come of it, or what is in the way.
+        /// Whether quorum recovery is starting, or what blocks it.
         next: String,
     },
-    /// The survivors of a lost majority begin a new generation with their data.
+    /// The survivors of a quorum loss are forming a new generation with their data.
     QuorumRecovery {
-        /// The generation that was lost.
+        /// The generation that lost its quorum.
         lost: GenerationId,
-        /// Who goes on.
+        /// The tasks that carry their data into the new generation.
         survivors: Vec<TaskId>,
-        /// How many are dead.
+        /// The number of dead peers.
         missing: usize,
     },
-    /// This peer has left its generation for one that was not formed, and cannot go back.
+    /// This peer reset its Raft state for a generation that was never formed, and cannot return to its old one.
     QuorumRecoveryFails(String),
-    /// Qdrant is stopped for the claim of another survivor, and what became of that is not known.
+    /// Qdrant is stopped for another survivor's claim, whose outcome is unknown.
     StoppedForClaim {
         /// The claimant.
         task: TaskId,
-        /// The number that it claimed.
+        /// The claimed generation number.
         number: u64,
-        /// Why it is not known.
+        /// Why the outcome is unknown.
         why: String,
     },
-    /// The data is to rejoin into a generation of which nobody leads.
+    /// This node must rejoin a generation that has no leader.
     SurvivorsWait {
-        /// The generation.
+        /// The generation to rejoin.
         generation: GenerationId,
-        /// Why the survivors do not go on by themselves.
+        /// Why the survivors cannot recover automatically.
         why: String,
     },
-    /// The store lost the records of the living generation and cannot take them back.
+    /// The store lost the running generation's records, and conflicting records prevent recreating them.
     Unrecorded(GenerationId),
-    /// A cluster is lost, and this task keeps data that was quarantined.
+    /// The cluster is lost, and quarantined data on this task blocks a new one.
     QuarantinedDataBlocks,
-    /// Qdrant cannot run with the data on this disk, which is kept.
+    /// Qdrant cannot run with the data on this disk. The data is kept.
     CannotRun(String),
-    /// Qdrant answers and does not serve, while other nodes do.
+    /// Qdrant responds but is not serving, while other nodes are.
     Unhealthy(Fault),
-    /// A generation that we claimed could not be formed here.
+    /// This task failed to form the generation that it claimed.
     FoundingFails(String),
-    /// This task has not been a working member for three loss time-outs, and nothing else says why.
+    /// This task has not been a working member for three loss timeouts, and no other alarm explains why.
     Adrift {
-        /// For how long.
+        /// How long the task has not been a working member.
         lasted: Duration,
-        /// What it waits for.
+        /// What the task is waiting for.
         reason: String,
     },
 }
 
 impl Alarm {
-    /// Its name in the list of alarms.
+    /// Returns the matching entry in the alarm catalog.
     pub fn name(&self) -> AlarmName {
         match self {
             Self::ForeignData => AlarmName::DataForeign,
@@ -124,15 +123,15 @@ impl fmt::Display for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ForeignData => f.write_str(
-                "the storage directory holds Qdrant data that no cluster of ours wrote: mount an empty volume, or move the data away",
+                "the storage directory holds Qdrant data that this service did not write; mount an empty volume, or move the data away",
             ),
             Self::ForeignStore(what) => write!(
                 f,
-                "the store belongs to somebody else ({what}): give every service a store of its own with ENTRYPOINT_STORE"
+                "the store belongs to another service, stack or cluster ({what}); give each service its own store with ENTRYPOINT_STORE"
             ),
             Self::Contradiction(what) => write!(
                 f,
-                "two clusters contradict each other ({what}): nothing is decided; stop the wrong one"
+                "possible split brain: found two conflicting clusters ({what}); this task takes no action until you stop the wrong one"
             ),
             Self::ClusterLost { lost, mode } => {
                 match lost {
@@ -141,10 +140,10 @@ impl fmt::Display for Alarm {
                 }
                 f.write_str(match mode {
                     ClaimMode::Restore => {
-                        " and backups exist: the newest are restored into a new cluster; what was written after them is lost"
+                        " and backups exist: restoring the latest backups into a new cluster; writes made after them are lost"
                     }
                     ClaimMode::Found | ClaimMode::QuorumRecovery => {
-                        " and no backup exists: an empty cluster begins"
+                        " and no backup exists: starting an empty cluster"
                     }
                 })
             }
@@ -155,20 +154,20 @@ impl fmt::Display for Alarm {
                         "generation {lost} was lost with all its members and backups exist"
                     )?,
                     None => f.write_str(
-                        "the store holds backups and no record of the cluster that made them",
+                        "the store holds backups but no record of the cluster that made them",
                     )?,
                 }
                 write!(
                     f,
-                    ": nothing is restored by itself ({why}); mend that, or move sets/ and restic/ away together to begin empty"
+                    ", but they are not restored automatically ({why}); fix the cause, or move both sets/ and restic/ out of the store to start empty"
                 )
             }
             Self::RemovedWithData => f.write_str(
-                "this peer was removed from the cluster while its disk holds collections: the data is kept and Qdrant stays stopped; end the task when the data is no longer wanted",
+                "this peer was removed from the cluster while its disk holds collections; the data is kept and Qdrant stays stopped; stop the task when you no longer need the data",
             ),
             Self::Unreadable(what) => write!(
                 f,
-                "somebody is alive whom we cannot read ({what}): this task waits; was the API key changed, or does the address belong to somebody else?"
+                "an address responds without a valid node report ({what}), so this task waits; check whether the API key changed or another service uses the address"
             ),
             Self::QuorumLost {
                 generation,
@@ -177,7 +176,7 @@ impl fmt::Display for Alarm {
                 next,
             } => write!(
                 f,
-                "generation {generation} cannot commit: {answering} of {voters} voters answer; {next}"
+                "generation {generation} has lost quorum: {answering} of {voters} voters are reachable; {next}"
             ),
             Self::QuorumRecovery {
                 lost,
@@ -186,52 +185,52 @@ impl fmt::Display for Alarm {
             } => {
                 write!(
                     f,
-                    "generation {lost} has lost its majority ({missing} peers are dead), and its survivors go on with their data:"
+                    "generation {lost} has lost quorum ({missing} peers are dead); recovering with the data of the surviving tasks:"
                 )?;
                 survivors
                     .iter()
                     .try_for_each(|task| write!(f, " {task}"))?;
-                f.write_str("; what was changed last in collections and aliases may be lost: look at them")
+                f.write_str("; the latest changes to collections and aliases may be lost, so check them")
             }
             Self::QuorumRecoveryFails(what) => write!(
                 f,
-                "this task has left its generation for a new one, which was not formed ({what}): its data is kept and Qdrant stays stopped until the survivors agree; if they cannot, end the tasks that block them, or restore"
+                "quorum recovery is stuck: this task left its generation for a new one that was not formed ({what}); its data is kept and Qdrant stays stopped until the survivors agree; if they cannot, stop the tasks that block them, or restore from a backup"
             ),
             Self::StoppedForClaim { task, number, why } => write!(
                 f,
-                "Qdrant is stopped for the claim of task {task} to generation {number}, and it is not known what became of that ({why}): bring the store and that task back; if the claim is in no store any more, it can never be formed"
+                "Qdrant is stopped for task {task}'s claim to generation {number}, whose outcome is unknown ({why}); restore access to the store and to that task; a claim that is no longer in any store can never be formed"
             ),
             Self::SurvivorsWait { generation, why } => write!(
                 f,
-                "the data here is to go over into generation {generation}, of which nobody leads, and the survivors cannot go on by themselves ({why}): bring a member of it back, or restore"
+                "this task must rejoin generation {generation}, which has no leader, and the survivors cannot recover automatically ({why}); bring back a member of that generation, or restore from a backup"
             ),
             Self::Unrecorded(generation) => write!(
                 f,
-                "the store was emptied under generation {generation} and another record stands in its place: remove the store's generations directory, the members write theirs again"
+                "the store was wiped while generation {generation} was running and now holds a conflicting record; delete the store's generations directory, and the members will recreate their records"
             ),
             Self::QuarantinedDataBlocks => f.write_str(
-                "nobody can found while this task keeps data that was quarantined: save it or end the task",
+                "no new cluster can be bootstrapped while this task holds quarantined data; save the data or stop the task",
             ),
             Self::CannotRun(what) => write!(
                 f,
-                "Qdrant cannot run with the data on this disk ({what}): it is kept, and quarantined only when the controller permits it, because every copy here has another Active one on a peer that lives; look at Qdrant's log, and end the task if its data is not wanted"
+                "Qdrant cannot run with the data on this disk ({what}); the data is kept, and is quarantined only after the controller confirms that each of its shards has an Active replica on a live peer; check Qdrant's log, and stop the task if you do not need its data"
             ),
             Self::Unhealthy(fault) => write!(
                 f,
-                "Qdrant on this task does not serve: {fault}. Its replicas do not count until the task has repaired it"
+                "Qdrant on this task is not serving: {fault}. Its replicas count as unavailable until the task has repaired it"
             ),
             Self::FoundingFails(what) => write!(
                 f,
-                "a new cluster could not be formed here ({what}): the claim is given up and others may try; look at Qdrant's log, DNS and the store"
+                "this task failed to bootstrap a new cluster ({what}) and abandoned its claim so that other tasks can try; check Qdrant's log, DNS and the store"
             ),
             Self::Adrift { lasted, reason } => write!(
                 f,
-                "this task has not belonged to a working cluster for {:.0} s: {reason}",
+                "this task has not been a member of a working cluster for {:.0} s: {reason}",
                 lasted.as_secs_f64()
             ),
             Self::BrokenChain(what) => write!(
                 f,
-                "the generations in the store do not follow from ours ({what}): Qdrant stays stopped and the data is kept; look at the store"
+                "the cluster's generation history does not match this disk ({what}); Qdrant stays stopped and the data is kept; check the generation records in the store"
             ),
         }
     }

@@ -1,17 +1,17 @@
-//! The faults of a Qdrant that answers (R10).
+//! Faults of a Qdrant that responds to requests but cannot serve (R10).
 
 use derive_more::Display;
 
-/// Why a Qdrant that answers does not serve.
+/// Why a responsive Qdrant is not serving.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq)]
 pub enum Fault {
-    /// It runs in recovery mode.
-    #[display("it runs in recovery mode and has loaded no shard")]
+    /// Qdrant started in recovery mode.
+    #[display("it is in recovery mode and has loaded no shards")]
     RecoveryMode,
-    /// It does not apply the Raft entries after this one.
+    /// Qdrant does not apply the Raft entries after this index.
     #[display("it has stopped applying Raft entries at {_0}")]
     Stalled(u64),
-    /// Its view of the replica states is not that of the majority.
-    #[display("it lists other replica states than the majority of the nodes")]
+    /// This node's replica states differ from the majority's.
+    #[display("its replica states differ from those of the majority of nodes")]
     LayoutDiffers,
 }

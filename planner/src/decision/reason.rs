@@ -1,4 +1,4 @@
-//! The reasons for a decision, as people read them.
+//! The reasons for a decision, with the messages shown in the log and in `entrypoint status`.
 
 use core::fmt;
 use core::net::IpAddr;
@@ -9,110 +9,108 @@ use crate::ids::{GenerationId, TaskId};
 use crate::records::Grant;
 use crate::records::backup::ids::BackupId;
 
-/// Why a round did what it did, or did nothing.
+/// Why an iteration of the reconcile loop acted or waited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// Nothing is in the way of a claim.
+    /// No cluster has ever existed, and nothing prevents this task from bootstrapping one.
     MayFound,
     /// All members of the last generation are dead and no backup exists.
     MayFoundAgain(GenerationId),
-    /// All members of the last generation are dead, or there is no record of one, and backups
-    /// exist.
+    /// Backups exist, and the last generation is either dead or has no record in the store.
     MayRestore(Option<GenerationId>),
-    /// The last generation has ended in order, and this is its final backup.
+    /// The last generation shut down cleanly with this final backup.
     MayRestoreFinal(GenerationId, BackupId),
-    /// Our own generation has ended here with this final backup; it goes on only as the next one.
+    /// This disk's generation shut down with this final backup, so its data can only run in a new generation.
     CleanShutdown(BackupId),
-    /// DNS has not answered often enough, or not lately.
+    /// There are not yet enough consecutive DNS responses.
     DnsNotSettled(String),
-    /// This address does not say that it is empty.
+    /// The task at this address has not reported that it is empty.
     NotEmpty(IpAddr, String),
-    /// Somebody is alive there whom we cannot read.
+    /// This address responds, but not with a valid node report.
     CannotRead(IpAddr, String),
     /// The store cannot be read.
     StoreUnknown(String),
-    /// The store answers and does not say enough yet.
+    /// The store is readable, but its contents do not yet allow a decision.
     StoreUnclear(String),
-    /// Our own claim came to nothing: somebody else may try first.
+    /// This task's claim failed, so it backs off to let another task try.
     OthersFirst(String),
-    /// A claim is being worked on.
+    /// Another task holds a claim and is renewing its lease.
     FounderAtWork(TaskId, u64),
-    /// The claimant has shown no life for the claim time-out.
+    /// The claimant has not renewed its lease within the claim timeout.
     FounderSilent(TaskId, u64),
-    /// The cluster exists, but nobody of it answers yet.
+    /// The store records a cluster, but none of its members is reachable.
     NobodyAnswers {
         /// The formed generation.
         generation: GenerationId,
-        /// For how long all its members have been silent.
+        /// How long all its members have been unreachable.
         silent: Duration,
-        /// What broke the count, or holds the decision back.
+        /// What restarted the timer, or otherwise delays the decision.
         hindrance: Option<String>,
     },
-    /// Our Qdrant is coming up.
+    /// The local Qdrant is running but does not respond yet.
     QdrantStarting,
-    /// Our Qdrant has stopped.
+    /// The local Qdrant is not running.
     QdrantStopped,
-    /// Qdrant answers and does not serve.
+    /// Qdrant responds but is not serving.
     Unhealthy(Fault),
-    /// Our Qdrant has stopped and its back-off is not over.
+    /// The local Qdrant has exited, and the restart backoff has not elapsed.
     Resting(String),
-    /// A believed peer lets us in.
+    /// This task joins through the confirmed member at this address.
     JoinThrough(IpAddr),
-    /// Members answer and none of them leads.
+    /// Members are reachable, but none of them is the leader.
     NobodyLeads,
-    /// The controller lets newcomers join one after the other.
+    /// The controller admits new tasks one at a time, and has not admitted this one yet.
     NotAdmitted(Option<Grant>),
-    /// The members' orders could not be read, so whether we may join is not known.
+    /// The controller's orders could not be read, so this task cannot tell whether it may join.
     OrdersUnknown,
-    /// Qdrant has joined and does not vote yet.
+    /// Qdrant has joined Raft but is not a voter yet.
     Learner,
-    /// All is well.
+    /// This task is a healthy member.
     InCluster,
-    /// The generation is formed and must be told to the peers.
+    /// The cluster identity must be written to the cluster metadata.
     Publish,
-    /// The restore into our generation is finished, and need not be asked for again.
+    /// The restore into this generation has finished, so the data label can stop tracking it.
     RestoreFinished,
-    /// Our claim must be formed now.
+    /// The claimant's Qdrant has elected itself, so the claim can be marked as formed.
     LeadsItself,
-    /// `formed` was read back.
+    /// The store confirms that this task's claim is formed.
     FormedReadBack,
     /// The store lost the records of our generation.
     RecordsMissing,
-    /// Our claim was abandoned by somebody.
+    /// This task's claim was marked as abandoned.
     ClaimAbandoned,
-    /// A claim must not be formed while our generation lives.
+    /// Another task's claim must be abandoned, because this task's generation is still running.
     WeLive(TaskId, u64),
-    /// Our claim's place was taken.
+    /// Another task claimed the same generation number first.
     ClaimLost,
-    /// Our claim has left no trace in the store.
+    /// This task's claim is not in the store.
     ClaimUnseen,
-    /// What allowed our claim no longer holds.
+    /// The preconditions of this task's claim no longer hold.
     ClaimOvertaken(String),
     /// A higher generation is formed.
     Superseded(GenerationId),
-    /// Nobody can say that our data is still the cluster's.
+    /// Neither the store, a member nor DNS confirms that the local data belongs to the current cluster.
     Unverified(String),
-    /// The cluster does not list our peer any more.
+    /// This peer is no longer a member of the cluster.
     Removed(String),
-    /// Consensus does not commit any more and nothing is stored here.
+    /// Raft cannot commit, and this disk holds no collections.
     Stuck,
-    /// The majority of our generation is lost and we are the most advanced survivor.
+    /// Quorum is lost, and this task is the most up-to-date survivor.
     MayClaimRecovery,
-    /// A survivor has claimed the next generation: Qdrant is stopped, so that no copy takes writes
-    /// that the others would miss.
+    /// Another survivor has claimed the next generation. Qdrant is stopped so that its replicas accept no writes that
+    /// the other replicas would miss.
     StoppedForClaim(TaskId, u64),
-    /// Our claim is in the store; survivors still run their Qdrant.
+    /// This task's claim is in the store, but these survivors have not stopped Qdrant yet.
     SurvivorsRun(Vec<TaskId>),
-    /// Another survivor goes first.
+    /// Another survivor must rejoin before this one.
     SurvivorsFirst(TaskId),
-    /// The generation that we survive into is formed and nobody of it answers.
+    /// The generation to rejoin is formed, but none of its members is reachable.
     NobodyOfNextGeneration(GenerationId),
-    /// Our Qdrant cannot run with the data on this disk, which the controller lets tasks
-    /// quarantined one after the other.
+    /// Qdrant cannot run with the data on this disk. The controller lets only one task at a time quarantine its data.
     QuarantineNotPermitted(String, Option<Grant>),
     /// The controller permits us to quarantine our data.
     QuarantinePermitted,
-    /// The alarm says it.
+    /// The decision's alarm contains the explanation.
     SeeAlarm,
 }
 
@@ -120,7 +118,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::MayFound => {
-                f.write_str("no cluster was ever formed and everyone who is here is empty")
+                f.write_str("bootstrapping: no cluster has existed yet, and all discovered tasks are empty")
             }
             Self::MayFoundAgain(lost) => {
                 write!(
@@ -130,33 +128,33 @@ impl fmt::Display for Reason {
             }
             Self::MayRestore(Some(lost)) => write!(
                 f,
-                "every member of generation {lost} is dead: backups are restored into the next one"
+                "every member of generation {lost} is dead; restoring the backups into a new generation"
             ),
             Self::MayRestore(None) => f.write_str(
-                "backups exist, and neither a record nor a sign of the cluster that made them: they are restored into a new one",
+                "backups exist, but the cluster that made them is neither recorded nor reachable; restoring them into a new cluster",
             ),
             Self::MayRestoreFinal(ended, backup) => write!(
                 f,
-                "generation {ended} has ended with its final backup {backup}: that is restored into the next one"
+                "generation {ended} shut down with final backup {backup}; restoring it into a new generation"
             ),
             Self::CleanShutdown(backup) => write!(
                 f,
-                "the generation of this disk has ended with its final backup {backup}: what is here goes on only as the next one"
+                "this disk's generation shut down with final backup {backup}; its data can only be used in a new generation"
             ),
-            Self::DnsNotSettled(what) => write!(f, "DNS must settle first: {what}"),
-            Self::NotEmpty(address, what) => write!(f, "{address} is not empty: {what}"),
+            Self::DnsNotSettled(what) => write!(f, "waiting for DNS to settle: {what}"),
+            Self::NotEmpty(address, what) => write!(f, "the task at {address} may hold data: {what}"),
             Self::CannotRead(address, what) => {
                 write!(
                     f,
-                    "somebody is alive at {address} whom we cannot read: {what}"
+                    "{address} responds without a valid node report: {what}"
                 )
             }
             Self::StoreUnknown(why) => write!(f, "the store cannot be read: {why}"),
-            Self::StoreUnclear(why) => write!(f, "the store does not say enough yet: {why}"),
+            Self::StoreUnclear(why) => write!(f, "the state of the store is inconclusive: {why}"),
             Self::OthersFirst(why) => {
                 write!(
                     f,
-                    "a claim of ours came to nothing ({why}): others go first"
+                    "this task's claim failed ({why}); letting other tasks try first"
                 )
             }
             Self::FounderAtWork(task, number) => {
@@ -175,7 +173,7 @@ impl fmt::Display for Reason {
             } => {
                 write!(
                     f,
-                    "generation {generation} is the cluster and nobody of it answers (silent for {:.0} s",
+                    "no member of the current generation {generation} is reachable (no activity for {:.0} s"
                     silent.as_secs_f64()
                 )?;
                 match hindrance {
@@ -184,70 +182,70 @@ impl fmt::Display for Reason {
                 }
             }
             Self::QdrantStarting => f.write_str("Qdrant is starting"),
-            Self::Unhealthy(fault) => write!(f, "Qdrant does not serve: {fault}"),
+            Self::Unhealthy(fault) => write!(f, "Qdrant is not serving: {fault}"),
             Self::QdrantStopped => f.write_str("Qdrant is not running"),
-            Self::Resting(why) => write!(f, "Qdrant is started again after a pause: {why}"),
-            Self::JoinThrough(address) => write!(f, "a member answers at {address}"),
+            Self::Resting(why) => write!(f, "Qdrant restarts after a backoff: {why}"),
+            Self::JoinThrough(address) => write!(f, "joining through the member at {address}"),
             Self::NotAdmitted(grant) => {
-                f.write_str("this task waits for the controller's permission to join")?;
+                f.write_str("this task is waiting for the controller's permission to join")?;
                 others(f, grant.as_ref())
             }
             Self::OrdersUnknown => {
-                f.write_str("whether the controller permits this task to join could not be read")
+                f.write_str("cannot read whether the controller permits this task to join")
             }
-            Self::NobodyLeads => f.write_str("members answer and none of them leads yet"),
-            Self::Learner => f.write_str("Qdrant has joined and does not vote yet"),
+            Self::NobodyLeads => f.write_str("members are reachable, but there is no leader yet"),
+            Self::Learner => f.write_str("Qdrant has joined but is not a voter yet"),
             Self::InCluster => f.write_str("in the cluster"),
-            Self::Publish => f.write_str("the peers must be told which generation this is"),
+            Self::Publish => f.write_str("publishing the current generation in the cluster metadata"),
             Self::RestoreFinished => f.write_str("the restore into this cluster is finished"),
             Self::LeadsItself => {
-                f.write_str("Qdrant leads itself and nothing speaks against forming")
+                f.write_str("Qdrant has elected itself leader, so the generation can be formed")
             }
             Self::FormedReadBack => f.write_str("the generation is formed"),
-            Self::RecordsMissing => f.write_str("the store has lost the records of our generation"),
-            Self::ClaimAbandoned => f.write_str("our claim was abandoned"),
+            Self::RecordsMissing => f.write_str("the store has lost the records of this generation"),
+            Self::ClaimAbandoned => f.write_str("this task's claim was abandoned"),
             Self::WeLive(task, number) => {
                 write!(
                     f,
-                    "task {task} has claimed generation {number} while ours lives"
+                    "task {task} has claimed generation {number} while the current generation is still running"
                 )
             }
             Self::ClaimLost => f.write_str("another task has claimed this generation"),
-            Self::ClaimUnseen => f.write_str("our claim is not in the store yet"),
-            Self::ClaimOvertaken(what) => write!(f, "our claim is no longer allowed: {what}"),
-            Self::Superseded(newer) => write!(f, "generation {newer} is formed"),
+            Self::ClaimUnseen => f.write_str("this task's claim is not in the store yet"),
+            Self::ClaimOvertaken(what) => write!(f, "this task's claim is no longer allowed: {what}"),
+            Self::Superseded(newer) => write!(f, "generation {newer} has superseded this task's generation"),
             Self::Unverified(what) => {
                 write!(
                     f,
-                    "nobody can say that this data is still the cluster's: {what}"
+                    "cannot confirm that the local data belongs to the current cluster: {what}"
                 )
             }
-            Self::Removed(what) => write!(f, "the cluster does not list this peer: {what}"),
+            Self::Removed(what) => write!(f, "this peer is no longer part of the cluster: {what}"),
             Self::Stuck => {
-                f.write_str("consensus does not commit and no collection is stored here")
+                f.write_str("Raft cannot commit, and this task holds no collections")
             }
             Self::MayClaimRecovery => f.write_str(
-                "the majority of this generation is dead and this task has the highest commit index",
+                "quorum is lost, and this task is the survivor with the highest commit index",
             ),
             Self::StoppedForClaim(task, number) => write!(
                 f,
-                "task {task} has claimed generation {number} for the survivors, of whom we are one: Qdrant is stopped until that is decided"
+                "task {task} has claimed generation {number} for quorum recovery; Qdrant stays stopped until the claim is formed or abandoned"
             ),
             Self::SurvivorsRun(tasks) => {
-                f.write_str("Qdrant must rest on the other survivors first:")?;
+                f.write_str("waiting for the other survivors to stop Qdrant:")?;
                 tasks.iter().try_for_each(|task| write!(f, " {task}"))
             }
             Self::SurvivorsFirst(task) => {
-                write!(f, "survivor {task} goes over before us")
+                write!(f, "waiting for surviving task {task} to rejoin first")
             }
             Self::NobodyOfNextGeneration(generation) => write!(
                 f,
-                "we survive into generation {generation} and nobody of it answers"
+                "waiting to rejoin generation {generation}, but none of its members is reachable"
             ),
             Self::QuarantineNotPermitted(why, grant) => {
                 write!(
                     f,
-                    "Qdrant cannot run with the data on this disk ({why}): waits for the controller's permission to quarantine it"
+                    "Qdrant cannot run with the data on this disk ({why}); waiting for the controller's permission to quarantine it"
                 )?;
                 others(f, grant.as_ref())
             }
@@ -257,10 +255,10 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Whose turn it is meanwhile.
+/// Appends which task currently holds the controller's permission, if any.
 pub(super) fn others(f: &mut fmt::Formatter<'_>, grant: Option<&Grant>) -> fmt::Result {
     match grant {
-        Some(grant) => write!(f, "; now task {} may {}", grant.task.0, grant.kind),
+        Some(grant) => write!(f, "; currently task {} may {}", grant.task.0, grant.kind),
         None => Ok(()),
     }
 }

@@ -1,5 +1,5 @@
-//! Decides for a task that has claimed the next generation: start Qdrant, form the generation, or
-//! give the claim up (R4).
+//! The decisions of a task that has claimed the next generation: start Qdrant, form the generation, or abandon the
+//! claim (R4).
 
 use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
 use crate::membership::may_found::{self, ClaimRefusal};
@@ -10,7 +10,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimOutcome, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides for a disk in stage *founding*.
+/// Decides for a disk in stage `Founding`.
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -18,7 +18,7 @@ pub(crate) fn decide(
     label: &DataLabel,
 ) -> Decision {
     let mut decision = rules(settings, memory, seen, label);
-    // Collections here would be somebody's, whatever became of the claim.
+    // Any collections on this disk were created by a client, so they count as data whatever the claim's outcome.
     decision.state = match seen.disk.collections && decision.phase == Phase::Fenced {
         true => NodeState::HoldsData,
         false => NodeState::Claiming,
@@ -34,7 +34,7 @@ fn rules(
 ) -> Decision {
     let store = match &seen.store {
         Observed::Known(store) => store,
-        // Without the store nothing can be formed, and a claim that is not formed serves nobody.
+        // Forming needs the store. Waiting is safe, because a generation that is not formed serves no clients.
         Observed::Unknown(why) => {
             return Decision::wait(Phase::Founding, Reason::StoreUnknown(why.clone()));
         }
@@ -43,7 +43,7 @@ fn rules(
     let ours = store.generations.get(&number);
     match ours {
         Some(other) if other.claim.token != label.generation.token => {
-            return give_up(
+            return discard_claim(
                 seen,
                 DiscardReason::ClaimLost {
                     generation: label.generation.clone(),
@@ -56,9 +56,9 @@ fn rules(
                 let action = Action::Settle(formed.clone());
                 return Decision::act(Phase::Founding, action, Reason::FormedReadBack);
             }
-            // Also when a record of an earlier life of the store stands there.
+            // This also covers a late outcome written before the store was wiped.
             Some(_) => {
-                return give_up(
+                return discard_claim(
                     seen,
                     DiscardReason::ClaimAbandoned {
                         generation: label.generation.clone(),
@@ -70,9 +70,11 @@ fn rules(
         },
         None => {}
     }
-    // R3 once more, now: what allowed the claim may have changed since.
+    // Check R3 again, because the preconditions may have changed since the claim was made.
     let allowed = match store.next_number() > number.saturating_add(1) {
-        true => Err(ClaimRefusal::Never("a higher number is claimed".to_owned())),
+        true => Err(ClaimRefusal::Never(
+            "a higher generation has been claimed".to_owned(),
+        )),
         false => may_found::still_wanted(settings, store, label.mode()).and_then(|()| {
             may_found::may_found(settings, memory, seen, store, label.previous.as_ref())
         }),
@@ -90,12 +92,12 @@ fn rules(
     }
     match allowed {
         Ok(allowed) => {
-            // A store that was emptied since has lost its name, or got another one.
+            // If the store was wiped since the claim, its identity is missing or different.
             let named = store
                 .identity
                 .as_ref()
                 .is_some_and(|identity| identity.store_id == label.store_id);
-            let mut decision = go_on(seen, ours.is_some() && named);
+            let mut decision = advance_claim(seen, ours.is_some() && named);
             decision.alarms.extend(allowed.alarm);
             decision
         }
@@ -107,8 +109,8 @@ fn rules(
             },
             Reason::ClaimOvertaken(why),
         ),
-        // Not in the store and no longer allowed: it may still land late, so it is put there for
-        // good and then given up. A claim alone harms nobody (R1).
+        // The claim is no longer allowed, but its write may still arrive late. Create it for certain, so that it can
+        // then be abandoned. A claim that is never formed is harmless (R1).
         Err(ClaimRefusal::Never(why)) => Decision::act(
             Phase::Founding,
             Action::RepeatClaim,
@@ -132,7 +134,7 @@ fn rules(
     }
 }
 
-fn go_on(seen: &Observation, claim_seen: bool) -> Decision {
+fn advance_claim(seen: &Observation, claim_seen: bool) -> Decision {
     let mut decision = match (&seen.child, claim_seen) {
         (_, false) => Decision::act(Phase::Founding, Action::RepeatClaim, Reason::ClaimUnseen),
         (Child::Stopped, true) => {
@@ -150,8 +152,8 @@ fn go_on(seen: &Observation, claim_seen: bool) -> Decision {
     decision
 }
 
-/// A claim is not held for ever: when it cannot be formed here, somebody else may try. Counts, and
-/// says why it is enough.
+/// Times out a claim that this task cannot form, so that another task can try. Advances the timer, and returns the
+/// reason once it has expired.
 fn held_too_long(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -163,17 +165,20 @@ fn held_too_long(
         return None;
     }
     let (limit, what) = match allowed {
-        true => (settings.loss_timeout, "Qdrant did not lead itself"),
-        // The silence of a lost cluster may have to be counted once more.
-        false => (settings.loss_timeout * 2, "forming was not allowed"),
+        true => (settings.loss_timeout, "Qdrant did not become leader"),
+        // The loss timeout of the previous cluster may have to run once more.
+        false => (
+            settings.loss_timeout * 2,
+            "the conditions for forming the generation were not met",
+        ),
     };
     memory.holding = count(memory.holding, memory.step, settings.loss_timeout * 2);
     (memory.holding >= limit).then(|| format!("{what} for {} s", limit.as_secs_f64()))
 }
 
-/// Kill first of all, then wipe: what never formed was never served. A collection there was made
-/// through a port that nobody was sent to; it is kept for a person all the same.
-fn give_up(seen: &Observation, why: DiscardReason, reason: Reason) -> Decision {
+/// Kills Qdrant, then wipes the disk, which is safe because an unformed generation never served clients. If a client
+/// created a collection anyway by connecting directly, the data is kept for the operator.
+fn discard_claim(seen: &Observation, why: DiscardReason, reason: Reason) -> Decision {
     match seen.child {
         Child::Running(_) => Decision::act(Phase::Fenced, Action::Kill, reason),
         _ if seen.disk.collections => {

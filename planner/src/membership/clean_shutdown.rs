@@ -1,10 +1,8 @@
-//! What follows from a clean-shutdown record: who may begin the next generation at once, and what
-//! becomes of the disk on which the old one ended.
+//! Restarts a task whose own generation has shut down cleanly.
 //!
-//! The record says that the only voter of the generation is stopped for good and that its final
-//! backup holds all that was acknowledged: there is nobody whose silence would have to be waited
-//! for. Everything else that hinders a claim does so as before: who answers, who is listed, whose
-//! heartbeat moves.
+//! A clean-shutdown record states that the generation's only voter has stopped permanently and that its final backup
+//! holds every acknowledged write. The next generation can therefore start without waiting for the loss timeout. All
+//! other preconditions of a claim still apply: probes, DNS and heartbeats must show no live member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +17,9 @@ use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// This disk has said the clean-shutdown record of its generation, and its task runs again: at any
-/// moment another one may begin the next generation with the final backup, so what is here never
-/// runs in the old one. It goes on as the next one, when its own claim to that is first.
+/// Decides for a task that restarts on a disk whose generation has shut down cleanly. Another task may restore the
+/// final backup at any moment, so this data must never run in the old generation. It continues as the next generation
+/// if this task claims that first.
 pub(crate) fn restart_after_clean_shutdown(
     settings: &Settings,
     memory: &TaskMemory,
@@ -36,14 +34,15 @@ pub(crate) fn restart_after_clean_shutdown(
         claims(settings, memory, seen, label)
             .unwrap_or_else(|why| Decision::wait(Phase::Waiting, why.unwrap_or(reason)))
     };
-    // While it waits nobody may take it for empty, and nobody restores beside it.
+    // Report `HoldsData` while waiting, so that no other task treats this one as empty and starts a restore.
     decision
         .alarms
         .extend(duties::store_alarm(settings, seen, label));
     Some(decision.state(NodeState::HoldsData))
 }
 
-/// The claim to the next generation, or why not yet; `None`: because the old one has ended.
+/// Claims the next generation, or returns the reason to wait. `Err(None)` means that there is no reason more specific
+/// than the clean shutdown.
 fn claims(
     settings: &Settings,
     memory: &TaskMemory,
@@ -58,7 +57,7 @@ fn claims(
         return Err(None);
     }
     if !duties::is_recorded(store, label) {
-        // A store that was emptied meanwhile: what is claimed must follow something.
+        // The store was wiped in the meantime. Recreate the old generation first, because a claim needs a predecessor.
         let formed = label.formed(&settings.service, false);
         let formed = formed.filter(|_| !duties::place_taken(store, label));
         let action = Action::Recreate(formed.ok_or(None)?);
@@ -74,7 +73,7 @@ fn claims(
             .ok_or(Some(Reason::FounderAtWork(task, number)));
     }
     let Some(us) = seen.disk.peer_id else {
-        let what = "the disk of an ended generation has no peer".to_owned();
+        let what = "the disk of the shut-down generation has no peer id".to_owned();
         return Ok(fence(seen, Alarm::BrokenChain(what)));
     };
     let action = Action::ClaimRecovery {

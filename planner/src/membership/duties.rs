@@ -1,5 +1,5 @@
-//! What a running member does for the others: it publishes the cluster identity and restores lost
-//! records in the store (R2).
+//! The duties of a running member: publishing the cluster identity, and recreating records that the store has lost
+//! (R2).
 
 use crate::decision::{Action, Alarm, Decision, Reason};
 use crate::ids::GenerationId;
@@ -10,7 +10,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimMode, ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Puts the one duty that is due, the alarms and the readiness into `decision`.
+/// Sets the most urgent pending duty, the alarms and the readiness in `decision`.
 pub(crate) fn fulfil_duties(
     settings: &Settings,
     early: bool,
@@ -27,7 +27,7 @@ pub(crate) fn fulfil_duties(
     } else if label.restore && readiness::restore_is_finished(qdrant) {
         decision.action = Action::FinishRestore;
         decision.reason = Reason::RestoreFinished;
-    } else if let Some((action, reason)) = mend_store(settings, seen, label, qdrant) {
+    } else if let Some((action, reason)) = repair_store(settings, seen, label, qdrant) {
         decision.action = action;
         decision.reason = reason;
     }
@@ -35,9 +35,8 @@ pub(crate) fn fulfil_duties(
     decision.ready = readiness::is_ready(settings, early, label, qdrant, members);
 }
 
-/// Tells the peers, through consensus, which generation this is, when its first formation is complete, and
-/// when nobody who comes need wait for a restore any more. Only the leader writes, so that one write
-/// suffices.
+/// Writes the cluster identity to the cluster metadata when the generation is new, when it reaches its initial size,
+/// and when its restore finishes. Only the leader writes, so that one write is enough.
 fn publish(
     settings: &Settings,
     label: &DataLabel,
@@ -47,22 +46,21 @@ fn publish(
     let Observed::Known(cluster_identity) = &qdrant.cluster_identity else {
         return None;
     };
-    let regrouped = !label.survivors.is_empty();
+    let recovered = !label.survivors.is_empty();
     let wanted = match cluster_identity {
         Some(cluster_identity) if is_before_quorum_recovery(label, cluster_identity) => true,
         Some(cluster_identity) if !cluster_identity.complete && complete => true,
-        // That can wait for a quorum, and whoever has lost it must not wait for this.
+        // Clearing `restore` is not urgent. Skip it without a quorum, so that it cannot delay quorum recovery.
         Some(cluster_identity) => {
             cluster_identity.restore && !label.restore && consensus_works(qdrant)
         }
         None => true,
     };
-    // Once complete it stays so; and after a quorum recovery nothing is formed for the first time:
-    // newcomers are admitted one by one.
-    let was = cluster_identity
+    // `complete` never reverts. It is also set after a quorum recovery, so that new tasks are admitted one at a time.
+    let was_complete = cluster_identity
         .as_ref()
         .is_some_and(|cluster_identity| cluster_identity.complete);
-    let complete = complete || regrouped || was;
+    let complete = complete || recovered || was_complete;
     (wanted && qdrant.leads)
         .then(|| {
             label
@@ -72,13 +70,13 @@ fn publish(
         .flatten()
 }
 
-/// As far as is known here, consensus commits.
+/// Whether Raft appears to commit: there is a leader, and the last probe write did not fail.
 fn consensus_works(qdrant: &Qdrant) -> bool {
     qdrant.has_leader && qdrant.commits != Some(false)
 }
 
-/// The key map came with the data through a quorum recovery and still names the generation before:
-/// the founder publishes anew.
+/// Whether the cluster metadata, carried over by a quorum recovery, still names the previous generation. The new
+/// leader then publishes the identity again.
 pub(crate) fn is_before_quorum_recovery(
     label: &DataLabel,
     cluster_identity: &ClusterIdentity,
@@ -86,9 +84,8 @@ pub(crate) fn is_before_quorum_recovery(
     !label.survivors.is_empty() && label.previous.as_ref() == Some(&cluster_identity.generation)
 }
 
-/// R2: members re-create the records of their generation in a store that lost them, and do not
-/// let a claim be formed while they live.
-fn mend_store(
+/// R2: a live member recreates its generation's records if the store has lost them, and abandons competing claims.
+fn repair_store(
     settings: &Settings,
     seen: &Observation,
     label: &DataLabel,
@@ -99,15 +96,15 @@ fn mend_store(
         return None;
     }
     if !consensus_works(qdrant) {
-        // Whether the cluster goes on is not known here, so nothing is said in its name.
+        // Without a quorum, this member cannot vouch that its generation is still alive.
         return None;
     }
     if let Some((number, undecided)) = store.undecided()
         && undecided.claim.token != label.generation.token
-        // An isolated leader believes that it leads: only a commit speaks against survivors.
+        // An isolated leader still considers itself the leader, so only a committed write overrules a recovery claim.
         && (undecided.claim.mode != ClaimMode::QuorumRecovery || qdrant.commits == Some(true))
     {
-        let why = format!("generation {} lives", label.generation);
+        let why = format!("generation {} is still running", label.generation);
         let reason = Reason::WeLive(undecided.claim.task.clone(), number);
         return Some((Action::Abandon { number, why }, reason));
     }
@@ -118,23 +115,25 @@ fn mend_store(
     Some((Action::Recreate(formed), Reason::RecordsMissing))
 }
 
-/// The store says that our generation is the cluster.
+/// Whether the store records this disk's generation as the highest formed one.
 pub(crate) fn is_recorded(store: &crate::observation::Store, label: &DataLabel) -> bool {
     store
         .formed()
         .is_some_and(|formed| formed.generation == label.generation)
 }
 
-/// Another claim, or another end of ours, stands where our records belong. Our own claim without
-/// an outcome is a half re-created one, which is finished.
+/// Whether another claim, or another outcome, occupies this generation's number in the store. Our own claim without an
+/// outcome does not count: it is a partial recreation, which is then completed.
 pub(crate) fn place_taken(store: &crate::observation::Store, label: &DataLabel) -> bool {
     store
         .generations
         .get(&label.generation.number)
-        .is_some_and(|there| there.claim.token != label.generation.token || there.outcome.is_some())
+        .is_some_and(|stored| {
+            stored.claim.token != label.generation.token || stored.outcome.is_some()
+        })
 }
 
-/// The store is another cluster's, or can never hold the records of ours.
+/// Raises an alarm if the store belongs to another cluster or can never hold this generation's records.
 pub(crate) fn store_alarm(
     settings: &Settings,
     seen: &Observation,
@@ -145,7 +144,7 @@ pub(crate) fn store_alarm(
         && identity.store_id != label.store_id
     {
         return Some(Alarm::ForeignStore(format!(
-            "it is {}, our cluster's is {}",
+            "its id is {}, but this cluster's is {}",
             identity.store_id, label.store_id
         )));
     }

@@ -1,8 +1,8 @@
-//! Reads node reports and member records as evidence: who belongs to a cluster, and who yields.
+//! Interprets node reports and heartbeat records to determine which tasks are members and which hold no data.
 //!
-//! Two questions with opposite burdens of proof. *Believed*: only Qdrant's own key map makes a peer
-//! believed. *Yields*: only a task that itself says that it holds nothing lets a founder pass;
-//! everything else is somebody.
+//! Both questions default to the safe answer. A peer is a *confirmed* member only if its Qdrant's cluster metadata
+//! holds a cluster identity. A task *yields* to a claim only if it reports itself that it holds no data; any other
+//! sign of life blocks the claim.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,24 +15,24 @@ use crate::records::{
 };
 use crate::settings::Settings;
 
-/// A task in this state does not stand in the way of a claim that follows `formed`.
+/// Whether a task in this state allows a claim that follows `formed`, because it holds no data.
 pub(crate) fn yields(
     state: NodeState,
     quarantined: bool,
-    its: Option<&GenerationId>,
+    task_generation: Option<&GenerationId>,
     formed: Option<&GenerationId>,
 ) -> bool {
     !quarantined
         && match state {
             NodeState::Empty | NodeState::Claiming => true,
-            NodeState::Joining => formed.is_some() && its == formed,
-            // In an emptied store its generation has no record any more.
-            NodeState::Stuck => formed.is_none() || its == formed,
+            NodeState::Joining => formed.is_some() && task_generation == formed,
+            // If the store was wiped, the stuck task's generation no longer has a record.
+            NodeState::Stuck => formed.is_none() || task_generation == formed,
             NodeState::Member | NodeState::HoldsData => false,
         }
 }
 
-/// [`yields`] of a record in the store.
+/// Applies [`yields`] to a heartbeat record.
 pub(crate) fn member_yields(member: &MemberRecord, formed: Option<&GenerationId>) -> bool {
     yields(
         member.state,
@@ -51,8 +51,8 @@ fn report_yields(report: &NodeReport, formed: Option<&GenerationId>) -> bool {
     )
 }
 
-/// Why one address stands in the way of a claim; `None` when it does not.
-fn holds(
+/// Returns why an address blocks a claim, or `None` if it does not.
+fn blocking_reason(
     settings: &Settings,
     seen: &Observation,
     address: IpAddr,
@@ -60,9 +60,9 @@ fn holds(
     formed: Option<&GenerationId>,
 ) -> Option<String> {
     match seen.peers.get(&address) {
-        // Presence in DNS without an answer may be a task that is starting, or a frozen member.
+        // An unreachable address in DNS may be a starting task or a frozen member.
         None | Some(Probe::Silent) => {
-            listed.then(|| format!("{address} is listed in DNS and does not answer"))
+            listed.then(|| format!("{address} is listed in DNS but unreachable"))
         }
         Some(Probe::Opaque(what) | Probe::Unasked(what)) => Some(format!("{address}: {what}")),
         Some(Probe::Task { report, .. }) if report.service != settings.service => {
@@ -73,7 +73,7 @@ fn holds(
     }
 }
 
-/// Somebody who is alive and whom we cannot read: never silence, never empty.
+/// Finds an address whose probe was inconclusive. It must count as neither unreachable nor empty.
 pub(crate) fn unreadable_peer(seen: &Observation) -> Option<(IpAddr, &str)> {
     seen.peers.iter().find_map(|(address, probe)| match probe {
         Probe::Opaque(what) | Probe::Unasked(what) => Some((*address, what.as_str())),
@@ -81,7 +81,7 @@ pub(crate) fn unreadable_peer(seen: &Observation) -> Option<(IpAddr, &str)> {
     })
 }
 
-/// A member that says that its generation cannot commit any more.
+/// Finds a member which reports that its generation can no longer commit.
 pub(crate) fn stuck_member(seen: &Observation) -> Option<IpAddr> {
     seen.peers.iter().find_map(|(address, probe)| match probe {
         Probe::Task { report, .. } if report.state == NodeState::Stuck => Some(*address),
@@ -89,8 +89,8 @@ pub(crate) fn stuck_member(seen: &Observation) -> Option<IpAddr> {
     })
 }
 
-/// Who, in DNS or at an address from the store, could still hold the cluster in this round.
-pub(crate) fn somebody_holds(
+/// Describes an address, from DNS or the store, at which a member of the cluster may still be running.
+pub(crate) fn possible_live_member(
     settings: &Settings,
     seen: &Observation,
     formed: Option<&GenerationId>,
@@ -107,16 +107,15 @@ pub(crate) fn somebody_holds(
         .filter(|address| **address != settings.address)
         .find_map(|address| {
             let listed = listed.is_some_and(|l| l.contains(address));
-            holds(settings, seen, *address, listed, formed)
+            blocking_reason(settings, seen, *address, listed, formed)
         })
 }
 
-/// Every one of the addresses that DNS listed is ourselves or a task that yields and sees the same
-/// store, and so does everybody who answers elsewhere. An address that only the store names and
-/// that is silent is judged by its heartbeat, not here.
+/// Checks that every address in DNS is this task or a task that yields and shares this store, and that every other
+/// responding task yields too. An unreachable address known only from the store is judged by its heartbeat instead.
 ///
-/// *Same store* is seen from the other's heartbeat in ours, because a store that nobody has used has
-/// no name yet. A task that cannot heartbeat (its store is broken) is therefore waited for.
+/// An unused store has no id yet, so a task proves that it shares the store by its heartbeat in it. A task that cannot
+/// write its heartbeat therefore blocks the claim.
 pub(crate) fn all_yield(
     settings: &Settings,
     seen: &Observation,
@@ -129,22 +128,22 @@ pub(crate) fn all_yield(
             continue;
         }
         let in_dns = listed.contains(address);
-        if let Some(why) = holds(settings, seen, *address, in_dns, formed) {
+        if let Some(why) = blocking_reason(settings, seen, *address, in_dns, formed) {
             return Err((*address, why));
         }
         if let Some(Probe::Task { report, .. }) = seen.peers.get(address)
             && in_dns
             && !store.members.contains_key(&report.task)
         {
-            let why = format!("task {} has not been seen in our store yet", report.task);
+            let why = format!("task {} has no heartbeat in the store yet", report.task);
             return Err((*address, why));
         }
     }
     Ok(())
 }
 
-/// The peers whose key map names a formed generation of our service, by address.
-pub(crate) fn believed_peers<'a>(
+/// The confirmed members by address: peers whose cluster metadata names a formed generation of this service.
+pub(crate) fn confirmed_members<'a>(
     settings: &Settings,
     seen: &'a Observation,
 ) -> BTreeMap<IpAddr, (&'a NodeReport, &'a ClusterIdentity)> {
@@ -163,8 +162,8 @@ pub(crate) fn believed_peers<'a>(
         .collect()
 }
 
-/// A believed member of our generation that leads, does not list our peer, and says that every
-/// shard has all its copies without us.
+/// Finds a confirmed leader of this generation that does not list this peer and reports every shard as fully
+/// replicated.
 pub(crate) fn complete_without_us(
     service: &str,
     seen: &Observation,
@@ -192,13 +191,13 @@ pub(crate) fn complete_without_us(
     })
 }
 
-/// A believed member of this generation leads and has found its data to be the cluster's.
+/// Returns the cluster identity if this generation has a confirmed, verified leader that has not lost its quorum.
 pub(crate) fn generation_is_alive<'a>(
     settings: &Settings,
     seen: &'a Observation,
     generation: &GenerationId,
 ) -> Option<&'a ClusterIdentity> {
-    let mut all = believed_peers(settings, seen).into_values();
+    let mut all = confirmed_members(settings, seen).into_values();
     let found = all.find(|(report, cluster_identity)| {
         report.state == NodeState::Member
             && report.leads
@@ -210,8 +209,7 @@ pub(crate) fn generation_is_alive<'a>(
     found.map(|(_, cluster_identity)| cluster_identity)
 }
 
-/// A believed member of our generation that leads, and in whose key map the controller permits
-/// `task` to quarantine its data.
+/// Finds a confirmed leader of this generation whose cluster metadata permits `task` to quarantine its data.
 pub(crate) fn quarantine_permitted_by(
     service: &str,
     task: &TaskId,
@@ -240,16 +238,16 @@ pub(crate) fn quarantine_permitted_by(
     })
 }
 
-/// The highest generation among believed peers, or the contradiction between them.
+/// Returns the highest generation among the confirmed members, or an error if they contradict each other.
 pub(crate) fn highest_generation<'a>(
-    believed: &BTreeMap<IpAddr, (&'a NodeReport, &'a ClusterIdentity)>,
+    confirmed: &BTreeMap<IpAddr, (&'a NodeReport, &'a ClusterIdentity)>,
 ) -> Result<Option<&'a ClusterIdentity>, Obstacle> {
     let mut best: Option<&ClusterIdentity> = None;
-    for (_, formed) in believed.values() {
+    for (_, formed) in confirmed.values() {
         match best {
             Some(b) if b.store_id != formed.store_id => {
                 return Err(format!(
-                    "members of cluster {} and of cluster {} answer",
+                    "members of both cluster {} and cluster {} are reachable",
                     b.store_id, formed.store_id
                 )
                 .into());
@@ -259,7 +257,7 @@ pub(crate) fn highest_generation<'a>(
                     && b.generation != formed.generation =>
             {
                 return Err(format!(
-                    "members of generation {} and of generation {} answer",
+                    "members of both generation {} and generation {} are reachable",
                     b.generation, formed.generation
                 )
                 .into());
@@ -271,7 +269,7 @@ pub(crate) fn highest_generation<'a>(
     Ok(best)
 }
 
-/// The store, when it can be read and is not somebody else's.
+/// Returns the store if it is readable and does not belong to another cluster.
 pub(crate) fn our_store<'a>(
     settings: &Settings,
     seen: &'a Observation,
@@ -284,14 +282,14 @@ pub(crate) fn our_store<'a>(
     ours.then_some(store)
 }
 
-/// The newer generation counts on the data of this disk. Whoever is named was seen as a member with
-/// data by the claimant, and peer ids are never used again (docs/qdrant.md).
+/// Whether the newer generation expects this disk's data. The peer id is sufficient: the claimant saw each listed peer
+/// as a member with data, and peer ids are never reused (docs/qdrant.md).
 pub(crate) fn is_survivor(formed: &ClusterIdentity, seen: &Observation) -> bool {
     let named = |peer| formed.survivors.contains(&peer);
     seen.disk.collections && seen.disk.peer_id.is_some_and(named)
 }
 
-/// What the tasks that answer say of themselves.
+/// The node reports of all reachable tasks.
 pub(crate) fn node_reports(seen: &Observation) -> impl Iterator<Item = &NodeReport> {
     seen.peers.values().filter_map(|probe| match probe {
         Probe::Task { report, .. } => Some(report.as_ref()),
@@ -299,7 +297,7 @@ pub(crate) fn node_reports(seen: &Observation) -> impl Iterator<Item = &NodeRepo
     })
 }
 
-/// The clean-shutdown record of `lost`, when nothing in this round speaks against going by it.
+/// Returns the clean-shutdown record of `lost`, unless the current observation casts doubt on it.
 pub(crate) fn valid_clean_shutdown<'a>(
     settings: &Settings,
     seen: &Observation,
@@ -307,13 +305,13 @@ pub(crate) fn valid_clean_shutdown<'a>(
     lost: &GenerationId,
 ) -> Option<&'a CleanShutdown> {
     let ended = store.ended.as_ref()?;
-    // Who has ended for good has taken its record away. One that is there may be of somebody whom the
-    // only peer had taken out of Raft; that is what silence is for.
+    // A task that shuts down cleanly deletes its heartbeat record. A remaining record may belong to a live task that
+    // the last peer had removed from Raft, so the loss timeout applies.
     let heartbeats = store.members.values().any(|member| {
         let earlier = member
             .generation
             .as_ref()
-            .is_some_and(|its| its.number < lost.number);
+            .is_some_and(|task_generation| task_generation.number < lost.number);
         !earlier && !member_yields(member, Some(lost))
     });
     let holds = ended.end.generation == *lost
@@ -321,6 +319,6 @@ pub(crate) fn valid_clean_shutdown<'a>(
         && store.backups == Some(true)
         && store.own_heartbeat_seen
         && !heartbeats
-        && somebody_holds(settings, seen, Some(lost)).is_none();
+        && possible_live_member(settings, seen, Some(lost)).is_none();
     holds.then_some(&ended.end)
 }

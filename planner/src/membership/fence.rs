@@ -1,10 +1,10 @@
-//! The two ways in which a task stops its Qdrant for good (R9).
+//! The two ways in which a task permanently stops its Qdrant (R9).
 
 use crate::decision::{Action, Alarm, Decision, DiscardReason, Phase, Reason};
 use crate::observation::{Child, Observation};
 use crate::records::NodeState;
 
-/// Stop, keep everything, call a person.
+/// Stops Qdrant, keeps all data and raises `alarm`.
 pub(crate) fn fence(seen: &Observation, alarm: Alarm) -> Decision {
     let decision = match seen.child {
         Child::Running(_) => Decision::act(Phase::Fenced, Action::Kill, Reason::SeeAlarm),
@@ -13,7 +13,7 @@ pub(crate) fn fence(seen: &Observation, alarm: Alarm) -> Decision {
     decision.state(NodeState::HoldsData).alarm(alarm)
 }
 
-/// Stop; free the disk when nothing is on it. Data is kept until the controller's grant.
+/// Stops Qdrant, and wipes the disk if it holds no collections. Otherwise keeps the data and raises an alarm.
 pub(crate) fn leave(seen: &Observation, reason: Reason) -> Decision {
     match seen.child {
         Child::Running(_) => {

@@ -11,7 +11,7 @@ use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// R1 and R9: a higher formed generation ends ours, whoever shows the cluster identity of it.
+/// R1 and R9: a higher formed generation ends this one, whether the store or a peer reports it.
 pub(crate) fn superseded(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -19,12 +19,12 @@ pub(crate) fn superseded(
     label: &DataLabel,
 ) -> Option<Decision> {
     let ours = &label.generation;
-    // Our own claim, formed: nobody else's generation has come to be.
+    // If the higher generation is this task's own claim, it supersedes nothing.
     let is_own_claim = |formed: &ClusterIdentity| {
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.claim == formed.generation)
     };
-    // We were to rejoin into it, and have claimed the next one for those who were as well.
+    // This task was due to rejoin that generation, and has claimed its successor for the other waiting survivors.
     let claims_upon = |formed: &ClusterIdentity| {
         let mark = label.recovery_claim.as_ref();
         mark.is_some_and(|mark| mark.previous == formed.generation)
@@ -33,7 +33,10 @@ pub(crate) fn superseded(
         .and_then(|store| store.formed().map(|formed| (store, formed)));
     if let Some((store, formed)) = in_store {
         if formed.generation.number == ours.number && formed.generation != *ours {
-            let what = format!("the store says {}, this disk {ours}", formed.generation);
+            let what = format!(
+                "the store has generation {}, but this disk has {ours}",
+                formed.generation
+            );
             return Some(fence(seen, Alarm::BrokenChain(what)));
         }
         if is_own_claim(formed) || claims_upon(formed) {
@@ -46,8 +49,8 @@ pub(crate) fn superseded(
             });
         }
     }
-    let believed = evidence::believed_peers(settings, seen);
-    let higher = believed
+    let confirmed = evidence::confirmed_members(settings, seen);
+    let higher = confirmed
         .values()
         .map(|(_, formed)| *formed)
         .filter(|formed| formed.store_id == label.store_id)
@@ -56,25 +59,31 @@ pub(crate) fn superseded(
         return None;
     }
     if higher.generation.number > ours.number {
-        // The number alone proves nothing (R9). What lies between is for the store to say.
+        // A higher number alone does not prove descent (R9). Only the store can verify the generations in between.
         return Some(match &higher.previous {
             Some(previous) if previous == ours || previous.number > ours.number => {
                 yield_to(settings, memory, seen, higher)
             }
             _ => {
-                let what = format!("a peer's {} does not follow {ours}", higher.generation);
+                let what = format!(
+                    "a peer's generation {} does not follow {ours}",
+                    higher.generation
+                );
                 fence(seen, Alarm::BrokenChain(what))
             }
         });
     }
     if higher.generation.number == ours.number && higher.generation != *ours {
-        let what = format!("a peer says {}, this disk {ours}", higher.generation);
+        let what = format!(
+            "a peer has generation {}, but this disk has {ours}",
+            higher.generation
+        );
         return Some(fence(seen, Alarm::BrokenChain(what)));
     }
     None
 }
 
-/// Does the formed generation follow from ours, claim by claim?
+/// Checks that `formed` descends from `ours` by following the chain of predecessors.
 fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result<(), Obstacle> {
     let mut at = formed.previous.as_ref();
     let mut above = formed.generation.number;
@@ -82,9 +91,11 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
         if id == ours {
             return Ok(());
         }
-        // Only ever downwards: records that name each other would be followed for ever.
+        // The numbers must strictly decrease, or records that name each other would cause an endless loop.
         if id.number <= ours.number || id.number >= above {
-            return Err(format!("{} follows {id}, not {ours}", formed.generation).into());
+            return Err(
+                format!("generation {} follows {id}, not {ours}", formed.generation).into(),
+            );
         }
         above = id.number;
         at = match store
@@ -96,11 +107,15 @@ fn chain(store: &Store, formed: &ClusterIdentity, ours: &GenerationId) -> Result
             _ => return Err(format!("the record of generation {id} is missing").into()),
         };
     }
-    Err(format!("{} follows nothing, not {ours}", formed.generation).into())
+    Err(format!(
+        "generation {} does not descend from {ours}",
+        formed.generation
+    )
+    .into())
 }
 
-/// Stop, then yield for the newer generation: rejoin into it with the data when it counts on that;
-/// else the disk is wiped when it holds no collection, and quarantined when it does.
+/// Stops Qdrant in favour of the newer generation. If that lists this peer as a survivor, the task rejoins with its
+/// data. Otherwise the data is quarantined, or the disk is wiped if it holds no collections.
 fn yield_to(
     settings: &Settings,
     memory: &mut TaskMemory,

@@ -1,8 +1,8 @@
-//! Decides whether a Qdrant that answers also serves, and what to do if it does not (R10).
+//! Decides whether a responsive Qdrant is actually serving, and what to do if it is not (R10).
 //!
-//! A node with a fault reports that it does not serve, so the controller uses none of its replicas
-//! as a source or as a reason to drop another. The remedies destroy nothing: a rebuild only asks
-//! the controller for the permission to quarantine.
+//! A node with a fault reports that it is not serving, so the controller neither uses its replicas as a transfer source
+//! nor counts them when dropping others. No remedy destroys data: a rebuild only asks the controller for permission
+//! to quarantine it.
 
 use core::time::Duration;
 
@@ -19,16 +19,16 @@ pub use crate::decision::Fault;
 
 /// A busy Qdrant can take this long for one Raft entry, however short the dead timeout is.
 const SHORTEST_STALL: Duration = Duration::from_secs(10);
-/// After this many Raft snapshots that did not correct the layout, the node is rebuilt.
+/// The node is rebuilt after this many Raft snapshots have failed to correct its replica states.
 const SNAPSHOT_REQUESTS: u8 = 3;
 /// A stall that outlasts this many restarts, while the others apply the same entries, ends in a rebuild.
 const STALLED_RESTARTS: u32 = 2;
-/// Without healthy peers a stall may be one slow entry on all nodes, so the restart waits longer.
+/// Without healthy peers, a stall may be one entry that is slow on all nodes, so the restart is delayed by this factor.
 const STALL_FACTOR_WITHOUT_PEERS: u32 = 3;
-/// The wait before a restart doubles at most this often.
+/// The restart delay doubles at most this many times.
 const MOST_DOUBLINGS: u32 = 5;
 
-/// What the running Qdrant says about itself, beyond [`Qdrant`].
+/// Health details of the running Qdrant, in addition to [`Qdrant`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inspection {
     /// Committed Raft entries that it has not applied.
@@ -42,29 +42,29 @@ pub struct Inspection {
 /// What this task remembers about the health of its Qdrant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthMemory {
-    /// A stall of this length is a fault. The other waits derive from it.
+    /// A stall of this length is a fault. The other delays are derived from it.
     timeout: Duration,
     process: ProcessHealth,
     /// Restarts since Qdrant was last healthy for a loss timeout.
     restarts: u32,
-    /// Those of them that were for a stall.
+    /// How many of those restarts were caused by a stall.
     stalled_restarts: u32,
     snapshot_requests: u8,
 }
 
-/// The part that starts again with each Qdrant process.
+/// The health state that is reset whenever Qdrant restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ProcessHealth {
     fault: Option<Fault>,
-    /// How long it has had this fault, or none.
+    /// How long `fault` has been unchanged.
     lasted: Duration,
     applied: u64,
     stalled: Duration,
-    /// How much longer the last lost vote counts without a new comparison.
+    /// How much longer the node counts as outvoted if no new comparison is possible.
     outvoted: Duration,
     /// The time until the next Raft snapshot may be requested.
     next_request: Duration,
-    /// How long its layout has not been the leader's.
+    /// How long the node's replica states have differed from the leader's.
     unconfirmed: Duration,
 }
 
@@ -145,7 +145,7 @@ impl HealthMemory {
         decision
     }
 
-    /// A Qdrant that is slow to answer keeps its counts; one that has ended does not.
+    /// Resets the timers when Qdrant has exited, but keeps them while it is only slow to respond.
     fn observe_no_answer(&mut self, seen: &Observation) {
         if !matches!(seen.child, Child::Running(Observed::Unknown(_))) {
             self.process = ProcessHealth::default();
@@ -203,8 +203,8 @@ impl HealthMemory {
         }
     }
 
-    /// A newcomer waits until it has the leader's layout. While replicas change all the time the two
-    /// may never be read in the same state; then only a lost vote keeps it out.
+    /// A new node becomes ready once its replica states match the leader's. If the states change constantly, the two
+    /// may never be sampled equal, so after the timeout only a fault keeps the node unready.
     fn may_become_ready(&self, early: bool, own: &Inspection, others: &[&NodeReport]) -> bool {
         let confirmed = early || !layout::differs_from_leader(own.layout.as_ref(), others);
         self.process.fault.is_none() && (confirmed || self.process.unconfirmed >= self.timeout)
@@ -217,7 +217,7 @@ impl HealthMemory {
         peers_serve: bool,
         agreement: Agreement,
     ) -> Remedy {
-        // An entry or a load that only needs more time gets it after a few restarts.
+        // The delay grows with each restart, so that a merely slow entry or load eventually has time to finish.
         let doubled = |wait: Duration| wait * (1 << self.restarts.min(MOST_DOUBLINGS));
         let restart_after = |wait| match self.process.lasted >= doubled(wait) {
             true => Remedy::Restart,
@@ -250,7 +250,7 @@ impl HealthMemory {
     }
 }
 
-/// The other members of our generation whose Qdrant answers them.
+/// The other members of this generation whose Qdrant is responding.
 fn other_members<'a>(settings: &Settings, seen: &'a Observation) -> Vec<&'a NodeReport> {
     let generation = seen.disk.label.as_ref().map(|label| &label.generation);
     let reports = reports_by_address(seen).map(|(_, report)| report);

@@ -1,5 +1,4 @@
-//! Decides for a task that is joining: join through any believed peer, and free the disk when the
-//! generation has ended.
+//! The decisions of a joining task: join through any confirmed member, and wipe the disk if the generation has ended.
 
 use core::time::Duration;
 
@@ -18,7 +17,7 @@ use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides for a disk in stage *joining*.
+/// Decides for a disk in stage `Joining`.
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -26,7 +25,7 @@ pub(crate) fn decide(
     label: &DataLabel,
 ) -> Decision {
     if let Some(mark) = &label.rejoin {
-        // What was counted belongs to the generation before: there others listed us, and may not yet.
+        // Reset the state of the previous generation. The members of the new one may not list this peer yet.
         memory.listed = false;
         memory.unlisted = Duration::ZERO;
         memory.no_commit = Duration::ZERO;
@@ -35,14 +34,14 @@ pub(crate) fn decide(
     }
     commits::count_time_without_commit(settings, memory, seen, label);
     let mut decision = rules(settings, memory, seen, label);
-    // What it has may be needed; it goes along, and is not waited for.
+    // A joining peer takes part in quorum recovery, because its data may be needed, but others do not wait for it.
     decision.quorum_lost = may_claim::is_quorum_lost(settings, memory, seen);
     if decision.quorum_lost {
         decision.recovery.cannot_claim =
             may_claim::why_we_cannot_claim(settings, memory, seen, label);
     }
     if decision.state == NodeState::Empty {
-        // What Raft has brought here already may be the last copy.
+        // Any data received so far may be the last replica of a shard.
         decision.state = match seen.disk.collections {
             true => NodeState::HoldsData,
             false => NodeState::Joining,
@@ -80,11 +79,11 @@ fn rules(
             Decision::wait(Phase::Joining, Reason::QdrantStarting)
         }
         Child::Resting(why) => Decision::wait(Phase::Joining, Reason::Resting(why.clone())),
-        // Raft has a term: it was in, so it needs no bootstrap (docs/qdrant.md).
+        // A Raft term shows that the peer has already joined, so it needs no `--bootstrap` (docs/qdrant.md).
         Child::Stopped if seen.disk.joined => {
             Decision::act(Phase::Joining, Action::StartMember, Reason::QdrantStopped)
         }
-        Child::Stopped if let Some(other) = lives_elsewhere(settings, seen, label) => {
+        Child::Stopped if let Some(other) = other_live_generation(settings, seen, label) => {
             leave(seen, Reason::Superseded(other))
         }
         Child::Stopped => match newcomer::join_target(settings, seen, Some(&label.generation)) {
@@ -92,31 +91,32 @@ fn rules(
                 Decision::wait(Phase::Blocked, Reason::SeeAlarm).alarm(alarm)
             }
             JoinTarget::Join(formed) => newcomer::join(memory, settings, seen, formed),
-            JoinTarget::Nobody => lost_with_nothing(settings, memory, seen, label)
-                .unwrap_or_else(|| nobody(settings, memory, seen, label)),
+            JoinTarget::Nobody => discard_if_lost(settings, memory, seen, label)
+                .unwrap_or_else(|| without_members(settings, memory, seen, label)),
         },
     }
 }
 
-/// This join has brought nothing yet, and the cluster that answers is another one.
-fn lives_elsewhere(
+/// Returns the generation of the reachable cluster, if it differs from the one being joined and this disk is still
+/// empty.
+fn other_live_generation(
     settings: &Settings,
     seen: &Observation,
     label: &DataLabel,
 ) -> Option<GenerationId> {
-    let believed = evidence::believed_peers(settings, seen);
-    let ours = believed
+    let confirmed = evidence::confirmed_members(settings, seen);
+    let ours = confirmed
         .values()
         .any(|(_, formed)| formed.generation == label.generation);
     if ours || seen.disk.joined || seen.disk.collections {
         return None;
     }
-    let best = evidence::highest_generation(&believed).ok().flatten()?;
+    let best = evidence::highest_generation(&confirmed).ok().flatten()?;
     Some(best.generation.clone())
 }
 
-/// Our consensus does not commit, and the cluster is elsewhere or nowhere: decided before anything
-/// starts Qdrant again.
+/// Leaves a generation that cannot commit and has been superseded or lost. Must be checked before any rule that
+/// restarts Qdrant.
 pub(crate) fn stuck_and_lost(
     settings: &Settings,
     memory: &TaskMemory,
@@ -126,22 +126,22 @@ pub(crate) fn stuck_and_lost(
     if !commits::is_stuck(settings, memory, seen) {
         return None;
     }
-    // A generation that lives elsewhere needs no further proof: there is nothing here to lose.
-    let believed = evidence::believed_peers(settings, seen);
-    match believed
+    // A live member of another generation is proof enough, because this disk has no data to lose.
+    let confirmed = evidence::confirmed_members(settings, seen);
+    match confirmed
         .values()
         .find(|(_, formed)| formed.generation != label.generation)
     {
         Some((_, other)) => {
             Some(leave(seen, Reason::Superseded(other.generation.clone())).state(NodeState::Stuck))
         }
-        None => lost_with_nothing(settings, memory, seen, label),
+        None => discard_if_lost(settings, memory, seen, label),
     }
 }
 
-/// Our generation is gone for good by the rule of silence and this disk holds no collection: the
-/// disk is freed, and the next round decides as a newcomer with the same count of silence.
-fn lost_with_nothing(
+/// Wipes a disk without collections once its generation is permanently lost. The next iteration treats the task as
+/// new, and keeps the elapsed loss timeout.
+fn discard_if_lost(
     settings: &Settings,
     memory: &TaskMemory,
     seen: &Observation,
@@ -151,10 +151,10 @@ fn lost_with_nothing(
         return None;
     }
     let store = evidence::our_store(settings, seen, label)?;
-    // An emptied store has no record of it, and only a living member could write that again.
+    // A wiped store has no record of the generation, and only a live member could recreate it.
     let previous = store.formed().map(|formed| &formed.generation);
     let ours = previous.is_none_or(|formed| *formed == label.generation);
-    // Whoever was about to join the only node when that ended.
+    // This covers a task that was joining the only node when that node shut down.
     let ended =
         || evidence::valid_clean_shutdown(settings, seen, store, &label.generation).is_some();
     if !ours || !(memory.silence.complete(settings) || ended()) {
@@ -164,14 +164,14 @@ fn lost_with_nothing(
     Some(leave(seen, next.reason).state(NodeState::Stuck))
 }
 
-/// Qdrant is stopped and no believed peer of our generation answers.
-fn nobody(
+/// Decides when Qdrant is stopped and no confirmed member of this generation is reachable.
+fn without_members(
     settings: &Settings,
     memory: &mut TaskMemory,
     seen: &Observation,
     label: &DataLabel,
 ) -> Decision {
-    // A claim upon our generation may have died half way; anyone may abandon it.
+    // The claimant of an open claim may have died. Any task may abandon such a claim.
     if let Observed::Known(store) = &seen.store
         && store.undecided().is_some()
     {
@@ -182,8 +182,8 @@ fn nobody(
         .known()
         .is_some_and(|store| store.formed().is_none());
     if store_lost_it && !seen.disk.joined && !seen.disk.collections {
-        // Nobody answers, the store knows nothing of this generation, and nothing is here.
-        let reason = Reason::Unverified("the store knows no formed generation".to_owned());
+        // No member is reachable, the store has no record of the generation, and this disk holds no data.
+        let reason = Reason::Unverified("the store has no formed generation".to_owned());
         return Decision::act(
             Phase::Fenced,
             Action::Discard(DiscardReason::Dataless),

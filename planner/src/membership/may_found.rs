@@ -1,5 +1,5 @@
-//! Decides whether this task may found a cluster, or begin the next generation with a restore (R3,
-//! R7). Asked before the claim and again before it is formed.
+//! Decides whether this task may bootstrap a cluster, or start the next generation with a restore (R3, R7). Checked
+//! before the claim is made and again before it is formed.
 
 use crate::decision::{Alarm, Reason};
 use crate::ids::GenerationId;
@@ -11,9 +11,9 @@ use crate::settings::Settings;
 
 /// Why a claim is not allowed.
 pub(crate) enum ClaimRefusal {
-    /// Not in this round; a later one may see more.
+    /// The claim is not allowed now, but may be in a later iteration.
     NotYet(Reason, Option<Box<Alarm>>),
-    /// Something speaks against it that a claimant must yield to.
+    /// The claim can never be formed and must be abandoned.
     Never(String),
 }
 
@@ -27,22 +27,20 @@ impl ClaimRefusal {
     }
 }
 
-/// What a claim may begin.
+/// A claim that this task may make.
 pub(crate) struct AllowedClaim {
-    /// *Found*, or *restore*.
+    /// Either `Found` or `Restore`.
     pub(crate) mode: ClaimMode,
-    /// Why; for the log.
     pub(crate) reason: Reason,
-    /// When a cluster is given up for it.
+    /// Set if the claim declares the previous cluster lost.
     pub(crate) alarm: Option<Alarm>,
 }
 
-/// What a claim would have to be, whoever may make it: where backups exist an empty cluster is
-/// never founded beside them.
+/// The mode that any claim must have now. If backups exist, the cluster is restored and never started empty.
 fn wanted_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRefusal> {
     match store.backups {
         None => {
-            let why = "whether it holds backups was not read".to_owned();
+            let why = "it has not been checked for backups".to_owned();
             Err(ClaimRefusal::not_yet(Reason::StoreUnclear(why)))
         }
         Some(true) if !adopts_store(settings, store) => Ok(ClaimMode::Restore),
@@ -50,29 +48,29 @@ fn wanted_mode(settings: &Settings, store: &Store) -> Result<ClaimMode, ClaimRef
     }
 }
 
-/// Backups may have come or dead since the claim was made: then it is given up, whatever else is
-/// allowed, and made anew.
+/// Checks that the claim's mode is still correct. If backups have appeared or disappeared since, the claim is
+/// abandoned and made again in the other mode.
 pub(crate) fn still_wanted(
     settings: &Settings,
     store: &Store,
     mode: ClaimMode,
 ) -> Result<(), ClaimRefusal> {
     if foreign_store(settings, store).is_some() {
-        // Its backups are not ours, and it is an alarm.
+        // The backups in a foreign store are irrelevant, and `may_found` raises the alarm.
         return Ok(());
     }
     match (mode, wanted_mode(settings, store)?) {
         (ClaimMode::Found, ClaimMode::Restore) => Err(ClaimRefusal::Never(
-            "backups exist, and the claim is to begin empty".to_owned(),
+            "the claim is for an empty cluster, but backups exist".to_owned(),
         )),
         (ClaimMode::Restore, ClaimMode::Found) => Err(ClaimRefusal::Never(
-            "the backups that it was to restore are gone".to_owned(),
+            "the backups to restore no longer exist".to_owned(),
         )),
         _ => Ok(()),
     }
 }
 
-/// May a claim that follows `previous` be made, or be formed, now, and which?
+/// Checks whether a claim that follows `previous` may be made or formed now, and in which mode.
 pub(crate) fn may_found(
     settings: &Settings,
     memory: &TaskMemory,
@@ -84,22 +82,22 @@ pub(crate) fn may_found(
         return Err(ClaimRefusal::alarm(alarm));
     }
     if seen.disk.quarantined {
-        // Whoever kept it may want it back: a restore comes before a new, empty cluster.
+        // The operator may want to recover the quarantined data, so do not start a new cluster without it.
         return Err(ClaimRefusal::alarm(Alarm::QuarantinedDataBlocks));
     }
     let formed = store.formed().map(|formed| &formed.generation);
     if formed != previous {
-        let now = formed.map_or_else(|| "nothing".to_owned(), ToString::to_string);
+        let now = formed.map_or_else(|| "none".to_owned(), ToString::to_string);
         return Err(ClaimRefusal::Never(format!(
             "the highest formed generation is {now}"
         )));
     }
-    // R2: a live formed peer outranks whatever the store says.
-    let believed = evidence::believed_peers(settings, seen);
+    // R2: a live member of a formed generation takes precedence over the store.
+    let confirmed = evidence::confirmed_members(settings, seen);
     let outranks = |other: &GenerationId| {
         previous.is_none_or(|previous| other.number >= previous.number && other != previous)
     };
-    if let Some((address, (_, other))) = believed
+    if let Some((address, (_, other))) = confirmed
         .iter()
         .find(|(_, (_, other))| outranks(&other.generation))
     {
@@ -115,7 +113,7 @@ pub(crate) fn may_found(
     match previous {
         None => {
             if !store.own_heartbeat_seen {
-                let why = "our own heartbeat has not been read back".to_owned();
+                let why = "this task's heartbeat has not been read back".to_owned();
                 return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(why)));
             }
             evidence::all_yield(settings, seen, store, &addresses, None)
@@ -124,18 +122,18 @@ pub(crate) fn may_found(
                 let why = memory
                     .silence
                     .hindrance()
-                    .unwrap_or("its members are silent")
+                    .unwrap_or("waiting for the loss timeout")
                     .to_owned();
                 return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(format!(
-                    "it lists members of a cluster and no formed generation: {why}"
+                    "it lists cluster members but no formed generation: {why}"
                 ))));
             }
-            // There was a cluster: its other members may live where we do not look.
+            // A stuck member proves that a cluster existed. Its other members may be alive at unknown addresses.
             if let Some(address) = evidence::stuck_member(seen)
                 && !memory.silence.complete(settings)
             {
                 let why = format!(
-                    "its generation is stuck; the others have been silent for {:.0} s",
+                    "its generation cannot commit, and the other members have been unreachable for {:.0} s",
                     memory.silence.lasted().as_secs_f64()
                 );
                 return Err(ClaimRefusal::not_yet(Reason::NotEmpty(address, why)));
@@ -162,15 +160,14 @@ pub(crate) fn may_found(
                 .map_err(|(address, why)| ClaimRefusal::not_yet(Reason::NotEmpty(address, why)))?;
             let mode = wanted_mode(settings, store)?;
             if let (ClaimMode::Restore, true, Some(last)) = (mode, settings.restore, last) {
-                // Nothing is lost, so there is nothing to call a person for.
+                // A clean shutdown loses no data, so no alarm is needed.
                 return Ok(AllowedClaim {
                     mode,
                     reason: Reason::MayRestoreFinal(lost.clone(), last.backup),
                     alarm: None,
                 });
             }
-            // To go by the clean-shutdown record is to restore its backup; of all else silence
-            // decides.
+            // The clean-shutdown record only skips the loss timeout if its backup is restored.
             if !memory.silence.complete(settings) && mode != ClaimMode::Restore {
                 return Err(ClaimRefusal::not_yet(Reason::NobodyAnswers {
                     generation: lost.clone(),
@@ -180,7 +177,7 @@ pub(crate) fn may_found(
             }
             let reason = match mode {
                 ClaimMode::Restore if !settings.restore => {
-                    return Err(restore_needed(Some(lost), ASKED_FOR));
+                    return Err(restore_needed(Some(lost), MANUAL_RESTORE));
                 }
                 ClaimMode::Restore => Reason::MayRestore(Some(lost.clone())),
                 _ => Reason::MayFoundAgain(lost.clone()),
@@ -195,39 +192,37 @@ pub(crate) fn may_found(
     }
 }
 
-const ASKED_FOR: &str = "ENTRYPOINT_RESTORE=wait asks for a person";
+const MANUAL_RESTORE: &str = "ENTRYPOINT_RESTORE=wait requires an operator";
 
 fn restore_needed(lost: Option<&GenerationId>, why: &'static str) -> ClaimRefusal {
     let lost = lost.cloned();
     ClaimRefusal::alarm(Alarm::RestoreNeeded { lost, why })
 }
 
-/// Backups exist and no generation is on record. Backups do not make themselves, so there was a
-/// cluster, and no chain of tokens would fence what may be left of it: it is waited for as for one
-/// that is lost, also where the store lists no member at all. Whoever lives writes its records
-/// again long before (R2).
+/// Decides when the store has backups but no generation. The backups prove that a cluster existed, and without its
+/// records nothing would fence any remaining members. So the full loss timeout applies, even if the store lists no
+/// members. A live member would recreate its records long before it expires (R2).
 ///
-/// A store that lost its name as well gets another one, by which none of its backups would be its
-/// own.
+/// A store that has also lost its identity is not restored from: it would get a new id, which none of its backups has.
 fn may_restore_unrecorded(
     settings: &Settings,
     memory: &TaskMemory,
     store: &Store,
 ) -> Result<AllowedClaim, ClaimRefusal> {
     if !settings.restore {
-        return Err(restore_needed(None, ASKED_FOR));
+        return Err(restore_needed(None, MANUAL_RESTORE));
     }
     if store.identity.is_none() {
-        let why = "the store has lost its identity.json, so whose backups they are is not known";
+        let why = "the store has lost its identity.json, so the owner of the backups is unknown";
         return Err(restore_needed(None, why));
     }
     if !memory.silence.complete(settings) {
         let why = memory
             .silence
             .hindrance()
-            .unwrap_or("whoever made them is silent");
+            .unwrap_or("waiting for the loss timeout");
         return Err(ClaimRefusal::not_yet(Reason::StoreUnclear(format!(
-            "it holds backups and no formed generation: {why}"
+            "it holds backups but no formed generation: {why}"
         ))));
     }
     let mode = ClaimMode::Restore;
@@ -238,31 +233,31 @@ fn may_restore_unrecorded(
     })
 }
 
-/// The store belongs to another service, or to another stack and nobody told us to take it over.
+/// Returns an alarm if the store belongs to another service, or to another stack and adoption is not enabled.
 pub(crate) fn foreign_store(settings: &Settings, store: &Store) -> Option<Alarm> {
     let identity = store.identity.as_ref()?;
     if identity.service != settings.service {
         return Some(Alarm::ForeignStore(format!(
-            "it was made by service {:?}, we are {:?}",
+            "it was created by service {:?}, but this is {:?}",
             identity.service, settings.service
         )));
     }
     let (its, ours) = other_stack(settings, store)?;
     (!settings.adopt_fresh).then(|| {
         Alarm::ForeignStore(format!(
-            "its cluster is of stack {its:?}, we are {ours:?}; ENTRYPOINT_ADOPT_STORE=fresh takes it over and gives up what it held"
+            "its cluster belongs to stack {its:?}, but this is {ours:?}; ENTRYPOINT_ADOPT_STORE=fresh takes it over and abandons its data"
         ))
     })
 }
 
-/// The stack whose cluster the store holds, and ours, when both are named and differ.
+/// Returns the store's stack and this task's stack, if both are set and differ.
 fn other_stack<'a>(settings: &'a Settings, store: &'a Store) -> Option<(&'a str, &'a str)> {
     let (its, ours) = (store.stack()?, settings.stack.as_deref()?);
     (its != ours).then_some((its, ours))
 }
 
-/// We were told to give up what another stack left here. Says nothing about a cluster of our own
-/// stack, so the setting may stay for ever.
+/// Whether this task is configured to abandon another stack's cluster in this store. The setting has no effect on a
+/// cluster of its own stack, so it is safe to leave enabled.
 fn adopts_store(settings: &Settings, store: &Store) -> bool {
     settings.adopt_fresh && other_stack(settings, store).is_some()
 }

@@ -1,4 +1,4 @@
-//! Decides for a member: run Qdrant, and stop it at once when the cluster is elsewhere (R1, R6, R9).
+//! The decisions of a member: run Qdrant, and stop it immediately if the cluster continues without it (R1, R6, R9).
 
 use crate::decision::{Action, Alarm, Decision, Phase, Reason};
 use crate::membership::duties;
@@ -16,7 +16,7 @@ use crate::obstacle::Obstacle;
 use crate::records::{ClusterIdentity, DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Decides for a disk in stage *member*.
+/// Decides for a disk in stage `Member`.
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -34,9 +34,9 @@ pub(crate) fn decide(
         .or_else(|| clean_shutdown::restart_after_clean_shutdown(settings, memory, seen, label))
         .or_else(|| claim::stop_for_claim(settings, memory, seen, label))
         .or_else(|| claim::stay_stopped_for_claim(seen, label))
-        .unwrap_or_else(|| belongs(settings, memory, seen, label));
+        .unwrap_or_else(|| run_member(settings, memory, seen, label));
     if label.recovery_claim.is_none() && label.ended.is_none() {
-        go_on(settings, memory, seen, label, &mut decision);
+        start_quorum_recovery(settings, memory, seen, label, &mut decision);
     }
     decision.suspend = suspend;
     decision.quorum_lost = may_claim::is_quorum_lost(settings, memory, seen);
@@ -54,7 +54,7 @@ pub(crate) fn decide(
     decision
 }
 
-/// Whoever cannot run may be a survivor all the same: its report that it is stopped is waited for.
+/// A peer whose Qdrant cannot run may still be a survivor, and the claimant waits for it to report that it has stopped.
 fn broken_peer_stops_for_claim(
     settings: &Settings,
     memory: &TaskMemory,
@@ -78,8 +78,8 @@ fn follow_own_claim(
     Some(claim::decide(settings, memory, seen, label, mark))
 }
 
-/// R8: where nothing else is to be done and our quorum is lost, the survivors go on.
-fn go_on(
+/// R8: starts quorum recovery if the quorum is lost and no other action is pending.
+fn start_quorum_recovery(
     settings: &Settings,
     memory: &TaskMemory,
     seen: &Observation,
@@ -113,12 +113,12 @@ fn go_on(
                 why: why.into(),
             });
         }
-        // Said by `commits::report_doubt`.
+        // `commits::report_doubt` raises the alarm for this case.
         Err(_) => {}
     }
 }
 
-fn belongs(
+fn run_member(
     settings: &Settings,
     memory: &mut TaskMemory,
     seen: &Observation,
@@ -144,22 +144,21 @@ fn belongs(
         }
     };
     match &seen.crash_loop {
-        // It is tried on, ever more slowly.
+        // Restarts continue with increasing backoff while the task asks for permission to quarantine.
         Some(why) if seen.disk.collections => {
-            let why = format!("it ends again and again: {why}");
+            let why = format!("it is in a crash loop: {why}");
             quarantine::quarantine_or_ask(settings, seen, label, why, decision)
         }
         _ => decision,
     }
 }
 
-/// R6, once after a start or a long sleep: the data may run when the store says that it is the
-/// cluster's, or a member says so that has been awake; or when the store says nothing and DNS does:
-/// everybody whom it lists answers, and nobody belongs to another generation.
+/// R6: confirms that the local data belongs to the current cluster, once after each start or long pause. The store or
+/// a verified member can confirm it. If the store is empty or unreadable, DNS can: every listed address must respond,
+/// and none may belong to another generation.
 ///
-/// With neither store nor DNS there is no witness at all; whoever slept through its
-/// own loss would then serve beside its successor, so it waits. So does a disk whose store is
-/// another cluster's: that cluster may be alive.
+/// Without any of these the task waits, because it may have been replaced while it was paused and would cause a split
+/// brain. It also waits if the store belongs to another cluster, which may be running.
 fn verify(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -169,21 +168,21 @@ fn verify(
     if memory.verified {
         return Ok(());
     }
-    let believed = evidence::believed_peers(settings, seen);
-    let same = believed
+    let confirmed = evidence::confirmed_members(settings, seen);
+    let same = confirmed
         .values()
         .any(|(report, formed)| report.verified && formed.generation == label.generation);
-    let stranger = believed
+    let unrelated = confirmed
         .values()
         .map(|(_, formed)| *formed)
-        .find(|formed| is_stranger(formed, label));
+        .find(|formed| is_unrelated(formed, label));
     if same {
         memory.verified = true;
         return Ok(());
     }
-    if let Some(formed) = stranger {
+    if let Some(formed) = unrelated {
         let what = format!(
-            "a member of generation {} of cluster {} answers, this disk is of {} of cluster {}",
+            "a member of generation {} of cluster {} is reachable, but this disk belongs to generation {} of cluster {}",
             formed.generation, formed.store_id, label.generation, label.store_id
         );
         return Err((what.clone(), Some(Alarm::Contradiction(what))));
@@ -192,10 +191,10 @@ fn verify(
         (_, Some(store)) if store.identity.is_some() => Ok(()),
         (Observed::Known(_), Some(_)) => Err("the store is empty".to_owned()),
         (Observed::Known(_), None) => {
-            let what = format!("this disk is of cluster {}", label.store_id);
+            let what = format!("this disk belongs to cluster {}", label.store_id);
             return Err((what.clone(), Some(Alarm::ForeignStore(what))));
         }
-        (Observed::Unknown(why), _) => Err(format!("the store does not answer ({why})")),
+        (Observed::Unknown(why), _) => Err(format!("the store cannot be read ({why})")),
     };
     if let Err(store) = store {
         dns_is_witness(settings, memory, seen).map_err(|dns| (format!("{store}, {dns}"), None))?;
@@ -204,25 +203,25 @@ fn verify(
     Ok(())
 }
 
-/// Everybody whom DNS lists answers for itself: there is no room for a cluster that we do not see.
+/// Checks that every address in DNS returns a node report, which rules out an unseen cluster.
 fn dns_is_witness(
     settings: &Settings,
     memory: &TaskMemory,
     seen: &Observation,
 ) -> Result<(), Obstacle> {
     let listed = memory.dns.settled(settings, &seen.dns)?;
-    let unheard = listed
+    let unreachable = listed
         .iter()
         .filter(|address| **address != settings.address)
         .find(|address| !matches!(seen.peers.get(*address), Some(Probe::Task { .. })));
-    match unheard {
-        Some(address) => Err(format!("and DNS lists {address}, which does not answer").into()),
+    match unreachable {
+        Some(address) => Err(format!("and DNS lists {address}, which is unreachable").into()),
         None => Ok(()),
     }
 }
 
-/// A generation that neither is ours nor yields for ours.
-fn is_stranger(formed: &ClusterIdentity, label: &DataLabel) -> bool {
+/// Whether `formed` belongs to another cluster, or is an older generation other than this one's direct predecessor.
+fn is_unrelated(formed: &ClusterIdentity, label: &DataLabel) -> bool {
     formed.store_id != label.store_id
         || (formed.generation.number < label.generation.number
             && label.previous.as_ref() != Some(&formed.generation))
@@ -247,10 +246,10 @@ fn serve(
         && !duties::is_before_quorum_recovery(label, cluster_identity)
     {
         let what = format!(
-            "Qdrant says {}, this disk {}",
+            "Qdrant reports generation {}, but this disk has {}",
             cluster_identity.generation, label.generation
         );
-        // Remembered: a stopped Qdrant does not say it again.
+        // Remember the mismatch, because it cannot be observed again once Qdrant is stopped.
         memory.verdict = Some(MustNotRun::Broken(what.clone()));
         return fence(seen, Alarm::BrokenChain(what));
     }

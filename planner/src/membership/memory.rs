@@ -1,8 +1,7 @@
-//! What a task remembers between two rounds: how long things have lasted. A gap between rounds
-//! resets it.
+//! The state that a task keeps between iterations, mostly timers. A long gap between iterations resets the timers.
 //!
-//! All durations are sums of the time between this task's own rounds. Clocks of two machines are
-//! never compared (rule R5).
+//! Every duration is a sum of intervals between this task's own iterations. Clocks of different machines are never
+//! compared (rule R5).
 
 use core::net::IpAddr;
 use core::time::Duration;
@@ -20,81 +19,78 @@ use crate::settings::{DNS_ANSWERS, DNS_LIMIT, Settings};
 pub use crate::membership::silence::Silence;
 pub(crate) use crate::membership::silence::count;
 
-/// Everything remembered. A new process starts with the default: nothing was ever observed.
+/// The state kept between iterations. It is not persisted, so a new process starts with the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TaskMemory {
-    /// The last DNS answers.
+    /// The recent DNS responses.
     pub dns: DnsMemory,
-    /// How long the members of the highest formed generation have been silent.
+    /// How long all members of the highest formed generation have been unreachable.
     pub silence: Silence,
-    /// How long the peers of our own generation that do not answer have been silent (R8).
+    /// How long the missing peers of this task's own generation have been unreachable (R8).
     pub majority: Silence,
-    /// How long the lease of the highest claim has not moved.
+    /// How long the lease of the highest claim has not been renewed.
     pub claim: ClaimWatch,
-    /// The time that the last observation added to every count; zero after a gap.
+    /// The time that the last observation added to each timer; zero after a gap.
     pub step: Duration,
-    /// How long our own consensus has not committed.
+    /// How long Raft has not committed on this node.
     pub no_commit: Duration,
-    /// How often consensus has ended in our Qdrant without a calm time between.
+    /// How often Qdrant's consensus thread has stopped with no stable period in between.
     pub(crate) consensus_stops: u8,
-    /// How long our consensus has gone on since it last ended or lost its leader.
+    /// How long consensus has run since it last stopped or lost its leader.
     pub calm: Duration,
-    /// Why the peer of this disk must not run again; kept until the disk is freed.
+    /// Why this disk's peer must not run again. Kept until the disk is wiped or quarantined.
     pub verdict: Option<MustNotRun>,
-    /// How long our claim has stood without our being able to form it.
+    /// How long this task has held its claim without being able to form it.
     pub holding: Duration,
-    /// A claim of ours came to nothing here: others go first. Kept until we belong to a cluster.
+    /// This task's last failed claim, which makes it back off. Kept until the task belongs to a cluster.
     pub(crate) gave_up: Option<FailedClaim>,
-    /// How long this task has not been a member that works.
+    /// How long this task has not been a working member.
     pub(crate) adrift: Duration,
     /// How long a majority has not listed our peer.
     pub unlisted: Duration,
-    /// The others have listed our peer before.
+    /// Whether other members have listed this peer before.
     pub listed: bool,
-    /// The others may have removed our peer without its knowledge; until they say otherwise its
-    /// Qdrant is suspended.
+    /// Set while this peer may have been removed without its knowledge. Qdrant is suspended until that is resolved.
     pub doubt: Option<MembershipDoubt>,
-    /// How long somebody has been alive whom we cannot read.
+    /// How long some address has had an inconclusive probe result.
     pub unreadable: Duration,
-    /// Our data was found to be the cluster's since this process began, or last slept.
+    /// Whether the local data was confirmed to be the cluster's since this process started or was last paused.
     pub verified: bool,
-    /// Our data was to be quarantined because the cluster needs nothing of it.
+    /// Whether the data is being quarantined because the cluster does not need it.
     pub(crate) gave_up_data: bool,
-    /// Readiness was given; it stays as long as the data does.
+    /// Whether the task has become ready. It then stays ready as long as it keeps its data.
     pub ready: bool,
-    /// Nothing is here that anybody could miss: this task begins anew, and is ready when it is
-    /// admitted to serve again. A Qdrant that has just joined takes writes before it has read who
-    /// holds what, so that they miss copies (measured); traffic must not come to it for an earlier
-    /// life's sake.
+    /// The task is starting over with an empty disk and must be admitted again before it is ready. Earlier readiness
+    /// must not carry over: a newly joined Qdrant accepts writes before it has learned the replica placement, and such
+    /// writes were observed to miss replicas.
     pub anew: bool,
-    /// We came to our generation before its first formation was complete: nobody of those waits to
-    /// be admitted to serve.
+    /// The task joined before the cluster reached its initial size, so it needs no permission to serve.
     pub early: bool,
-    /// How long members have answered and none of them led.
+    /// How long members have been reachable without a leader.
     pub leaderless: Duration,
-    /// Joins begun, to go round the peers.
+    /// The number of join attempts, used to rotate through the peers.
     pub joins: u8,
-    /// How long every survivor that is before us has said that it cannot claim.
+    /// How long all higher-ranked survivors have reported that they cannot claim.
     pub deferred: Duration,
-    /// The members whose copies may stand in for ours, and how long they have been the same.
+    /// The members whose replicas may replace the local ones after a rejoin, and how long that set has been stable.
     pub settled: Option<(BTreeSet<PeerId>, Duration)>,
-    /// How long another survivor has rejoined before us.
+    /// How long this task has waited for another survivor to rejoin first.
     pub queued: Duration,
 }
 
 /// The time between two observations, by this task's own monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ElapsedTime {
-    /// All of it; zero for the first observation.
+    /// The total interval; zero for the first observation.
     pub time: Duration,
-    /// The longest part in which this process did not run.
+    /// The longest part of the interval during which this process was paused.
     pub asleep: Duration,
 }
 
 /// Why the peer of this disk must not run again in this process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MustNotRun {
-    /// The cluster goes on without it.
+    /// The peer was removed from the cluster.
     Removed(String),
     /// Its consensus cannot run, or its view of the cluster cannot be corrected.
     Stopped(String),
@@ -102,17 +98,16 @@ pub enum MustNotRun {
     Broken(String),
 }
 
-/// A claim that this task gave up because it could not be formed here.
+/// A claim that this task abandoned because it could not form it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FailedClaim {
-    /// Why, for people.
+    /// A human-readable reason.
     pub why: String,
-    /// How long ago, up to loss and claim time-out together.
+    /// The time since the failure, capped at the loss timeout plus the claim timeout.
     pub since: Duration,
 }
 
 impl FailedClaim {
-    /// Just now.
     pub(crate) fn new(why: String) -> Self {
         Self {
             why,
@@ -122,19 +117,18 @@ impl FailedClaim {
 }
 
 impl TaskMemory {
-    /// The others have listed us: in the life of this process, or before it, when we were admitted
-    /// to serve with what is on the disk.
+    /// Whether other members have ever listed this peer: during this process, or earlier, if the disk shows that it
+    /// was admitted to serve.
     pub(crate) fn was_listed(&self, seen: &Observation) -> bool {
         self.listed || (seen.disk.served && !self.anew)
     }
 
-    /// Takes in one observation.
+    /// Updates all timers from one observation.
     pub fn observe(&mut self, settings: &Settings, passed: ElapsedTime, seen: &Observation) {
-        // A pause of the whole task must not count as silence of the others, nor must a round that
-        // was held up so long that much of it was not seen.
+        // Time during which this task was paused, or its iteration was stalled, must not count against other tasks.
         let step = (passed.time <= settings.gap).then_some(passed.time);
-        // Whoever slept may have been given up by the others; whoever waited for a slow store was
-        // there for them.
+        // A paused task may have been declared dead and must verify its data again. A task that only waited for a slow
+        // store remained reachable.
         let slept = passed.asleep > settings.loss_timeout / 2;
         if slept {
             self.verified = false;
@@ -143,13 +137,13 @@ impl TaskMemory {
             self.doubt = Some(MembershipDoubt::default());
         }
         self.step = step.unwrap_or_default();
-        // An answer proves what it proves however slowly it came; only a long sleep ends that.
+        // DNS responses stay valid through slow iterations. Only a long pause invalidates them.
         let awake = (!slept).then_some(passed.time);
         self.dns.observe(settings, awake, &seen.dns);
         self.claim.observe(settings, step, &seen.store);
         let total = SilenceEvidence::of_total_loss(settings, seen);
         self.silence.observe(settings, step, total);
-        // Counted beside the doubt about our own consensus, so that neither waits for the other.
+        // This timer runs in parallel with `no_commit`, so that the two timeouts do not add up.
         match missing_peers::is_quorum_in_doubt(settings, self.no_commit, seen) {
             true => {
                 let watched = missing_peers::silence_of_missing(settings, seen);
@@ -176,7 +170,7 @@ impl TaskMemory {
         self.early |= came_early(seen);
         match &seen.disk.label {
             None => {
-                // What was quarantined for a newer generation may be the only copy of something.
+                // Data quarantined for a newer generation may hold the only replica of a shard, so the task stays ready.
                 if self.gave_up_data || !seen.disk.quarantined {
                     (self.ready, self.anew) = (false, true);
                 }
@@ -192,7 +186,7 @@ impl TaskMemory {
             }
             Some(label) if label.claims().is_none() => {
                 self.holding = Duration::ZERO;
-                // A member whose quorum is lost may have a claim behind it.
+                // A member without a quorum keeps its failed claim, so that the backoff still applies.
                 if self.no_commit < settings.loss_timeout {
                     self.gave_up = None;
                 }
@@ -210,8 +204,8 @@ impl TaskMemory {
     }
 }
 
-/// The cluster identity of our generation, in our own key map or a member's, does not call it
-/// complete.
+/// Whether the cluster identity, read locally or from a member, shows that this generation is still below its initial
+/// size.
 fn came_early(seen: &Observation) -> bool {
     let Some(label) = &seen.disk.label else {
         return false;
@@ -233,17 +227,17 @@ fn came_early(seen: &Observation) -> bool {
     })
 }
 
-/// The last DNS answers.
+/// The recent DNS responses.
 ///
-/// An answer is a snapshot of some moment in the past. One that lists ourselves is younger than
-/// our own registration, so it also lists everybody who was registered before us; one with fewer
-/// than eight addresses is whole. Where neither can be had, time has to do.
+/// A response may be stale. One that lists this task is newer than this task's registration, so it also lists every
+/// task registered earlier. One with fewer than eight addresses is not truncated. If no response meets both conditions,
+/// the responses must instead stay stable for a while.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DnsMemory {
     answers: VecDeque<BTreeSet<IpAddr>>,
-    /// Listed lately, and how long ago: the union for services with more than seven tasks.
+    /// The recently listed addresses and their ages. This union is needed for services with more than seven tasks.
     listed: BTreeMap<IpAddr, Duration>,
-    /// How long answers have arrived without interruption and without a new address.
+    /// How long lookups have succeeded without interruption and without a new address.
     stable: Duration,
 }
 
@@ -255,7 +249,7 @@ impl DnsMemory {
         };
         self.listed.values_mut().for_each(|age| *age += step);
         self.listed.retain(|_, age| *age <= settings.dns_settle);
-        // The time before the first answer is not time in which answers arrived.
+        // The first response starts the timer at zero, like a new address.
         let mut new = self.answers.is_empty();
         for address in answer {
             new |= self.listed.insert(*address, Duration::ZERO).is_none();
@@ -271,12 +265,12 @@ impl DnsMemory {
         self.answers.push_back(answer.clone());
     }
 
-    /// Answers arrive and a few more are needed: not worth a pause.
+    /// Whether only a few more responses are needed, so that the next lookup should follow without delay.
     pub fn arriving(&self) -> bool {
         (1..DNS_ANSWERS).contains(&self.answers.len())
     }
 
-    /// The addresses that founding must ask, or why DNS is not enough yet.
+    /// Returns the addresses to probe before bootstrapping, or why DNS cannot be trusted yet.
     pub fn settled(&self, settings: &Settings, now: &Dns) -> Result<BTreeSet<IpAddr>, Obstacle> {
         match now {
             Dns::NotConfigured => return Ok(BTreeSet::new()),
@@ -285,7 +279,7 @@ impl DnsMemory {
         }
         if self.answers.len() < DNS_ANSWERS {
             return Err(format!(
-                "{} of {DNS_ANSWERS} answers have arrived",
+                "received {} of {DNS_ANSWERS} DNS responses",
                 self.answers.len()
             )
             .into());
@@ -299,7 +293,7 @@ impl DnsMemory {
         }
         if self.stable < settings.dns_settle {
             return Err(format!(
-                "no complete answer lists our own address; unchanged for {:.1} of {} s",
+                "no complete DNS response lists this task's address; stable for {:.1} of {} s",
                 self.stable.as_secs_f64(),
                 settings.dns_settle.as_secs_f64()
             )
@@ -309,7 +303,7 @@ impl DnsMemory {
     }
 }
 
-/// How long the lease of the highest undecided claim has not moved.
+/// Tracks how long the lease of the highest open claim has not been renewed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ClaimWatch {
     watched: Option<(u64, Token, Option<u64>)>,
@@ -335,17 +329,17 @@ impl ClaimWatch {
         }
     }
 
-    /// The claim has shown no life for the claim time-out.
+    /// Whether the lease has not been renewed for the claim timeout.
     pub(crate) fn expired(&self, settings: &Settings) -> bool {
         self.watched.is_some() && self.unmoved >= settings.claim_timeout
     }
 }
 
-/// How far the doubt is cleared.
+/// The timers that run while this peer may have been removed without its knowledge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct MembershipDoubt {
-    /// For how long it has lasted.
+    /// How long the membership has been in doubt.
     pub lasted: Duration,
-    /// For how long a majority has listed us.
+    /// How long a majority has continuously listed this peer.
     pub listed: Duration,
 }

@@ -1,14 +1,15 @@
-//! Who may join a cluster in which TLS between peers is being switched.
+//! Checks whether a task can join a cluster while TLS between peers is being enabled or disabled.
 
 use crate::observation::{Observation, Probe};
 use crate::records::NodeState;
 
-/// Whether peers at these two speak TLS both, or neither.
+/// Whether the two peer URIs agree on using TLS.
 pub fn alike(one: &str, other: &str) -> bool {
     one.starts_with("https:") == other.starts_with("https:")
 }
 
-/// The URI of a peer beside which ours must not be one: of two that differ, both have to call either kind.
+/// Returns the URI of a member that this peer could not communicate with. If two peers differ in their use of TLS, both
+/// must support mixed connections.
 pub fn unreachable_peer<'a>(seen: &'a Observation, ours: &str, mixes: bool) -> Option<&'a str> {
     seen.peers.values().find_map(|probe| {
         let Probe::Task { report, .. } = probe else {

@@ -1,4 +1,4 @@
-//! What one task decides for itself: found, join, fence, recover the quorum, or wait.
+//! The membership decisions that each task makes for itself: bootstrap, join, fence, recover the quorum, or wait.
 
 pub(crate) mod claimant;
 pub(crate) mod clean_shutdown;

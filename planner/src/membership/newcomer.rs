@@ -1,5 +1,4 @@
-//! Decides for an empty task: join the cluster that is there, wait for a founder at work, or found
-//! one.
+//! The decisions of an empty task: join the existing cluster, wait for another task's claim, or bootstrap a cluster.
 
 use core::net::IpAddr;
 use core::time::Duration;
@@ -25,24 +24,25 @@ pub(crate) fn decide(settings: &Settings, memory: &mut TaskMemory, seen: &Observ
     }
 }
 
-/// Whom to join.
+/// The cluster that a task can join, if any.
 pub(crate) enum JoinTarget<'a> {
-    /// A believed generation that nothing contradicts.
+    /// A generation with confirmed members and no conflicting evidence.
     Join(&'a ClusterIdentity),
-    /// No believed peer of the generation that is the cluster.
+    /// No confirmed member of the current generation is reachable.
     Nobody,
-    /// Believed peers contradict each other or the store.
+    /// Confirmed members contradict each other or the store.
     Conflict(Alarm),
 }
 
-/// Which generation the believed peers offer, held against the store. `only` restricts it.
+/// Selects the generation to join from the confirmed members and checks it against the store. If `only` is set, no
+/// other generation qualifies.
 pub(crate) fn join_target<'a>(
     settings: &Settings,
     seen: &'a Observation,
     only: Option<&GenerationId>,
 ) -> JoinTarget<'a> {
-    let believed = evidence::believed_peers(settings, seen);
-    let best = match evidence::highest_generation(&believed) {
+    let confirmed = evidence::confirmed_members(settings, seen);
+    let best = match evidence::highest_generation(&confirmed) {
         Ok(Some(best)) => best,
         Ok(None) => return JoinTarget::Nobody,
         Err(what) => return JoinTarget::Conflict(Alarm::Contradiction(what.into())),
@@ -50,12 +50,12 @@ pub(crate) fn join_target<'a>(
     if let Observed::Known(store) = &seen.store
         && may_found::foreign_store(settings, store).is_none()
     {
-        // An emptied store names nobody, and the living outrank it (R2).
+        // A wiped store has no identity, and live members take precedence over it (R2).
         if let Some(identity) = &store.identity
             && identity.store_id != best.store_id
         {
             return JoinTarget::Conflict(Alarm::Contradiction(format!(
-                "the store is of cluster {} and a peer of cluster {} answers",
+                "the store belongs to cluster {}, but a peer of cluster {} is reachable",
                 identity.store_id, best.store_id
             )));
         }
@@ -67,7 +67,7 @@ pub(crate) fn join_target<'a>(
                 && formed.generation != best.generation
             {
                 return JoinTarget::Conflict(Alarm::Contradiction(format!(
-                    "the store says generation {} and a peer says {}",
+                    "the store has generation {}, but a peer reports {}",
                     formed.generation, best.generation
                 )));
             }
@@ -79,8 +79,7 @@ pub(crate) fn join_target<'a>(
     JoinTarget::Join(best)
 }
 
-/// Starts Qdrant with one of the believed peers of this generation as bootstrap, another at each
-/// try.
+/// Starts Qdrant with a confirmed member of this generation as its bootstrap peer, using a different one on each retry.
 pub(crate) fn join(
     memory: &mut TaskMemory,
     settings: &Settings,
@@ -101,20 +100,20 @@ pub(crate) fn join(
     Decision::act(Phase::Joining, action, Reason::JoinThrough(via)).state(NodeState::Joining)
 }
 
-/// The believed peer of this generation to join through, another at each try: its address, its URI
-/// and its cluster identity. `None` while an election is waited for.
+/// Picks the member to join through, rotating on each retry, and returns its address, URI and cluster identity.
+/// Returns `None` while waiting for an election.
 pub(crate) fn member_to_join(
     memory: &mut TaskMemory,
     settings: &Settings,
     seen: &Observation,
     formed: &ClusterIdentity,
 ) -> Option<(IpAddr, String, ClusterIdentity)> {
-    let believed = evidence::believed_peers(settings, seen);
-    let (leaders, others): (Vec<_>, Vec<_>) = believed
+    let confirmed = evidence::confirmed_members(settings, seen);
+    let (leaders, others): (Vec<_>, Vec<_>) = confirmed
         .iter()
         .filter(|(_, (_, other))| other.generation == formed.generation)
         .partition(|(_, (report, _))| report.leads);
-    // A join that no leader takes hangs for ten seconds, so an election is waited for.
+    // Without a leader a join blocks for ten seconds, so wait for an election first.
     memory.leaderless = match leaders.is_empty() {
         true => count(memory.leaderless, memory.step, ELECTION),
         false => Duration::ZERO,
@@ -129,15 +128,15 @@ pub(crate) fn member_to_join(
     Some((**via, report.uri.clone(), (*formed).clone()))
 }
 
-/// Whether the controller lets us in, as the members say: those that lead, else any. Before the
-/// first formation is complete everybody comes as it likes.
+/// Checks that the controller permits this task to join, according to the leader or, without one, any member. No
+/// permission is needed until the cluster has reached its initial size.
 fn admitted(
     settings: &Settings,
     seen: &Observation,
     formed: &ClusterIdentity,
 ) -> Result<(), Reason> {
-    let believed = evidence::believed_peers(settings, seen);
-    let mut members: Vec<_> = believed
+    let confirmed = evidence::confirmed_members(settings, seen);
+    let mut members: Vec<_> = confirmed
         .iter()
         .filter(|(_, (_, other))| other.generation == formed.generation)
         .collect();
@@ -162,7 +161,7 @@ fn admitted(
     }
 }
 
-/// Nobody to join: the store decides.
+/// Decides from the store alone, because there is no member to join.
 pub(crate) fn without_peers(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -222,8 +221,8 @@ pub(crate) fn without_peers(
     }
 }
 
-/// The alarm about somebody who is alive and cannot be read; for a moment this is a task that starts
-/// or ends.
+/// Raises an alarm if a probe stays inconclusive for the claim timeout. A starting or stopping task causes this
+/// briefly.
 pub(crate) fn unreadable_for_long(
     settings: &Settings,
     memory: &TaskMemory,
@@ -234,18 +233,18 @@ pub(crate) fn unreadable_for_long(
         .then(|| Alarm::Unreadable(format!("{address}: {what}")))
 }
 
-/// Whoever could not form its claim leaves the next one to others for a while.
+/// Returns this task's failed claim while it is backing off to let other tasks try.
 fn others_first<'a>(settings: &Settings, memory: &'a TaskMemory) -> Option<&'a FailedClaim> {
     let gave_up = memory.gave_up.as_ref()?;
     (gave_up.since < settings.claim_timeout).then_some(gave_up)
 }
 
-/// R5: wait for a founder at work, abandon one that has stopped.
+/// R5: waits for an active claimant, and abandons the claim of one that has stopped renewing its lease.
 fn watch_claim(settings: &Settings, memory: &TaskMemory, number: u64, task: &TaskId) -> Decision {
-    // Whatever it stands upon: a claim that is not formed harms nobody.
+    // Abandoning is safe whichever generation the claim follows, because an unformed claim has served no clients.
     if memory.claim.expired(settings) {
         let why = format!(
-            "its lease has not moved for {} s",
+            "its lease has not been renewed for {} s",
             settings.claim_timeout.as_secs_f64()
         );
         return Decision::act(

@@ -1,7 +1,7 @@
-//! Notices that the cluster goes on without this peer, and stops its Qdrant (R9).
+//! Detects that this peer has been removed from the cluster, and stops its Qdrant (R9).
 //!
-//! A verdict is remembered, because the evidence ends with the kill: a stopped Qdrant says
-//! nothing, and a cluster of two has one voice left. Qdrant would be started and killed without end.
+//! The verdict is remembered because killing Qdrant removes the evidence: a stopped Qdrant reports nothing, and a
+//! two-node cluster has only one other witness. Otherwise Qdrant would be started and killed in an endless loop.
 
 use core::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::observed::Observed;
 use crate::records::{DataLabel, NodeReport, NodeState};
 use crate::settings::Settings;
 
-/// A consensus thread that ends so often without a calm time between was not stopped by chance.
+/// If the consensus thread stops this many times with no stable period in between, the failure is permanent.
 const STOPS: u8 = 2;
 
-/// Why this disk must not run again, when something says so.
+/// Stops Qdrant if this peer was removed or its consensus is broken. Returns `None` if it may keep running.
 pub(crate) fn stop_removed_peer(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -28,8 +28,7 @@ pub(crate) fn stop_removed_peer(
     if memory.verdict.is_none() {
         memory.verdict = majority_does_not_list_us(settings, memory, seen, label);
     }
-    // A running Qdrant writes the file again. Started without it, Qdrant fails or bootstraps a
-    // cluster of its own.
+    // A running Qdrant rewrites a damaged Raft state. If started with one, it fails or bootstraps its own cluster.
     if memory.verdict.is_none() && !matches!(seen.child, Child::Running(_)) {
         memory.verdict = seen.disk.raft_damage.clone().map(MustNotRun::Stopped);
     }
@@ -42,7 +41,7 @@ pub(crate) fn stop_removed_peer(
     }
 }
 
-/// The same for a disk that is rejoining, which others need not list yet.
+/// Like [`stop_removed_peer`], but for a rejoining peer, which the other members need not list yet.
 pub(crate) fn stop_rejoining_peer(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -58,7 +57,7 @@ pub(crate) fn stop_rejoining_peer(
     }
 }
 
-/// The cluster goes on without us: stop, and begin anew once it needs nothing of what is here.
+/// Stops a removed peer, and starts over empty once the cluster no longer needs its data.
 fn leave_cluster(
     settings: &Settings,
     seen: &Observation,
@@ -76,8 +75,8 @@ fn leave_cluster(
     }
 }
 
-/// The same, where it may be listed still, because consensus broke and was not ended: only the
-/// controller can tell what else there is of the data here.
+/// Like [`leave_cluster`], but for a peer whose consensus failed. It may still be a member, so only the controller can
+/// tell whether its shards have other replicas.
 fn leave_broken_consensus(
     settings: &Settings,
     seen: &Observation,
@@ -92,8 +91,8 @@ fn leave_broken_consensus(
     }
 }
 
-/// Consensus has ended in our Qdrant: because we were removed, or because it failed, which a start
-/// may cure. The second time in a row counts as removed.
+/// Handles a stopped consensus thread. The cause is either removal from the cluster or a failure that a restart may
+/// fix. A second consecutive stop is treated as permanent.
 fn consensus_stopped(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -114,61 +113,58 @@ fn consensus_stopped(
     }
     memory.calm = Duration::ZERO;
     memory.consensus_stops = memory.consensus_stops.saturating_add(1).min(STOPS);
-    let why = "its consensus has stopped".to_owned();
+    let why = "its consensus thread has stopped".to_owned();
     if memory.consensus_stops >= STOPS && memory.verdict.is_none() {
         memory.verdict = Some(MustNotRun::Stopped(why.clone()));
     }
     Some(leave(seen, Reason::Removed(why)))
 }
 
-/// The members that answer do not list us, and are a majority of those whom they list.
+/// Concludes that this peer was removed if a majority of the members has not listed it for long enough.
 fn majority_does_not_list_us(
     settings: &Settings,
     memory: &mut TaskMemory,
     seen: &Observation,
     label: &DataLabel,
 ) -> Option<MustNotRun> {
-    // A peer has its id before the others have let it in; joining may hang for ten seconds.
+    // A peer has its id before it is admitted, and joining can block for ten seconds, so check only after the join.
     let us = seen.disk.peer_id.filter(|_| seen.disk.joined)?;
-    let voices = listing_reports(settings, seen, label, us);
-    if !voices.go_on_without_us() {
-        // Silence of all others is no word of theirs.
-        memory.listed |= !voices.with.is_empty();
+    let listings = listing_reports(settings, seen, label, us);
+    if !listings.majority_excludes_us() {
+        // Unreachable members do not count as listing this peer.
+        memory.listed |= !listings.with.is_empty();
         memory.unlisted = Duration::ZERO;
         return None;
     }
-    // What others say may be as old as their slowest round. Who was listed before needs less
-    // patience than a newcomer, whom they have not looked at yet.
-    let patience = if memory.was_listed(seen) {
+    // A report can be as old as its sender's slowest iteration. A new peer gets a longer grace period, because the
+    // reports may predate its join.
+    let grace_period = if memory.was_listed(seen) {
         settings.heartbeat * 2
     } else {
         settings.gap * 2
     };
-    memory.unlisted = count(memory.unlisted, memory.step, patience);
-    (memory.unlisted >= patience).then(|| {
-        let others = voices.without.len();
-        MustNotRun::Removed(format!("{others} members answer and do not list peer {us}"))
+    memory.unlisted = count(memory.unlisted, memory.step, grace_period);
+    (memory.unlisted >= grace_period).then(|| {
+        let others = listings.without.len();
+        MustNotRun::Removed(format!("{others} reachable members do not list peer {us}"))
     })
 }
 
-/// The members of our generation that answer and say whom their Qdrant lists.
+/// The reports of this generation's reachable members, split by whether their Raft configuration includes this peer.
 pub(crate) struct ListingReports<'a> {
-    /// Those who list us.
     pub(crate) with: Vec<&'a NodeReport>,
-    /// Those who do not.
     pub(crate) without: Vec<&'a NodeReport>,
 }
 
 impl ListingReports<'_> {
-    /// Those who do not list us are a majority of those whom they list.
-    pub(crate) fn go_on_without_us(&self) -> bool {
+    /// Whether the members that do not list this peer form a majority of their own Raft configuration.
+    pub(crate) fn majority_excludes_us(&self) -> bool {
         let voters = self.without.iter().map(|report| report.peers.len()).max();
         let majority = voters.is_some_and(|voters| self.without.len() * 2 > voters);
         majority && self.without.len() > self.with.len()
     }
 }
 
-/// What is said of our peer.
 pub(crate) fn listing_reports<'a>(
     settings: &Settings,
     seen: &'a Observation,

@@ -1,6 +1,7 @@
-//! Decides for a disk with whose data Qdrant cannot run. Quarantine needs the controller's
-//! permission, which one task has at a time, so that no common cause (a bad image, too little
-//! memory) empties all disks.
+//! Handles a disk whose data Qdrant cannot run with.
+//!
+//! Quarantine needs the controller's permission, which only one task holds at a time. This keeps a common cause, such
+//! as a broken image or too little memory, from emptying all disks.
 
 use crate::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use crate::membership::evidence;
@@ -8,8 +9,8 @@ use crate::observation::{Child, Observation, Probe};
 use crate::records::{DataLabel, Grant, NodeState};
 use crate::settings::Settings;
 
-/// Quarantines the data when the controller permits it; else does what would be done anyway, asks
-/// for the permission, and calls for a person.
+/// Quarantines the data if the controller permits it. If not, follows `otherwise`, requests the permission and raises
+/// an alarm.
 pub(crate) fn quarantine_or_ask(
     settings: &Settings,
     seen: &Observation,
@@ -35,13 +36,13 @@ pub(crate) fn quarantine_or_ask(
     ask_for_permission(decision, why.clone()).alarm(Alarm::CannotRun(why))
 }
 
-/// Said until it is done: what is asked for no more is taken back.
+/// The request must be repeated until the quarantine is done, because the controller revokes unrequested permissions.
 fn ask_for_permission(mut decision: Decision, why: String) -> Decision {
     decision.recovery.cannot_run = Some(why);
     decision.state(NodeState::HoldsData)
 }
 
-/// The permission that is out, as far as anybody says.
+/// The outstanding permission, according to any reachable peer.
 fn current_permission(seen: &Observation) -> Option<Grant> {
     seen.peers.values().find_map(|probe| match probe {
         Probe::Task { orders, .. } => orders.as_ref()?.grant.clone(),

@@ -1,4 +1,4 @@
-//! Decides whether the load balancer may send traffic to this task: what `/readyz` answers.
+//! Decides whether the load balancer may send traffic to this task, which is what `/readyz` reports.
 
 use crate::decision::{Action, Decision, NotReady};
 use crate::membership::memory::TaskMemory;
@@ -8,8 +8,8 @@ use crate::records::{DataLabel, GrantKind};
 use crate::settings::Settings;
 use crate::shutdown::hand_over;
 
-/// The first readiness of a task that came to a complete generation is the controller's to give,
-/// one after the other: ECS may end another task for each.
+/// Checks whether a member may become ready. Once the cluster has reached its initial size, the controller admits new
+/// tasks one at a time, because ECS may stop an old task for each new one that becomes ready.
 pub(crate) fn is_ready(
     settings: &Settings,
     early: bool,
@@ -24,7 +24,7 @@ pub(crate) fn is_ready(
             wanted: settings.ready_peers,
         });
     }
-    // What a client wrote into a collection before that, the restore would take away again.
+    // The restore would overwrite anything that clients wrote before it finished.
     if label.restore && !restore_is_finished(qdrant) {
         return Err(NotReady::Restoring);
     }
@@ -46,15 +46,15 @@ pub(crate) fn is_ready(
     Ok(())
 }
 
-/// Puts into `decision` whether a task that was ready once still is.
+/// Keeps a task ready once it has been, unless a restore is running or its Qdrant is hung and replaceable.
 pub(crate) fn keep_ready(
     settings: &Settings,
     memory: &mut TaskMemory,
     seen: &Observation,
     decision: &mut Decision,
 ) {
-    // Readiness stays through restarts and fencing, as long as data is here: ECS kills what the load
-    // balancer calls unhealthy, and with it the disk.
+    // Readiness survives restarts and fencing as long as the disk holds data, because ECS stops a task that the load
+    // balancer reports as unhealthy, which deletes its disk.
     memory.ready |= seen.disk.served && !memory.anew;
     if memory.ready {
         decision.ready = match restoring(seen, &decision.action) {
@@ -65,7 +65,7 @@ pub(crate) fn keep_ready(
     }
 }
 
-/// Our Qdrant does not answer, and the member that leads says that nothing would be lost with this task.
+/// Whether the local Qdrant is unresponsive and the leader confirms that replacing this task loses no data.
 fn may_be_unready(settings: &Settings, seen: &Observation) -> bool {
     let hangs = matches!(seen.child, Child::Running(Observed::Unknown(_)));
     let mut members = hand_over::other_members(settings, seen);
@@ -74,9 +74,9 @@ fn may_be_unready(settings: &Settings, seen: &Observation) -> bool {
             .any(|report| report.leads && report.details.unready.as_ref() == Some(&settings.task))
 }
 
-/// Our generation, or the one that we are about to join, began with a restore that we have not seen
-/// finished. Whoever was ready before comes to it with data quarantined, and would be sent what the
-/// restore takes away again; that weighs more than that ECS may end this task.
+/// Whether the current generation, or the one being joined, has an unfinished restore. A task with quarantined data
+/// may still be ready from earlier, and would accept writes that the restore overwrites. Preventing that matters more
+/// than the risk that ECS stops the task.
 fn restoring(seen: &Observation, action: &Action) -> bool {
     if let Action::StartJoiner { formed, .. } = action {
         return formed.restore;
@@ -87,7 +87,7 @@ fn restoring(seen: &Observation, action: &Action) -> bool {
     restore && !finished
 }
 
-/// What our key map says of the restore. Unknown is not finished.
+/// Whether the cluster metadata records the restore as finished. A failed read counts as unfinished.
 pub(crate) fn restore_is_finished(qdrant: &Qdrant) -> bool {
     qdrant.restored == Observed::Known(true)
 }

@@ -1,4 +1,4 @@
-//! Counts for how long everybody who could still hold a generation has been silent (R7, R8).
+//! Measures how long all possible members of a generation have shown no sign of life (R7, R8).
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,15 +10,15 @@ use crate::observed::Observed;
 use crate::obstacle::Obstacle;
 use crate::settings::Settings;
 
-/// Adds `step` to a count and stops at `limit`, so that equal situations stay equal.
+/// Adds `step` to a timer, capped at `limit` so that equivalent states compare equal in the model checker.
 pub(crate) fn count(sum: Duration, step: Duration, limit: Duration) -> Duration {
     (sum + step).min(limit)
 }
 
-/// How long everyone who could still hold a generation has been silent.
+/// How long all possible members of a generation have shown no sign of life.
 ///
-/// One count for the two rules that call something lost: R7, where nobody with data may show life,
-/// and R8, where nobody but the survivors may.
+/// Both loss rules use this timer. For a total loss (R7) it watches every task with data, and for a quorum loss (R8)
+/// every task with data except the survivors.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Silence {
     subject: SilenceSubject,
@@ -27,29 +27,27 @@ pub struct Silence {
     hindrance: Option<String>,
 }
 
-/// Whose silence is counted; another subject starts the count anew.
+/// What the timer is watching. A change restarts the timer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct SilenceSubject {
-    /// The generation that they could hold.
     pub(crate) generation: Option<GenerationId>,
-    /// R8: the peers that are missing.
+    /// The missing peers, for a quorum loss (R8).
     pub(crate) missing: BTreeSet<PeerId>,
 }
 
-/// What one round says about their silence.
+/// The signs of life observed in one iteration.
 pub(crate) struct SilenceEvidence {
-    /// Who is watched.
     pub(crate) subject: SilenceSubject,
-    /// The heartbeats in the store that may not move.
+    /// The heartbeat counters that must stay unchanged.
     pub(crate) heartbeats: BTreeMap<TaskId, u64>,
-    /// Our own heartbeat was read back.
+    /// Whether this task's own heartbeat was read back, which shows that the view of the store is current.
     pub(crate) own_heartbeat_seen: bool,
-    /// Who shows life otherwise.
-    pub(crate) somebody: Option<String>,
+    /// A description of any other sign of life, from DNS or a probe.
+    pub(crate) sign_of_life: Option<String>,
 }
 
 impl SilenceEvidence {
-    /// R7: everybody in the store and in DNS who does not yield.
+    /// R7: watches every task in the store or in DNS that may hold data.
     pub(crate) fn of_total_loss(settings: &Settings, seen: &Observation) -> Result<Self, Obstacle> {
         let Observed::Known(store) = &seen.store else {
             return Err("the store cannot be read".into());
@@ -64,7 +62,7 @@ impl SilenceEvidence {
         Ok(Self {
             heartbeats,
             own_heartbeat_seen: store.own_heartbeat_seen,
-            somebody: evidence::somebody_holds(settings, seen, generation.as_ref()),
+            sign_of_life: evidence::possible_live_member(settings, seen, generation.as_ref()),
             subject: SilenceSubject {
                 generation,
                 missing: BTreeSet::new(),
@@ -92,13 +90,13 @@ impl Silence {
             .iter()
             .find(|(task, heartbeat)| self.heartbeats.get(*task) != Some(*heartbeat));
         let hindrance = match (step, moved) {
-            (None, _) => Some("this task has slept".to_owned()),
-            _ if watched.subject != self.subject => Some("just begun".to_owned()),
-            (_, Some((task, _))) => Some(format!("task {task} heartbeats in the store")),
+            (None, _) => Some("this task was paused".to_owned()),
+            _ if watched.subject != self.subject => Some("the timer has just started".to_owned()),
+            (_, Some((task, _))) => Some(format!("task {task} is still writing heartbeats")),
             _ if !watched.own_heartbeat_seen => {
-                Some("our own heartbeat was not read back".to_owned())
+                Some("this task's heartbeat was not read back".to_owned())
             }
-            _ => watched.somebody,
+            _ => watched.sign_of_life,
         };
         self.subject = watched.subject;
         self.heartbeats = watched.heartbeats;
@@ -121,23 +119,22 @@ impl Silence {
         };
     }
 
-    /// For how long all have been silent.
+    /// How long there has been no sign of life.
     pub fn lasted(&self) -> Duration {
         self.lasted
     }
 
-    /// What broke the count in this round.
+    /// What reset the timer in this iteration, if anything.
     pub fn hindrance(&self) -> Option<&str> {
         self.hindrance.as_deref()
     }
 
-    /// Long enough to call the generation lost.
+    /// Whether the loss timeout has elapsed, so that the generation counts as lost.
     pub fn complete(&self, settings: &Settings) -> bool {
         self.lasted >= settings.loss_timeout
     }
 
-    /// Somebody in the store's member list could hold a cluster and has not been silent long
-    /// enough.
+    /// Whether the store lists a task that may hold data and the loss timeout has not elapsed yet.
     pub fn pending(&self, settings: &Settings) -> bool {
         !self.heartbeats.is_empty() && !self.complete(settings)
     }

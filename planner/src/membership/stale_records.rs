@@ -1,15 +1,12 @@
-//! Decides when the record of a killed task is removed from `members/` in the store.
+//! Decides when to remove a killed task's heartbeat record from `members/` in the store.
 //!
-//! A record says that its task may live and may hold data, so it is evidence for the rules of
-//! silence (R7, R8) and nobody removes it lightly: only the controller does, whose Qdrant committed
-//! a write in this very round, and only when the task has been silent for several times as long as
-//! those rules ask for and is no peer any more. From then on it counts as what it is: silent. A
-//! task that wakes after all writes its record again with its next heartbeat.
+//! A record indicates that its task may be alive and hold data, so the loss rules (R7, R8) depend on it. Only the
+//! controller removes one, and only if a write committed in the same iteration, the task is no longer a peer, and it
+//! has been unreachable for several loss timeouts. A task that resumes later recreates its record with its next
+//! heartbeat. Records cannot be kept forever, because store listings have a length limit.
 //!
-//! The records cannot stay for ever, because a list of the store has a limited length.
-//!
-//! Before that the task itself is stopped, in case it is only frozen or cut off: with the templates' endless
-//! grace period ECS would never replace it.
+//! The controller first stops the task through ECS, in case it is only frozen or partitioned. With the templates'
+//! unlimited health check grace period, ECS would never replace it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,10 +18,10 @@ use crate::observation::{Probe, Store};
 use crate::observed::Observed;
 use crate::records::{ClusterIdentity, MemberRecord};
 
-/// A record stays for so many loss time-outs after its last heartbeat.
+/// A record is kept for this many loss timeouts after its last heartbeat.
 pub const PATIENCE: u32 = 4;
 
-/// For how long each record's heartbeat has not moved, by the controller's own monotonic clock.
+/// Tracks how long each heartbeat record has been unchanged, on the controller's monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeartbeatWatch {
     own: Option<u64>,
@@ -32,9 +29,8 @@ pub struct HeartbeatWatch {
 }
 
 impl HeartbeatWatch {
-    /// Takes in one read of the store, `step` after the last one; `None` when there was none, or a
-    /// gap. `own` is our own heartbeat as read back: while it does not move, the store shows the
-    /// past, and nobody's silence is known.
+    /// Records one read of the store. `step` is the time since the previous read; `None` for the first, or after a gap.
+    /// `own` is this task's heartbeat as read back. If that has not advanced, the read is stale and all timers reset.
     pub fn observe(&mut self, step: Option<Duration>, store: &Observed<Store>, own: Option<u64>) {
         let moved = own.is_some() && own != self.own;
         let (Observed::Known(store), Some(step), true) = (store, step, moved) else {
@@ -54,16 +50,13 @@ impl HeartbeatWatch {
         self.own = own;
     }
 
-    /// The records that have not moved for so long, longest first, at most `few`.
+    /// Returns up to `few` records that have been unchanged for at least `min_age`, oldest first.
     pub fn still_for(
         &self,
-        patience: Duration,
+        min_age: Duration,
         few: usize,
     ) -> Vec<(TaskId, MemberRecord, Duration)> {
-        let still = self
-            .others
-            .iter()
-            .filter(|(_, (_, for_))| *for_ >= patience);
+        let still = self.others.iter().filter(|(_, (_, for_))| *for_ >= min_age);
         let mut still: Vec<_> = still
             .map(|(task, (member, for_))| (task.clone(), member.clone(), *for_))
             .collect();
@@ -73,26 +66,26 @@ impl HeartbeatWatch {
     }
 }
 
-/// What was read just now of the task whose record is to go.
+/// Fresh observations of a task that is about to be stopped or to have its record removed.
 #[derive(Clone, Copy, Debug)]
 pub struct RemovalEvidence<'a> {
-    /// Its record as it was counted.
+    /// The record whose age was measured.
     pub record: &'a MemberRecord,
-    /// For how long that has not changed.
+    /// How long the record has been unchanged.
     pub still: Duration,
-    /// The store, read again.
+    /// A fresh read of the store.
     pub store: &'a Observed<Store>,
-    /// The cluster identity in our Qdrant's key map.
+    /// The cluster identity in the local cluster metadata.
     pub cluster_identity: &'a Observed<Option<ClusterIdentity>>,
-    /// The peers that our Qdrant lists, while it leads.
+    /// The peers in the local Raft configuration, known only while this node is the leader.
     pub listed: &'a Observed<BTreeSet<PeerId>>,
-    /// A probe write of this round committed.
+    /// Whether a probe write committed in this iteration.
     pub commits: &'a Observed<bool>,
-    /// Who answers at its address.
+    /// The result of probing the task's address.
     pub there: &'a Probe,
 }
 
-/// May this task's record be removed, as things are *now*?
+/// Checks that this task's heartbeat record may be removed.
 pub fn may_remove_record(
     loss_timeout: Duration,
     task: &TaskId,
@@ -101,7 +94,7 @@ pub fn may_remove_record(
     is_gone(loss_timeout.saturating_mul(PATIENCE), task, seen)
 }
 
-/// May ECS be told to stop this task, which deletes its disk? `losses` are the shards that are recorded as lost.
+/// Checks that the task may be stopped through ECS, which deletes its disk. `losses` are the shards recorded as lost.
 pub fn may_stop_task(
     loss_timeout: Duration,
     task: &TaskId,
@@ -124,7 +117,7 @@ pub fn may_stop_task(
     Err(Refused(why.to_owned()))
 }
 
-/// Whether the task has been unreachable for `silence`, and is no peer of our cluster.
+/// Checks that the task has been unreachable for `silence` and is no longer a peer of this cluster.
 fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Result<(), Refused> {
     fn known<'a, T>(what: &str, seen: &'a Observed<T>) -> Result<&'a T, Refused> {
         match seen {
@@ -136,22 +129,22 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
     if !*known("whether consensus commits", seen.commits)? {
         return refuse("consensus does not commit".to_owned());
     }
-    let Some(cluster_identity) = known("our generation", seen.cluster_identity)? else {
-        return refuse("our key map proves no generation".to_owned());
+    let Some(cluster_identity) = known("the current generation", seen.cluster_identity)? else {
+        return refuse("the cluster metadata holds no cluster identity".to_owned());
     };
     let store = known("the store", seen.store)?;
     if store.identity.as_ref().map(|identity| &identity.store_id)
         != Some(&cluster_identity.store_id)
     {
-        return refuse("the store is not our cluster's".to_owned());
+        return refuse("the store does not belong to this cluster".to_owned());
     }
     if store.formed().map(|formed| &formed.generation) != Some(&cluster_identity.generation) {
-        return refuse("the store's highest formed generation is not ours".to_owned());
+        return refuse("the store's highest formed generation is not this task's".to_owned());
     }
     match store.members.get(task) {
         Some(record) if record == seen.record => {}
-        Some(_) => return refuse("it has beaten again".to_owned()),
-        None => return refuse("its record is gone already".to_owned()),
+        Some(_) => return refuse("it has written a new heartbeat".to_owned()),
+        None => return refuse("its record has already been removed".to_owned()),
     }
     let newer = |number: u64| number > cluster_identity.generation.number;
     if seen
@@ -163,17 +156,17 @@ fn is_gone(silence: Duration, task: &TaskId, seen: RemovalEvidence<'_>) -> Resul
         return refuse("it belongs to a newer generation".to_owned());
     }
     if seen.still < silence {
-        return refuse("it has not been silent for long enough".to_owned());
+        return refuse("it has not been unreachable for long enough".to_owned());
     }
-    let listed = known("the peers of our Qdrant", seen.listed)?;
+    let listed = known("the list of Raft peers", seen.listed)?;
     if let Some(peer) = seen.record.peer_id.filter(|peer| listed.contains(peer)) {
         return refuse(format!("it is still peer {peer}"));
     }
     match seen.there {
         Probe::Silent => Ok(()),
-        Probe::Task { report, .. } if report.task == *task => refuse("it answers".to_owned()),
+        Probe::Task { report, .. } if report.task == *task => refuse("it is reachable".to_owned()),
         Probe::Task { .. } => Ok(()),
-        Probe::Opaque(why) => refuse(format!("somebody is alive at its address: {why}")),
-        Probe::Unasked(why) => refuse(format!("its address could not be asked: {why}")),
+        Probe::Opaque(why) => refuse(format!("something responds at its address: {why}")),
+        Probe::Unasked(why) => refuse(format!("its address could not be probed: {why}")),
     }
 }

@@ -1,8 +1,7 @@
-//! The records of a backup, as JSON. Every one is created once, exclusively, and never changed.
+//! The JSON records of a backup. Each is created once, exclusively, and never modified.
 //!
-//! They are read by [`mod@crate::records::backup::read`], which refuses a newer format and
-//! everything that this version does not know: a backup is restored years later, by another
-//! version, without its writer.
+//! [`mod@crate::records::backup::read`] rejects newer formats and unknown fields, because a backup may be restored
+//! years later by a different version.
 
 pub(crate) mod check_manifest;
 pub(crate) mod check_plan;
@@ -26,85 +25,85 @@ use crate::records::backup::missing::Missing;
 use crate::records::backup::samples::Samples;
 use crate::time::Utc;
 
-/// The format of records, where nothing else is said.
+/// The default format of backup records.
 pub const FORMAT: u32 = 1;
-/// The format of plans, parts and manifests whose shards lie in the backup repository and not in
-/// files of the backup. The newest that this version reads.
+/// The format of plans, parts and manifests whose shards are stored in the restic repository instead of as files in
+/// the backup's folder. It is the newest format that this version reads.
 pub const REPOSITORY_FORMAT: u32 = 2;
 
 /// Why a backup was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupOrigin {
-    /// Its scheduled time began.
+    /// A scheduled backup.
     Clock,
-    /// Somebody asked for it. Retention leaves it to people.
+    /// A manual backup. Retention never deletes it.
     Hand,
-    /// The only node was stopped.
+    /// The final backup, made at shutdown.
     Stop,
 }
 
-/// The request that a requested backup was made for. It is in the backup and so outlives whoever
-/// planned it: the next controller sees that the request has its backup, and makes no second one.
+/// Identifies the request for a manual backup. It is stored in the backup, so that after a failover the new
+/// controller sees that the request is fulfilled and does not make a second backup.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Requester {
-    /// Unlike that of any other request.
+    /// Uniquely identifies the request.
     pub token: Token,
-    /// Who asked.
+    /// The user or client that made the request.
     pub by: String,
 }
 
-/// What a backup is of.
+/// Which collections a backup covers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupScope {
-    /// Every collection that there was.
+    /// All collections that existed at the time.
     All,
-    /// One collection, by hand.
+    /// A single collection, in a manual backup.
     One(CollectionName),
 }
 
-/// Where a backup is from. The plan says it, the manifest repeats it.
+/// The origin of a backup's data. Recorded in the plan and repeated in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupSource {
-    /// The store's own name, which is the cluster's: a backup of another one is never touched.
+    /// The id of the store and its cluster. Backups of other clusters are never touched.
     pub cluster: StoreId,
-    /// The generation.
+    /// The generation that was backed up.
     pub generation: GenerationId,
-    /// The version of Qdrant. Archives do not say it.
+    /// The Qdrant version, which snapshots do not record themselves.
     pub qdrant: String,
-    /// The version of the image, and so of what wrote the records.
+    /// The version of the image that wrote the records.
     pub image: String,
     /// The controller's task.
     #[serde(rename = "steward")]
     pub controller: TaskId,
 }
 
-/// `plan.json`: who takes what.
+/// `plan.json`: which peer backs up which shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupPlan {
     /// Format of this record.
     pub format: u32,
-    /// The backup.
+    /// The backup that this record belongs to.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// Why it is made.
+    /// What triggered the backup.
     pub origin: BackupOrigin,
-    /// Who asked for it, when it is by hand.
+    /// The request, for a manual backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<Requester>,
-    /// What it is of.
+    /// Which collections the backup covers.
     pub scope: BackupScope,
-    /// Where it is from.
+    /// The cluster and versions that the data comes from.
     pub source: BackupSource,
-    /// When it was planned, by the controller's clock.
+    /// When the backup was planned, by the controller's clock.
     pub planned: Utc,
     /// Every collection in the scope.
     pub collections: Vec<PlannedCollection>,
-    /// Collections of earlier backups whose end was seen, by the first backup after it.
+    /// Collections in earlier backups that are known to be deleted, each with the first backup after its deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted: BTreeMap<CollectionName, BackupId>,
 }
@@ -113,179 +112,179 @@ pub struct BackupPlan {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedCollection {
-    /// Its folder.
+    /// The collection's folder in the backup.
     pub index: CollectionIndex,
-    /// Its name.
+    /// The collection's name.
     pub name: CollectionName,
-    /// What it is; `None` when it could not be read.
+    /// The collection's schema and settings; `None` if they could not be read.
     pub description: Option<CollectionDescription>,
-    /// Who takes which shard.
+    /// The source replica of each shard.
     pub shards: BTreeMap<ShardId, Holder>,
-    /// What nobody takes.
+    /// What cannot be backed up, and why.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
 }
 
-/// Who takes a shard.
+/// The node that backs up a shard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Holder {
-    /// The peer that holds the copy.
+    /// The peer that holds the source replica.
     pub peer: PeerId,
-    /// Its task.
+    /// The task that runs the peer.
     pub task: TaskId,
 }
 
-/// All of a collection that its files do not hold.
+/// The properties of a collection that its shard snapshots do not contain.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CollectionDescription {
-    /// Its configuration as Qdrant's API gave it.
+    /// The configuration, as returned by Qdrant's API.
     pub config: Value,
-    /// Its payload indexes, as Qdrant's API gave them.
+    /// The payload indexes, as returned by Qdrant's API.
     pub indexes: BTreeMap<String, Value>,
-    /// The aliases that lead to it.
+    /// The aliases that point to the collection.
     pub aliases: BTreeSet<String>,
-    /// How points find their shard.
+    /// How points are assigned to shards.
     pub sharding: Sharding,
-    /// The shard keys, with custom sharding: every shard has one.
+    /// The shard key of every shard, with custom sharding.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<ShardId, ShardKey>,
-    /// How many shards it has.
+    /// The number of shards.
     pub shards: u32,
-    /// How many copies of each are wanted.
+    /// The replication factor.
     pub copies: u32,
 }
 
-/// How points find their shard.
+/// How points are assigned to shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sharding {
-    /// By their id.
+    /// By point id.
     Auto,
-    /// By a key that the writer names.
+    /// By a shard key that the client supplies.
     Custom,
 }
 
-/// A shard key: Qdrant takes words and numbers, and `"1"` is not `1`.
+/// A shard key. Qdrant accepts strings and numbers, and treats `"1"` and `1` as different keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum ShardKey {
-    /// A number.
+    /// A numeric key.
     Number(u64),
-    /// A word.
+    /// A string key.
     Word(String),
 }
 
-/// `parts/c<index>-s<shard>-<peer>.json`: how it went with one file. Written when the file is durable,
-/// or when it is certain that it will never be.
+/// `parts/c<index>-s<shard>-<peer>.json`: the result of backing up one shard. Written once the snapshot is durable or
+/// has definitely failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PartRecord {
     /// Format of this record.
     pub format: u32,
-    /// The backup.
+    /// The backup that this record belongs to.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// The generation in which it was taken.
+    /// The generation in which the snapshot was taken.
     pub generation: GenerationId,
     /// The collection's folder.
     pub index: CollectionIndex,
-    /// The collection.
+    /// The collection's name.
     pub collection: CollectionName,
-    /// Which shard.
+    /// The shard that was backed up.
     pub shard: ShardId,
-    /// Whose copy.
+    /// The node that holds the source replica.
     pub holder: Holder,
-    /// What was made of it.
+    /// Whether the snapshot was stored.
     pub outcome: PartOutcome,
 }
 
-/// How it went with one file.
+/// The result of backing up one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(
     clippy::large_enum_variant,
-    reason = "nearly all of them are the large one"
+    reason = "nearly all values are the large variant"
 )]
 pub enum PartOutcome {
-    /// It is durable, and was read back to its end.
+    /// The snapshot is durable and was read back in full.
     Taken(StoredFile),
-    /// There is none; for people.
+    /// No snapshot was stored. Holds the error message.
     Failed(String),
 }
 
-/// A file that was taken.
+/// A stored shard snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredFile {
-    /// Its size.
+    /// The snapshot's size in bytes.
     pub bytes: u64,
-    /// Its hash, where it is a file. In the repository `tree` is the hash of the hashes of its chunks.
+    /// The hash of a snapshot stored as a file. In the restic repository, `tree` covers the hashes of all chunks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<Sha256>,
-    /// The folder in the backup repository that holds it, where it lies there.
+    /// The id of the restic tree that holds the snapshot, if it is stored in the repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tree: Option<Sha256>,
-    /// The copy's state just before, as its own node knew it.
+    /// The replica's state just before the snapshot, as seen by its own node.
     pub state_before: String,
-    /// The copy's state just after.
+    /// The replica's state just after the snapshot.
     pub state_after: String,
-    /// When it began. The file holds the shard as it was at about this moment.
+    /// When the snapshot started. It holds the shard's data as of approximately this time.
     pub started: Utc,
-    /// When it was durable.
+    /// When the snapshot became durable.
     pub ended: Utc,
-    /// Points of the copy just before.
+    /// The replica's point count just before the snapshot.
     pub before: PointCount,
-    /// Points of the copy just after. Between the two the file's own count lies, when nothing was
-    /// deleted meanwhile.
+    /// The replica's point count just after the snapshot. Unless points were deleted in the meantime, the snapshot's
+    /// own count is between `before` and `after`.
     pub after: PointCount,
-    /// Some of its points, for a comparison with what is restored from the file.
+    /// Sample points, to compare with a shard restored from the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub samples: Option<Samples>,
 }
 
-/// Points of one copy.
+/// The point count of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PointCount {
-    /// How many.
+    /// The number of points.
     pub points: u64,
-    /// They were counted. Otherwise it is Qdrant's estimate: to count very many costs memory.
+    /// Whether the count is exact. Large shards use Qdrant's estimate, because an exact count costs memory.
     pub exact: bool,
 }
 
-/// `manifest.json`: what the backup holds.
+/// `manifest.json`: the contents of a finished backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupManifest {
     /// Format of this record.
     pub format: u32,
-    /// The backup.
+    /// The backup that this record belongs to.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// Why it was made.
+    /// What triggered the backup.
     pub origin: BackupOrigin,
-    /// Who asked for it, when it is by hand.
+    /// The request, for a manual backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<Requester>,
-    /// What it is of.
+    /// Which collections the backup covers.
     pub scope: BackupScope,
-    /// Where it is from; the controller is the one that finished it.
+    /// The cluster and versions that the data comes from. The controller is the one that finished the backup.
     pub source: BackupSource,
-    /// When it was planned.
+    /// When the backup was planned.
     pub started: Utc,
-    /// When it was finished.
+    /// When the backup finished.
     pub ended: Utc,
-    /// Its collections.
+    /// The collections in the backup.
     pub collections: Vec<CollectionEntry>,
-    /// Collections of earlier backups whose end was seen, by the first backup after it.
+    /// Collections in earlier backups that are known to be deleted, each with the first backup after its deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted: BTreeMap<CollectionName, BackupId>,
 }
 
 impl BackupManifest {
-    /// The collection that this name led to when the backup was made: its own name, or an alias.
+    /// Finds a collection by its name, or by an alias that it had at the time of the backup.
     pub fn named(&self, name: &str) -> Option<&CollectionEntry> {
         let own = self.collections.iter().find(|entry| entry.name.0 == name);
         let has_alias = |entry: &&CollectionEntry| {
@@ -302,90 +301,90 @@ impl BackupManifest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CollectionEntry {
-    /// Its folder.
+    /// The collection's folder in the backup.
     pub index: CollectionIndex,
-    /// Its name.
+    /// The collection's name.
     pub name: CollectionName,
-    /// Every shard is here: it can be restored from this backup.
+    /// Whether all shards are present, so that the collection can be restored from this backup.
     #[serde(rename = "whole")]
     pub complete: bool,
-    /// What is not here, and why.
+    /// What is missing from the backup, and why.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Missing>,
-    /// What it is; `None` when it could not be read.
+    /// The collection's schema and settings; `None` if they could not be read.
     pub description: Option<CollectionDescription>,
-    /// Its files, one for each shard.
+    /// The snapshots, one per shard.
     pub files: Vec<FileEntry>,
 }
 
-/// A file in a backup.
+/// A shard snapshot listed in a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FileEntry {
-    /// Where it is in the backup.
+    /// The path relative to the backup's folder.
     pub path: String,
-    /// Its size.
+    /// The snapshot's size in bytes.
     pub bytes: u64,
-    /// Its hash, where it is a file. In the repository `tree` is the hash of the hashes of its chunks.
+    /// The hash of a snapshot stored as a file. In the restic repository, `tree` covers the hashes of all chunks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<Sha256>,
-    /// The folder in the backup repository that holds it, where it lies there: then there is nothing at `path`.
+    /// The id of the restic tree that holds the snapshot. If set, there is no file at `path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tree: Option<Sha256>,
-    /// The shard.
+    /// The shard that was backed up.
     pub shard: ShardId,
-    /// The peer whose copy it is.
+    /// The peer that held the source replica.
     pub peer: PeerId,
     /// That peer's task.
     pub task: TaskId,
-    /// When it began.
+    /// When the snapshot started.
     pub started: Utc,
-    /// When it was durable.
+    /// When the snapshot became durable.
     pub ended: Utc,
-    /// Points of the copy just before.
+    /// The replica's point count just before the snapshot.
     pub before: PointCount,
-    /// Points of the copy just after.
+    /// The replica's point count just after the snapshot.
     pub after: PointCount,
 }
 
-/// Qdrant collects the ids of all points to count them exactly: above so many its estimate is taken.
+/// Above this many points Qdrant's estimate is used, because an exact count collects all point ids in memory.
 pub const EXACT_LIMIT: u64 = 1_000_000;
 
 impl FileEntry {
-    /// Whether it has too many points to count them.
+    /// Whether the shard has too many points for an exact count.
     pub fn is_estimated(&self) -> bool {
         self.before.points.min(self.after.points) > EXACT_LIMIT
     }
 
-    /// Whether what was read of it is what was written. The repository compares each chunk itself.
+    /// Whether the size and hash of the data read match this entry. The restic repository checks each chunk itself.
     pub fn matches(&self, bytes: u64, sha256: Sha256) -> bool {
         bytes == self.bytes && self.sha256.is_none_or(|own| own == sha256)
     }
 }
 
-/// A shard has a hash or a folder in the repository, as the format says.
-fn lies_as_in(format: u32, sha256: Option<Sha256>, tree: Option<Sha256>) -> bool {
+/// Whether a shard has exactly the reference that the format requires: a restic tree or a file hash.
+fn storage_matches_format(format: u32, sha256: Option<Sha256>, tree: Option<Sha256>) -> bool {
     let repository = format == REPOSITORY_FORMAT;
     tree.is_some() == repository && sha256.is_none() == repository
 }
 
-/// How far a file was verified. A higher level includes the lower ones.
+/// How thoroughly a snapshot was verified. Each level includes the lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VerificationLevel {
-    /// Read again and hashed.
+    /// The data was reread and its hash checked.
     L0,
-    /// Archive and configuration parse.
+    /// The archive and its configuration were parsed.
     L1,
-    /// Restored into a scratch Qdrant and compared.
+    /// The snapshot was restored into a temporary Qdrant and compared with the recorded samples.
     L2,
 }
 
 impl VerificationLevel {
-    /// All of them, the lowest first.
+    /// All levels in ascending order.
     pub const ALL: [Self; 3] = [Self::L0, Self::L1, Self::L2];
 
-    /// The level of this name.
+    /// Parses a level name such as `l1`.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.name() == name)
     }
@@ -405,56 +404,55 @@ impl fmt::Display for VerificationLevel {
     }
 }
 
-/// `proofs/<level>-<time>.json`: what a verification found.
+/// `proofs/<level>-<time>.json`: the result of a verification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VerificationRecord {
     /// Format of this record.
     pub format: u32,
-    /// The backup.
+    /// The backup that was verified.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// How far.
+    /// How thorough the verification was.
     pub level: VerificationLevel,
-    /// When it was finished.
+    /// When the verification finished.
     pub at: Utc,
-    /// Who did it.
+    /// The task that ran the verification.
     pub task: TaskId,
-    /// The version of the Qdrant that it was done with.
+    /// The Qdrant version used for the verification.
     pub qdrant: String,
-    /// What was looked at.
+    /// The snapshots that were checked.
     pub checked: Vec<CheckedFile>,
 }
 
-/// One file that was looked at.
+/// The verification result for one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CheckedFile {
     /// The collection's folder.
     pub index: CollectionIndex,
-    /// The shard.
+    /// The shard that the snapshot holds.
     pub shard: ShardId,
-    /// What is wrong with the file itself, for people; `None`: it is good. That it could not be
-    /// looked at is no finding and makes no record.
+    /// A description of the corruption; `None` if the snapshot is valid. A check that could not run is not recorded.
     pub wrong: Option<String>,
 }
 
-/// `tombstone.json`: the backup is being deleted, and nothing of it counts any more.
+/// `tombstone.json`: marks a backup that is being deleted and must no longer be used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tombstone {
     /// Format of this record.
     pub format: u32,
-    /// The backup.
+    /// The backup being deleted.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// Whose backup it is: at the end of a deletion nothing else is left that says so.
+    /// The cluster that owns the backup. Late in a deletion, no other record is left to identify it.
     pub cluster: StoreId,
-    /// When.
+    /// When the deletion started.
     pub at: Utc,
-    /// Who.
+    /// The task that started the deletion.
     pub task: TaskId,
-    /// Why, for people.
+    /// A human-readable reason.
     pub why: String,
 }
 
@@ -464,13 +462,13 @@ pub struct Tombstone {
 pub struct Pin {
     /// Format of this record.
     pub format: u32,
-    /// The backup.
+    /// The pinned backup.
     #[serde(rename = "set")]
     pub backup: BackupId,
-    /// When.
+    /// When the backup was pinned.
     pub at: Utc,
-    /// Who, a person or a restore.
+    /// The operator or restore that pinned the backup.
     pub by: String,
-    /// Why, for people.
+    /// A human-readable reason.
     pub why: String,
 }

@@ -1,14 +1,13 @@
-//! The clean-shutdown record: a generation has ended in order.
+//! The record that a generation shut down cleanly.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{GenerationId, PeerId, TaskId};
 use crate::records::backup::ids::BackupId;
 
-/// `generations/N/end.json`: the only peer of this generation has ended for good, and all that was
-/// ever acknowledged in it is in its final backup. Created once, exclusively, by that peer's task,
-/// when its Qdrant has stopped and its own disk says so ([`data
-/// label::ended`](crate::records::DataLabel::ended)).
+/// `generations/N/end.json`: the generation's only peer has stopped permanently, and the final backup contains every
+/// acknowledged write. That peer's task creates the record once, exclusively, after stopping Qdrant and setting
+/// [`DataLabel::ended`](crate::records::DataLabel::ended).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CleanShutdown {
     /// Format of this record.

@@ -8,15 +8,15 @@ use crate::ids::{GenerationId, PeerId, StoreId, TaskId};
 use crate::records::backup::ids::BackupId;
 use crate::records::{ClaimMode, ClusterIdentity, FORMAT};
 
-/// How far the Qdrant on this disk has come in its generation.
+/// How far this disk's Qdrant has progressed in joining its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// Claimed, not formed. Whatever is on the disk was never served.
+    /// The generation is claimed but not formed. Nothing on the disk has been served to clients.
     Founding,
     /// Joining a formed generation; a member as soon as Raft has a term.
     Joining,
-    /// A member.
+    /// A full member of the generation.
     Member,
 }
 
@@ -26,47 +26,46 @@ pub enum Stage {
 pub struct DataLabel {
     /// Format of this record.
     pub format: u32,
-    /// The store; unknown only to a joiner that joined without one.
+    /// The id of the store in which the generation was formed.
     pub store_id: StoreId,
-    /// The generation.
+    /// The generation that the data belongs to.
     pub generation: GenerationId,
     /// The generation it followed.
     pub previous: Option<GenerationId>,
-    /// The founder's peer id, once formed; with it a member can re-create lost records.
+    /// The id of the peer that bootstrapped the generation, once formed. Members need it to recreate lost records.
     pub founder: Option<PeerId>,
-    /// How far this disk has come.
+    /// How far this disk has progressed in joining the generation.
     pub stage: Stage,
-    /// The peers that came into this generation with their data: not empty exactly when it began by
-    /// quorum recovery.
+    /// The peers that carried their data into this generation. Non-empty if and only if it started with a quorum
+    /// recovery.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub survivors: BTreeSet<PeerId>,
-    /// Ours is the claim that follows `generation` by quorum recovery. The data still belongs to
-    /// `generation`.
+    /// This task's quorum recovery claim for the next generation. The data still belongs to `generation`.
     #[serde(rename = "regroup", default, skip_serializing_if = "Option::is_none")]
     pub recovery_claim: Option<ClaimMark>,
-    /// The data is of the generation before, which goes on in this one.
+    /// Set while data from the previous generation is being carried into this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin: Option<RejoinMark>,
-    /// Qdrant is stopped for the claim of another survivor: written before it is stopped, so that a
-    /// process that is started again knows it without the store.
+    /// Set while Qdrant is stopped for another survivor's claim. Written before the stop, so that a restarted
+    /// entrypoint knows about it without reading the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<HoldMark>,
-    /// The survivors whose data had not changed when this generation began.
+    /// The survivors whose data may have been stale when this generation started.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub behind: BTreeSet<PeerId>,
-    /// The generation began with a restore, or goes on from one that did, and this task has not seen
-    /// it finished: it does not serve before that ([`Restore`](crate::records::RestoreProgress)). Taken off for
-    /// good once it has, so that neither a missed read nor a new process asks again.
+    /// The generation started with a restore, or inherited one, and this task must not serve until it finishes
+    /// ([`RestoreProgress`](crate::records::RestoreProgress)). Cleared permanently once it has, so that a failed read
+    /// or a restart does not make the task unready again.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub restore: bool,
-    /// The generation has ended here with this final backup: written before the store is told
-    /// ([`End`](crate::records::CleanShutdown)). Others may begin the next one at any moment, so
-    /// what is on this disk never runs in this generation again.
+    /// The final backup with which this generation shut down. Written before the store's
+    /// [`CleanShutdown`](crate::records::CleanShutdown) record. Another task may start the next generation at any
+    /// time after that, so this disk never runs in this generation again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<BackupId>,
 }
 
-/// The mark of a survivor that is stopped for the claim of another.
+/// Records that a survivor's Qdrant is stopped for another survivor's claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HoldMark {
     /// The claimant.
@@ -75,35 +74,35 @@ pub struct HoldMark {
     pub claim: GenerationId,
 }
 
-/// The mark of a claimant by quorum recovery on its disk, written before the claim.
+/// Records this task's quorum recovery claim on its disk. Written before the claim is created in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClaimMark {
     /// The generation that is claimed.
     pub claim: GenerationId,
     /// The formed generation that it follows.
     pub previous: GenerationId,
-    /// Who goes on, ourselves included.
+    /// The peers that keep their data, including this one.
     pub survivors: BTreeMap<PeerId, TaskId>,
-    /// Whom our Qdrant listed and who was silent.
+    /// The Raft peers that were unreachable.
     pub missing: BTreeSet<PeerId>,
-    /// The last Raft entry that was known here to be committed, before Raft was begun anew.
+    /// The last known commit index before the Raft state was reset.
     pub commit: u64,
-    /// Qdrant may have been started with `--reinit`: this peer never runs in the old generation
-    /// again, whatever becomes of the claim.
+    /// Qdrant may have been started with `--reinit`, so this peer never runs in the old generation again, whatever
+    /// the claim's outcome.
     #[serde(default)]
     pub begun: bool,
-    /// Who of the survivors is behind, see [`Claim::behind`].
+    /// The survivors whose data may be stale; see [`Claim::behind`](crate::records::Claim::behind).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub behind: BTreeSet<PeerId>,
 }
 
-/// The mark of a survivor that rejoins into the new generation, written before Qdrant is started.
+/// Records that a survivor is rejoining the new generation. Written before Qdrant is started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RejoinMark {
-    /// Voters of the old generation that are not in the new one. While one of them stands in the
-    /// Raft state, that state is the old one, and joining begins anew.
+    /// The old generation's voters that are not in the new one. While the Raft state lists any of them, it is still the
+    /// old state, and the rejoin must start over.
     pub left: BTreeSet<PeerId>,
-    /// The last Raft entry that was known here to be committed in the old generation.
+    /// The last known commit index in the old generation.
     pub commit: Option<u64>,
 }
 
@@ -127,7 +126,7 @@ impl DataLabel {
         }
     }
 
-    /// The data label of a claimant that begins with an empty disk, to `restore` or to found.
+    /// The data label of a claimant that starts with an empty disk, to restore or to bootstrap an empty cluster.
     pub fn founding(
         store_id: StoreId,
         generation: GenerationId,
@@ -151,8 +150,7 @@ impl DataLabel {
         }
     }
 
-    /// The generation that this disk claims, and the formed one that it follows; `None` when it
-    /// claims nothing.
+    /// The generation that this disk claims and its predecessor; `None` if there is no claim.
     pub fn claims(&self) -> Option<(&GenerationId, Option<&GenerationId>)> {
         match (&self.recovery_claim, self.stage) {
             (Some(mark), _) => Some((&mark.claim, Some(&mark.previous))),
@@ -161,7 +159,7 @@ impl DataLabel {
         }
     }
 
-    /// The mode of the claim on this disk, and of the record of a claim that is written again.
+    /// The mode of this disk's claim. Also used to recreate a claim that the store has lost.
     pub fn mode(&self) -> ClaimMode {
         match (
             &self.recovery_claim,
@@ -174,8 +172,8 @@ impl DataLabel {
         }
     }
 
-    /// The record that ends our claim, with this peer as its founder. Survivors take an unfinished restore
-    /// along: what is left of it is theirs to finish.
+    /// The cluster identity to record when this disk's claim is formed, with `founder` as the first peer. After a
+    /// quorum recovery, the survivors inherit any unfinished restore.
     pub fn claimed(&self, service: &str, founder: PeerId) -> Option<ClusterIdentity> {
         let (claim, previous) = self.claims()?;
         let survivors = self
@@ -197,8 +195,8 @@ impl DataLabel {
         })
     }
 
-    /// The formed record that belongs to this data label: what a member re-creates in a store that
-    /// was emptied, and publishes in the key map. `None` while the founder's peer id is not known.
+    /// The cluster identity of this label's generation, which a member publishes in the cluster metadata or recreates
+    /// in a wiped store. `None` until the first peer's id is known.
     pub fn formed(&self, service: &str, complete: bool) -> Option<ClusterIdentity> {
         Some(ClusterIdentity {
             format: FORMAT,

@@ -1,4 +1,4 @@
-//! The node report, with which a task answers others, and its heartbeat in the store.
+//! The node report that a task returns to other tasks, and its heartbeat record in the store.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,15 +10,15 @@ use crate::ids::{GenerationId, PeerId, StoreId, TaskId, Token};
 use crate::names::ShardRef;
 use crate::records::backup::ids::BackupId;
 
-/// What ECS wants of the service, as its API says.
+/// The desired state of the service, according to the ECS API.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WantedService {
     /// `family:revision` of the primary deployment. Compared by equality, never by number.
     pub revision: String,
     /// The desired count.
     pub tasks: u32,
-    /// A task of the wanted revision is missing, ECS is starting none, and its `maximumPercent` leaves
-    /// no room for one beside the tasks that run: one of them has to end first.
+    /// A task of the desired revision is missing, but ECS is not starting one because `maximumPercent` leaves no room.
+    /// A running task must stop first.
     #[serde(default)]
     pub full: bool,
     /// Absent where the task role may not call `DescribeTasks`.
@@ -26,98 +26,97 @@ pub struct WantedService {
     pub deployments: Option<Deployments>,
 }
 
-/// The ids of two deployments of the service. They can differ although their revisions are the same.
+/// The ids of the primary deployment and of the task's own. They can differ even if their revisions are equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Deployments {
-    /// The one that ECS rolls out.
+    /// The deployment that ECS is rolling out.
     pub primary: String,
-    /// The one that launched the task.
+    /// The deployment that launched this task.
     pub own: String,
 }
 
-/// How task scale-in protection stands for one task.
+/// The state of a task's ECS scale-in protection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Protection {
     /// ECS has confirmed it and it has not expired.
     Held,
-    /// Not asked for, or given back.
+    /// Not requested, or released.
     Off,
-    /// Asked for, and refused or not answered.
+    /// Requested, but ECS refused or did not respond.
     Refused,
-    /// Refused again and again because protected tasks block a deployment.
+    /// Repeatedly refused because protected tasks block a deployment.
     Blocked,
 }
 
-/// What a task says of itself and of its place in the service, in its node report.
+/// The part of a node report that describes the task's capabilities and its state within the ECS service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeDetails {
-    /// `family:revision` of its task definition.
+    /// `family:revision` of the task definition.
     #[serde(default)]
     pub revision: Option<String>,
-    /// The release of its Qdrant, such as `1.19.0`. Tasks of earlier images do not say it.
+    /// The task's Qdrant version, such as `1.19.0`. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub qdrant: Option<String>,
-    /// It takes shards into the backup repository, and restores them from there. Tasks of earlier images do not.
+    /// The task can back up shards to the restic repository and restore them from it. Older images cannot.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub repository: bool,
-    /// Its Qdrant can call peers with TLS and peers without.
+    /// The task's Qdrant can connect to both TLS and plaintext peers.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub mixes_tls: bool,
-    /// Its Qdrant has the write fence (patch 0005). Tasks of earlier images do not say it.
+    /// The task's Qdrant has the write fence (patch 0005). Older images do not report it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub write_fence: bool,
-    /// The bytes of backups that it has served since it started, by which the leader follows a restore.
+    /// The bytes of backup data served since the task started. The leader uses it to track a restore's progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served: Option<u64>,
-    /// When ECS created it, in milliseconds since 1970 by the clock of ECS, not of the task.
+    /// When ECS created the task, in Unix milliseconds on the ECS clock.
     #[serde(default)]
     pub created: Option<u64>,
-    /// How many tasks its configuration wants.
+    /// The number of tasks that this task's configuration asks for.
     #[serde(default)]
     pub size: Option<u32>,
-    /// What the ECS API told it lately.
+    /// The service's desired state from the task's latest ECS API call.
     #[serde(default)]
     pub wanted: Option<WantedService>,
-    /// So many tasks are wanted, as the ECS API told it, which does not say of which revision.
+    /// The desired count, if the ECS API response did not identify the desired revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undecided: Option<u32>,
-    /// The load balancer may send it traffic.
+    /// The load balancer may send traffic to the task.
     #[serde(default)]
     pub ready: bool,
-    /// How its task protection stands; `None` where there is none.
+    /// The state of the task's scale-in protection; `None` if protection is not in use.
     #[serde(default)]
     pub protection: Option<Protection>,
-    /// A signal has asked it to stop.
+    /// The task has received a stop signal.
     #[serde(default)]
     pub ending: bool,
-    /// It is being stopped, and clients that still have its address are answered for a moment more. A Qdrant that
-    /// was taken out of Raft answers them with errors, so it stays in for so long. Earlier images do not say it.
+    /// The task is stopping but briefly keeps serving clients that still have its address. It stays in Raft until then,
+    /// because a removed Qdrant returns errors. Older images do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lingers: Option<bool>,
-    /// It leads, and this task, whose Qdrant hangs, may say that it is not ready: nothing would be lost with it.
+    /// Set by the leader: this hung task may report unready, because replacing it loses no data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unready: Option<TaskId>,
-    /// For so many milliseconds no client has reached its Qdrant, and none will: what it acknowledged is all
-    /// that it ever does.
+    /// For how many milliseconds the task's Qdrant has been closed to clients. It will acknowledge no further writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shut: Option<u64>,
-    /// The last Raft entry that its Qdrant knows to be committed.
+    /// The Raft commit index of the task's Qdrant.
     #[serde(default)]
     pub commit: Option<u64>,
-    /// Nothing that it wrote has committed for the loss time-out.
+    /// None of the task's probe writes has committed for the loss timeout.
     #[serde(default)]
     pub quorum_lost: bool,
-    /// Why its data does not serve, and what it waits for.
+    /// Why the task's data is not being served, and what the task is waiting for.
     #[serde(rename = "plight", default)]
     pub recovery: RecoveryStatus,
-    /// What it does to verify backups.
+    /// The task's backup verification activity.
     #[serde(rename = "proof", default)]
     pub verification: VerificationReport,
-    /// How much room it has, and its alarms: for people.
+    /// The task's disk and memory usage and its alarms. Informational only.
     #[serde(rename = "strain", default)]
     pub resources: NodeResources,
-    /// What it has found by inspecting its own Qdrant. Tasks of earlier images do not report it.
+    /// The result of the task's inspection of its own Qdrant. Older images do not report it.
     #[serde(default, skip_serializing_if = "NodeHealth::is_empty")]
     pub health: NodeHealth,
 }
@@ -125,7 +124,7 @@ pub struct NodeDetails {
 /// What a task has found by inspecting its own Qdrant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeHealth {
-    /// Why Qdrant does not serve although it answers.
+    /// Why Qdrant is not serving even though it responds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
     /// Its view of the replica states.
@@ -151,80 +150,78 @@ pub struct Layout {
     pub digest: String,
 }
 
-/// What a task says of its room, in bytes, and of its alarms. Nothing is decided by it.
+/// A task's disk and memory usage, in bytes, and its alarms. No decision depends on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeResources {
-    /// The size of its disk.
+    /// The total size of the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_size: Option<u64>,
-    /// What is free of it.
+    /// The free space on the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_free: Option<u64>,
-    /// The memory that it may use.
+    /// The task's memory limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_limit: Option<u64>,
-    /// What it uses of it that belongs to no file.
+    /// The memory in use that is not backed by files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_used: Option<u64>,
-    /// The names of its alarms. Text, because a newer task may have others.
+    /// The names of the active alarms. They are strings because a newer image may define other alarms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
 }
 
-/// What a task with data says that cannot go on by itself.
+/// The status of a task that holds data but cannot proceed on its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RecoveryStatus {
-    /// Its Qdrant cannot run with what is on its disk, for this reason: it asks for the permission
-    /// to quarantine it.
+    /// Why Qdrant cannot run with the data on this disk. Setting it requests permission to quarantine the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_run: Option<String>,
-    /// Were it its turn to claim the next generation for the survivors, it could not, for this reason
-    /// of its own: others may go before it.
+    /// A local reason why this task could not make the quorum recovery claim, so that another survivor may go first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_claim: Option<String>,
-    /// Raft was begun anew here for a claim that came to nothing: it has no vote in its generation
-    /// any more, and its data has not changed since.
+    /// The task reset its Raft state for a claim that failed. It can no longer vote in its generation, and its data has
+    /// not changed since.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub begun: bool,
     /// Its Raft state is damaged, or its address has changed: Qdrant starts there only after a quorum
     /// has recorded that, so it cannot be part of the quorum.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub cannot_vote: bool,
-    /// It has claimed this generation for these survivors, as it has read in the store.
+    /// The task's own open quorum recovery claim, as read back from the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<RecoveryClaim>,
-    /// Its Qdrant is stopped for this claim and stays so until it is decided.
+    /// The claim for which the task's Qdrant is stopped. It stays stopped until the claim has an outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rests_for: Option<Token>,
 }
 
-/// A claim by quorum recovery, in the word of its claimant.
+/// A quorum recovery claim, as reported by its claimant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RecoveryClaim {
     /// The generation that is claimed.
     pub claim: GenerationId,
-    /// The formed one that it follows.
+    /// The formed generation that it follows.
     pub previous: GenerationId,
-    /// Who goes on.
+    /// The peers that keep their data, with their tasks.
     #[serde(deserialize_with = "by_peer")]
     pub survivors: BTreeMap<PeerId, TaskId>,
 }
 
-/// What a task says of itself, in `members/<task>.json` and in `/v1/hello`.
+/// A task's self-reported state, in `members/<task>.json` and in `/v1/hello`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
-    /// No Qdrant data of any generation here.
+    /// Holds no Qdrant data of any generation.
     Empty,
     /// Holds a claim that is not formed.
     Claiming,
-    /// Is trying to join a formed generation and has not been in it yet.
+    /// Is joining a formed generation for the first time.
     Joining,
     /// Belongs to a formed generation.
     Member,
     /// Belonged to a generation that cannot commit any more, and holds no collection.
     Stuck,
-    /// Holds data and does not run it (fenced, blocked, waiting).
+    /// Holds data but is not serving it, because it is fenced, blocked or waiting.
     HoldsData,
 }
 
@@ -233,16 +230,16 @@ pub enum NodeState {
 pub struct MemberRecord {
     /// Format of this record.
     pub format: u32,
-    /// Counts up with every write.
+    /// Incremented with every write.
     #[serde(rename = "beat")]
     pub heartbeat: u64,
-    /// What the task is.
+    /// The task's self-reported state.
     pub state: NodeState,
-    /// The task's address: where `/v1/hello` and Qdrant are asked.
+    /// The address at which the task serves `/v1/hello` and Qdrant's API.
     pub address: IpAddr,
     /// The generation that the task belongs to or joins.
     pub generation: Option<GenerationId>,
-    /// Data was quarantined on this disk, so the task is not empty for the rule of total loss.
+    /// The disk holds quarantined data, so the task does not count as empty for the total-loss rule (R7).
     #[serde(rename = "aside")]
     pub quarantined: bool,
     /// The peer id of its Qdrant, when it has one.
@@ -253,7 +250,7 @@ pub struct MemberRecord {
     pub revision: Option<String>,
 }
 
-/// The answer of `GET /v1/hello`: who lives at an address.
+/// The response to `GET /v1/hello`, which identifies the task at an address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeReport {
     /// Format of this record.
@@ -262,51 +259,51 @@ pub struct NodeReport {
     pub service: String,
     /// The store that the task sees, when it can be read and has been used.
     pub store_id: Option<StoreId>,
-    /// The task.
+    /// The id of the reporting task.
     pub task: TaskId,
-    /// What it is.
+    /// The task's self-reported state.
     pub state: NodeState,
-    /// Its generation.
+    /// The generation that the task belongs to or is joining.
     pub generation: Option<GenerationId>,
     /// Data was quarantined on its disk.
     #[serde(rename = "aside", default)]
     pub quarantined: bool,
     /// Where its Qdrant listens for peers.
     pub uri: String,
-    /// Its Qdrant believes that it leads. Proves nothing (docs/qdrant.md), but a join through a leader
-    /// that lives is answered, and one without a leader costs ten seconds.
+    /// The task's Qdrant considers itself the leader. This proves nothing (docs/qdrant.md), but a join through a live
+    /// leader succeeds, whereas a join without a leader blocks for ten seconds.
     #[serde(default)]
     pub leads: bool,
-    /// It has found its data to be the cluster's. Whoever slept as well is no witness.
+    /// The task has confirmed that its data belongs to the current cluster (R6). Only then can it vouch for others.
     #[serde(default)]
     pub verified: bool,
-    /// The peers that its Qdrant lists; empty unless a member.
+    /// The peers in the task's Raft configuration; empty unless it is a member.
     #[serde(default)]
     pub peers: BTreeSet<PeerId>,
-    /// The peer on its disk.
+    /// The peer id on the task's disk.
     #[serde(default)]
     pub peer_id: Option<PeerId>,
-    /// Its Qdrant answered in the last iteration and has no fault.
+    /// The task's Qdrant responded in the last iteration and has no fault.
     #[serde(default)]
     pub serves: bool,
     /// Its Availability Zone.
     #[serde(default)]
     pub zone: Option<String>,
-    /// The peers that answered it in its last look.
+    /// The peers that responded to the task's latest probes.
     #[serde(default)]
     pub hears: BTreeSet<PeerId>,
-    /// It leads, and every shard of every collection has all wanted copies on peers that answer.
+    /// Set by the leader: every shard is fully replicated on reachable peers.
     #[serde(rename = "whole", default)]
     pub complete: bool,
-    /// It leads, and its controller is making this backup.
+    /// Set by the leader: the backup that is in progress.
     #[serde(rename = "set", default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupId>,
-    /// What it says of its place in the service.
+    /// The task's capabilities and its state within the ECS service.
     #[serde(flatten)]
     pub details: NodeDetails,
 }
 
-/// Keys of JSON are text, and below a flattened field serde does not read them as numbers by itself.
+/// JSON keys are strings, and serde does not parse them as numbers inside a flattened field.
 fn by_peer<'de, D: serde::Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<PeerId, TaskId>, D::Error> {

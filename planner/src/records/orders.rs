@@ -1,23 +1,23 @@
-//! The controller's permissions and orders, one record in Qdrant's key map.
+//! The controller's permissions and orders, stored as one record in Qdrant's cluster metadata.
 //!
-//! The key map has no compare-and-set, so a controller that is deposed just then can overwrite its
-//! successor's record. That costs a round: no permission destroys anything by itself.
+//! The cluster metadata has no compare-and-set, so a controller that is just losing leadership can overwrite its
+//! successor's record. That only costs one iteration, because no permission destroys anything by itself.
 
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{PeerId, TaskId};
 
-/// What the controller has ordered, in Qdrant's key map, where a controller that cannot commit
-/// cannot write it. Read by the tasks that it names, who act on it only while they read it.
+/// The controller's current orders. They are stored in the cluster metadata, so a controller without a quorum cannot
+/// issue them. A task acts on an order only while it can still read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ControllerOrders {
     /// Format of this record.
     pub format: u32,
-    /// The one permission that is out.
+    /// The outstanding permission. There is at most one at a time.
     #[serde(default)]
     pub grant: Option<Grant>,
-    /// The one task that is being emptied.
+    /// The task being drained. There is at most one at a time.
     #[serde(default)]
     pub leaving: Option<DrainOrder>,
 }
@@ -25,9 +25,9 @@ pub struct ControllerOrders {
 /// A permission for one task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// To do what.
+    /// What the task may do.
     pub kind: GrantKind,
-    /// Who.
+    /// The task that holds the permission.
     pub task: TaskId,
 }
 
@@ -40,42 +40,42 @@ pub enum GrantKind {
     /// Join Raft.
     #[display("join")]
     Join,
-    /// Be ready for the load balancer.
+    /// Report ready to the load balancer.
     #[display("serve")]
     Serve,
-    /// Quarantine its data and begin anew, because its Qdrant cannot run with it.
+    /// Quarantine its data and start over empty, because Qdrant cannot run with that data.
     #[serde(rename = "set_aside")]
     #[display("quarantine its data")]
     Quarantine,
 }
 
-/// A task that is being emptied.
+/// The order to move all replicas off a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DrainOrder {
-    /// The task.
+    /// The task to drain.
     pub task: TaskId,
-    /// Its peer.
+    /// The task's peer id.
     pub peer: PeerId,
-    /// Why it, and not another.
+    /// Why the task was selected.
     pub why: DrainReason,
-    /// It holds no copy any more: it serves what others hold until ECS ends it, unprotected.
+    /// The task holds no more replicas. It drops its scale-in protection and forwards requests until ECS stops it.
     #[serde(default)]
     pub released: bool,
 }
 
-/// Why a task is being emptied.
+/// Why a task is being drained.
 #[derive(
     Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum DrainReason {
-    /// There are more tasks than wanted.
-    #[display("there are more tasks than wanted")]
+    /// The service has more tasks than its desired count.
+    #[display("there are more tasks than desired")]
     Surplus,
-    /// It belongs to an earlier deployment, and there is one more task than wanted.
+    /// The task belongs to an earlier deployment, and the service has one task more than its desired count.
     #[display("a newer deployment replaces it")]
     Revision,
-    /// ECS says that protected tasks block its deployment, and nothing newer is here.
+    /// ECS reports that protected tasks block the deployment, and no newer task is running.
     #[display("protected tasks block the deployment")]
     Blocked,
 }

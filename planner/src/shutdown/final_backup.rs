@@ -1,9 +1,8 @@
-//! Decides whether a final backup is made when everything ends with this task.
+//! Decides whether a stopping task makes a final backup, because its data would otherwise be lost with it.
 //!
-//! Writes are shut out first, so that nothing that was ever acknowledged is missing from it. The
-//! only holder can do that alone when nobody else is there; of several that end all shut them out
-//! before one of them makes the backup ([`of_several`]). Whether the end is put on record then is
-//! [`crate::destruction::may_end`]'s.
+//! Client writes are blocked first, so that the backup contains every acknowledged write. A single node does this
+//! alone. If several nodes stop together, all of them block writes before one makes the backup ([`of_several`]).
+//! [`crate::destruction::may_end`] then decides whether to record a clean shutdown.
 
 pub mod of_several;
 
@@ -20,68 +19,73 @@ use crate::records::backup::missing::Missing;
 use crate::repair::cluster_view::{ClusterView, Collection};
 use crate::shutdown::hand_over::{Collections, HandOverHopeless, can_save_alone};
 
-/// What is known when the hand-over has come to nothing.
+/// The inputs to the final backup decision, once the hand-over has proved impossible.
 #[derive(Clone, Copy, Debug)]
 pub struct FinalBackupInput<'a> {
-    /// Backups are made here at all.
+    /// Whether backups are enabled.
     pub backups: bool,
-    /// Somebody has asked for no changes, or none may be made.
+    /// Whether the controller is paused or in plan-only mode.
     pub held: bool,
-    /// Why the hand-over is over.
+    /// Why the hand-over was abandoned.
     pub futile: &'a HandOverHopeless,
     /// The last observation.
     pub seen: &'a Observation,
-    /// Our Qdrant's collections.
+    /// The collections according to the local Qdrant.
     pub collections: &'a Collections,
-    /// What is left of the time to SIGKILL, without what Qdrant needs to end.
+    /// The time until SIGKILL, minus the time that Qdrant needs to shut down.
     pub left: Duration,
 }
 
 /// How a final backup is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FinalBackupWay {
-    /// By this task alone, of a Qdrant that nobody reaches: nobody else has anything.
+    /// By this task alone, with Qdrant isolated. No other peer holds any data.
     Alone,
-    /// With the others that end.
+    /// Together with the other stopping tasks.
     Together,
-    /// By this task alone, while the only other one goes on. Collections that have moved there are recorded as missing.
+    /// By this task alone, while the only other peer keeps running. Collections that moved there are recorded as
+    /// missing.
     Unmoved,
 }
 
 /// Why no final backup is made.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum NoFinalBackup {
-    /// The others go on, or no peer runs here: there is nothing that would end with this task.
-    #[display("nothing ends with this task")]
+    /// The cluster continues without this task, or this task runs no peer.
+    #[display("no data is lost when this task stops")]
     NotTheEnd,
-    /// Our Qdrant does not run, and nobody else has what is on its disk.
-    #[display("Qdrant does not run: what was written since the newest backup ends with this disk")]
+    /// Qdrant is not running, and no other peer holds its data.
+    #[display(
+        "Qdrant is not running, so writes since the latest backup will be lost with this disk"
+    )]
     NotRunning,
-    /// No backups are made.
+    /// Backups are disabled.
     #[display("ENTRYPOINT_BACKUP_INTERVAL is off")]
     Off,
-    /// The controller is paused, or only plans.
-    #[display("the controller is paused, or only plans")]
+    /// The controller is paused or in plan-only mode.
+    #[display("the controller is paused or in plan-only mode")]
     Held,
-    /// A restore into this generation has not been seen finished.
-    #[display("a restore is not finished: its backup is the newest")]
+    /// The restore into this generation is not known to have finished.
+    #[display("a restore is unfinished, so its source backup is still the latest")]
     Restoring,
-    /// Our Qdrant does not say what is here; for people.
-    #[display("Qdrant does not say what is here: {_0}")]
+    /// The collections could not be read from Qdrant. Holds the error message.
+    #[display("cannot read the collections from Qdrant: {_0}")]
     Unread(String),
-    /// There is no collection.
-    #[display("there is no collection")]
+    /// The cluster has no collections.
+    #[display("there are no collections to back up")]
     Empty,
-    /// A copy is, or was to be, on another peer as well.
-    #[display("peer {_1} has a copy of {_0} as well, and may have taken writes that are not here")]
+    /// Another peer holds a replica, or was about to receive one.
+    #[display(
+        "peer {_1} also has a replica of {_0}, and may have accepted writes that this task lacks"
+    )]
     Elsewhere(ShardRef, PeerId),
-    /// The time is over.
-    #[display("the time to SIGKILL leaves none for it")]
+    /// The stop timeout is used up.
+    #[display("no time is left before SIGKILL")]
     NoTime,
 }
 
 impl NoFinalBackup {
-    /// Something may be lost that a final backup would have kept: a person must know.
+    /// Whether data that a final backup would have saved may be lost, so that the operator must be told.
     pub fn is_a_loss(&self) -> bool {
         matches!(
             self,
@@ -90,8 +94,8 @@ impl NoFinalBackup {
     }
 }
 
-/// Whether another try could get what a final backup lacks. A shard without any Active copy, such as the key of an
-/// aborted `replicate_points`, must not cost all other collections their last writes.
+/// Whether a retry could back up what is missing. A shard without any Active replica, such as one left by an aborted
+/// `replicate_points`, must not cause the latest writes of all other collections to be lost.
 pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) -> bool {
     let shard = missing
         .shard
@@ -99,28 +103,28 @@ pub fn may_be_had(view: &ClusterView, name: &CollectionName, missing: &Missing) 
     shard.is_none_or(|shard| shard.copies.values().any(|copy| copy.is_active()))
 }
 
-/// Is a final backup made of what is here, and how?
+/// Decides whether and how to make a final backup.
 ///
 /// # Errors
-/// Why not.
-pub fn decide_final_backup(look: FinalBackupInput<'_>) -> Result<FinalBackupWay, NoFinalBackup> {
-    let seen = look.seen;
+/// Returns the reason why none is made.
+pub fn decide_final_backup(input: FinalBackupInput<'_>) -> Result<FinalBackupWay, NoFinalBackup> {
+    let seen = input.seen;
     let us = seen.peer_id();
-    let only_here = us.is_some_and(|us| can_save_alone(seen, look.collections, us));
-    let ends = match look.futile {
+    let only_here = us.is_some_and(|us| can_save_alone(seen, input.collections, us));
+    let ends = match input.futile {
         HandOverHopeless::NoPeer => false,
-        // Nobody else has any of these, whoever goes on.
+        // No other peer holds these shards, even if the cluster continues.
         HandOverHopeless::OnlyCopies(_) | HandOverHopeless::TooSlow => true,
         HandOverHopeless::NoConsensus => only_here,
         other => other.is_the_end_of_all(),
     };
     let label = seen.disk.label.as_ref();
     let label = label.filter(|label| label.stage == Stage::Member);
-    // A cluster of one by its own Raft state, which was served and has not ended: nobody else has what is here.
+    // In a single-node cluster that has served and has no final backup yet, this disk holds the only data.
     let holds_all = seen.disk.voters.len() == 1
         && seen.disk.collections
         && label.is_some_and(|label| label.ended.is_none() && !label.restore);
-    if holds_all && look.backups && !matches!(seen.child, Child::Running(_)) {
+    if holds_all && input.backups && !matches!(seen.child, Child::Running(_)) {
         return Err(NoFinalBackup::NotRunning);
     }
     let Some(label) = label.filter(|_| ends) else {
@@ -129,37 +133,37 @@ pub fn decide_final_backup(look: FinalBackupInput<'_>) -> Result<FinalBackupWay,
     if !matches!(seen.child, Child::Running(_)) {
         return Err(NoFinalBackup::NotTheEnd);
     }
-    if !look.backups {
+    if !input.backups {
         return Err(NoFinalBackup::Off);
     }
-    if look.held {
+    if input.held {
         return Err(NoFinalBackup::Held);
     }
     if label.restore {
         return Err(NoFinalBackup::Restoring);
     }
-    let us = us.ok_or_else(|| NoFinalBackup::Unread("it does not say who it is".to_owned()))?;
-    let way = match (all_here(look.collections, us), look.futile) {
+    let us = us.ok_or_else(|| NoFinalBackup::Unread("its peer id is unknown".to_owned()))?;
+    let way = match (all_here(input.collections, us), input.futile) {
         (Err(NoFinalBackup::Empty), _) => return Err(NoFinalBackup::Empty),
-        // Also who has no copy has a vote, and who has all of them may be seen so by itself alone.
+        // Peers without replicas still vote, and the local view that all replicas are here may be outdated.
         (_, HandOverHopeless::AllEnd) => FinalBackupWay::Together,
         (Err(_), _) | (_, HandOverHopeless::NoConsensus) if only_here => FinalBackupWay::Unmoved,
-        // It is asked again when nobody reaches it, and a Qdrant that knows nobody else disturbs nobody.
+        // The collections are read again once Qdrant is isolated, and isolating the only peer affects no other node.
         (Ok(()), _) | (Err(NoFinalBackup::Unread(_)), HandOverHopeless::Alone) => {
             FinalBackupWay::Alone
         }
         (Err(why), _) => return Err(why),
     };
-    match look.left.is_zero() {
+    match input.left.is_zero() {
         true => Err(NoFinalBackup::NoTime),
         false => Ok(way),
     }
 }
 
-/// Every collection, of which there is at least one.
+/// Returns all collections.
 ///
 /// # Errors
-/// What is not known, or that there is none.
+/// Fails if there are none, or if any could not be read.
 pub fn all_known(
     collections: &Collections,
 ) -> Result<Vec<(&CollectionName, &Collection)>, NoFinalBackup> {
@@ -177,10 +181,10 @@ pub fn all_known(
     known.collect()
 }
 
-/// Every copy that there is, in whatever state, is ours.
+/// Checks that every replica, in any state, is on this peer.
 ///
 /// # Errors
-/// One that is not, or what is not known.
+/// Fails if another peer holds or is receiving a replica, or as [`all_known`] does.
 pub fn all_here(collections: &Collections, us: PeerId) -> Result<(), NoFinalBackup> {
     for (name, there) in all_known(collections)? {
         if let Some((shard, peer)) = other(there, us) {
@@ -207,9 +211,8 @@ fn other(there: &Collection, us: PeerId) -> Option<(crate::names::ShardId, PeerI
     })
 }
 
-/// Whether a final backup as large as the newest backup will probably not be made in time: that one
-/// took `took`, and so much is left.
+/// Whether a final backup is unlikely to finish in the time `left`, given how long the latest backup `took`.
 pub fn is_tight(took: Duration, left: Duration) -> bool {
-    // Qdrant is stopped and started first, and every machine is busier when everything ends.
+    // Allow a 25 % margin: Qdrant is restarted first, and all machines are busier during a full shutdown.
     took.saturating_mul(5) > left.saturating_mul(4)
 }

@@ -1,11 +1,10 @@
-//! Decides how long a stopping task waits for the others to take over its copies.
+//! Decides how long a stopping task waits for the other nodes to take over its replicas.
 //!
-//! The controller drops the copies of an ending peer that live elsewhere and takes it out of Raft,
-//! so that nobody waits for the dead time-out. The ending task itself changes nothing; it only
-//! decides for how long it stays for that.
+//! The controller drops the stopping peer's replicas that also exist elsewhere and removes the peer from Raft, so that
+//! the cluster need not wait for the dead timeout. The stopping task changes nothing itself and only decides how long
+//! to wait.
 //!
-//! The peer stays in Raft while clients are still answered here, because a Qdrant outside Raft
-//! answers them with errors.
+//! The peer stays in Raft while it is still serving clients, because a Qdrant that was removed returns errors.
 
 use core::fmt;
 use core::time::Duration;
@@ -22,56 +21,56 @@ use crate::records::{NodeReport, NodeState, Stage};
 use crate::repair::cluster_view::{Collection, Shard};
 use crate::settings::{ELECTION, Settings};
 
-/// What our own Qdrant says of all collections.
+/// All collections according to the local Qdrant.
 pub type Collections = Observed<BTreeMap<CollectionName, Observed<Collection>>>;
 
-/// What is known beside the round's observation.
+/// The inputs to one hand-over decision.
 #[derive(Clone, Copy, Debug)]
 pub struct HandOverInput<'a> {
-    /// The observation.
+    /// The current iteration's observation.
     pub seen: &'a Observation,
-    /// Our Qdrant's collections.
+    /// The collections according to the local Qdrant.
     pub collections: &'a Collections,
-    /// Somebody has asked the controller for no changes, or it may make none.
+    /// Whether the controller is paused or in plan-only mode.
     pub held: bool,
-    /// Clients are still answered here, and nothing is taken over meanwhile.
+    /// Whether this task is still serving clients. The hand-over does not start until it has stopped.
     pub lingers: bool,
-    /// Backups are on, and a final backup would need the time that is left.
+    /// Whether backups are enabled and a final backup would need all the remaining time.
     pub backup_is_due: bool,
-    /// The time since the last look.
+    /// The time since the previous iteration.
     pub passed: Duration,
 }
 
-/// What a look came to.
+/// Whether a stopping task keeps waiting for the hand-over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandOverDecision {
-    /// The others may still take over.
+    /// The other nodes may still take over.
     Wait,
-    /// Our peer is out of the cluster: nothing here is missed.
+    /// This peer has been removed from the cluster, which no longer needs its data.
     Done {
-        /// Our own Qdrant knows it and is quiet; else it may campaign against the others.
+        /// Whether the local Qdrant has stopped its consensus. If not, it may start elections against the other peers.
         quiet: bool,
     },
-    /// Nothing can come of waiting.
+    /// Further waiting is pointless.
     GiveUp(HandOverHopeless),
 }
 
-/// Why nothing can come of waiting.
+/// Why a hand-over cannot succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandOverHopeless {
-    /// No peer runs here.
+    /// This task runs no member of the cluster.
     NoPeer,
     /// This is the only peer.
     Alone,
-    /// No other member answers.
+    /// No other member is reachable.
     NobodyAnswers,
-    /// Every other member that answers is being stopped too.
+    /// All other reachable members are stopping too.
     AllEnd,
-    /// Nobody leads, or nothing commits.
+    /// There is no leader, or Raft does not commit.
     NoConsensus,
-    /// The controller may change nothing.
+    /// The controller is paused or in plan-only mode.
     Held,
-    /// These shards are here alone, and nobody takes them.
+    /// These shards have their only replica here, and no transfer has started.
     OnlyCopies(BTreeSet<ShardRef>),
     /// Collections that exist only here have not moved in time.
     TooSlow,
@@ -80,78 +79,78 @@ pub enum HandOverHopeless {
 impl fmt::Display for HandOverHopeless {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoPeer => f.write_str("no peer of the cluster runs here"),
+            Self::NoPeer => f.write_str("this task runs no member of the cluster"),
             Self::Alone => f.write_str("this is the only peer"),
-            Self::NobodyAnswers => f.write_str("no other member answers"),
+            Self::NobodyAnswers => f.write_str("no other member is reachable"),
             Self::AllEnd => f.write_str("every other member is being stopped too"),
-            Self::NoConsensus => f.write_str("the cluster cannot decide anything"),
-            Self::Held => f.write_str("the controller is paused, or only plans"),
+            Self::NoConsensus => f.write_str("the cluster has no leader or cannot commit"),
+            Self::Held => f.write_str("the controller is paused or in plan-only mode"),
             Self::TooSlow => {
-                f.write_str("the only replicas have not moved in half of the stop timeout")
+                f.write_str("shards with their only replica here were not moved within half of the stop timeout")
             }
             Self::OnlyCopies(shards) => {
-                write!(f, "only copies are here, and nobody takes them:")?;
+                write!(f, "these shards have their only replica here and are not being moved:")?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
             }
         }
     }
 }
 
-/// What is remembered between two looks: a hindrance that may pass, and for how long it has lasted.
+/// Tracks the current obstacle to the hand-over and its duration, because it may be transient.
 #[derive(Clone, Debug, Default)]
 pub struct HandOver {
     hindered: Option<(HandOverHopeless, Duration)>,
 }
 
 impl HandOver {
-    /// Takes in one look.
-    pub fn verdict(&mut self, settings: &Settings, look: HandOverInput<'_>) -> HandOverDecision {
-        let why = match decide_hand_over(settings, look) {
+    /// Decides one iteration, tolerating transient obstacles for a grace period.
+    pub fn verdict(&mut self, settings: &Settings, input: HandOverInput<'_>) -> HandOverDecision {
+        let why = match decide_hand_over(settings, input) {
             HandOverDecision::GiveUp(why) => why,
             verdict => {
                 self.hindered = None;
                 return verdict;
             }
         };
-        // A vote takes seconds, and one question may get lost.
-        let patience = match why {
+        // An election takes seconds, and a single probe can fail.
+        let grace_period = match why {
             HandOverHopeless::NoConsensus => ELECTION,
             HandOverHopeless::NobodyAnswers => settings.heartbeat,
-            // Somebody who is not heard for a moment may go on.
-            HandOverHopeless::AllEnd if !all_listed_end(settings, look.seen) => {
+            // A member that is only briefly unreachable may not be stopping.
+            HandOverHopeless::AllEnd if !all_listed_end(settings, input.seen) => {
                 short_wait(settings)
             }
             HandOverHopeless::OnlyCopies(_) => ONLY_COPIES,
             _ => Duration::ZERO,
         };
-        let counts = !(look.lingers && matches!(why, HandOverHopeless::OnlyCopies(_)));
+        let counts = !(input.lingers && matches!(why, HandOverHopeless::OnlyCopies(_)));
         let lasted = match &self.hindered {
             Some((before, lasted)) if *before == why && counts => {
-                lasted.saturating_add(look.passed)
+                lasted.saturating_add(input.passed)
             }
             _ => Duration::ZERO,
         };
         self.hindered = Some((why.clone(), lasted));
-        match lasted >= patience {
+        match lasted >= grace_period {
             true => HandOverDecision::GiveUp(why),
             false => HandOverDecision::Wait,
         }
     }
 }
 
-/// So long the controller may take to begin moving what only this task has, once clients are
-/// answered here no more. It waits, for all others may be asked to stop as well, and then they make
-/// a final backup with us.
+/// How long the controller may take to start moving this task's only replicas, once the task has stopped serving
+/// clients. The controller delays the move in case all tasks are being stopped, because they then make a final backup
+/// together.
 const ONLY_COPIES: Duration = Duration::from_secs(12);
 
-/// A heartbeat, but no more of the time that a stop has where heartbeats are rare: node reports are
-/// not.
+/// One heartbeat interval, capped so that a long interval does not use up the stop timeout. Node reports are refreshed
+/// more often than heartbeats.
 pub(crate) fn short_wait(settings: &Settings) -> Duration {
     settings.heartbeat.min(Duration::from_secs(2))
 }
 
-fn decide_hand_over(settings: &Settings, look: HandOverInput<'_>) -> HandOverDecision {
-    let seen = look.seen;
+fn decide_hand_over(settings: &Settings, input: HandOverInput<'_>) -> HandOverDecision {
+    let seen = input.seen;
     let stage = seen.disk.label.as_ref().map(|label| label.stage);
     let (Some(Stage::Member), Child::Running(qdrant)) = (stage, &seen.child) else {
         return HandOverDecision::GiveUp(HandOverHopeless::NoPeer);
@@ -176,7 +175,7 @@ fn decide_hand_over(settings: &Settings, look: HandOverInput<'_>) -> HandOverDec
         return HandOverDecision::GiveUp(why);
     }
     if others.all(|report| report.details.ending) {
-        return HandOverDecision::GiveUp(match outlasts(qdrant, us) {
+        return HandOverDecision::GiveUp(match is_last_peer(qdrant, us) {
             true => HandOverHopeless::Alone,
             false => HandOverHopeless::AllEnd,
         });
@@ -186,19 +185,20 @@ fn decide_hand_over(settings: &Settings, look: HandOverInput<'_>) -> HandOverDec
     {
         return HandOverDecision::GiveUp(HandOverHopeless::NoConsensus);
     }
-    if look.held {
+    if input.held {
         return HandOverDecision::GiveUp(HandOverHopeless::Held);
     }
-    let saves = can_save_alone(seen, look.collections, us) && !is_half_moved(look.collections, us);
-    if look.backup_is_due && !look.lingers && saves {
+    let saves =
+        can_save_alone(seen, input.collections, us) && !is_half_moved(input.collections, us);
+    if input.backup_is_due && !input.lingers && saves {
         return HandOverDecision::GiveUp(HandOverHopeless::TooSlow);
     }
-    let alone: Vec<ShortShard> = short_shards(settings, seen, look.collections)
+    let alone: Vec<ShortShard> = short_shards(settings, seen, input.collections)
         .into_iter()
         .filter(|short| short.elsewhere == 0)
         .collect();
-    // A copy that should have others may still get one, and one that is on its way is waited for.
-    let moves = is_source(look.collections, us);
+    // Keep waiting if a replication factor above 1 may still produce another replica, or if a transfer is running.
+    let moves = is_source(input.collections, us);
     if !alone.is_empty() && alone.iter().all(|short| short.wanted <= 1) && !moves {
         let shards = alone.into_iter().map(|short| short.shard).collect();
         return HandOverDecision::GiveUp(HandOverHopeless::OnlyCopies(shards));
@@ -236,12 +236,17 @@ fn known(collections: &Collections) -> impl Iterator<Item = &Collection> {
     all.filter_map(|(_, collection)| collection.known())
 }
 
-/// A copy on this peer is being brought to another.
+/// Whether this peer is the source of a running transfer.
 fn is_source(collections: &Collections, us: PeerId) -> bool {
-    known(collections).any(|there| there.transfers.iter().any(|transfer| transfer.from == us))
+    known(collections).any(|collection| {
+        collection
+            .transfers
+            .iter()
+            .any(|transfer| transfer.from == us)
+    })
 }
 
-/// Every other peer that our Qdrant lists says that it is being stopped.
+/// Whether all other peers in the local Raft configuration report that they are stopping.
 fn all_listed_end(settings: &Settings, seen: &Observation) -> bool {
     let ending = other_members(settings, seen).filter(|report| report.details.ending);
     let ending: BTreeSet<_> = ending.filter_map(|report| report.peer_id).collect();
@@ -255,7 +260,7 @@ fn all_listed_end(settings: &Settings, seen: &Observation) -> bool {
 }
 
 impl HandOverHopeless {
-    /// Nobody stays who could take over, so nobody is missing something that another has.
+    /// Whether no other node remains that could take over this task's data.
     pub fn is_the_end_of_all(&self) -> bool {
         matches!(
             self,
@@ -264,30 +269,30 @@ impl HandOverHopeless {
     }
 }
 
-/// Whether the others may still list our peer once the hand-over has ended like this; `None` when
-/// it came to no verdict. Then the heartbeat of our record, which stops, is what they tell its end
-/// by: the record stays, and the controller removes it in time.
+/// Whether other nodes may still list this peer after the hand-over. `verdict` is `None` if there was no result. If so,
+/// the heartbeat record must stay, because they detect the task's end by its stopped heartbeat. The controller removes
+/// the record later.
 pub fn is_missed(verdict: Option<&HandOverDecision>, seen: &Observation) -> bool {
     match verdict {
         Some(HandOverDecision::Done { .. } | HandOverDecision::GiveUp(HandOverHopeless::Alone)) => {
             false
         }
-        // Its Qdrant may only be resting.
+        // Qdrant may only be in its restart backoff.
         Some(HandOverDecision::GiveUp(HandOverHopeless::NoPeer)) => seen.disk.joined,
         _ => true,
     }
 }
 
-/// Whether our peer is out: our own Qdrant has read it, or the leader lists us no more. A removed
-/// peer does not always learn of it (docs/qdrant.md). After a leader has removed itself there is no
-/// leader for seconds, and its Qdrant may be suspended (R9); then a majority of the members decides.
+/// Whether this peer has been removed, according to the local Qdrant or the leader. A removed peer does not always
+/// learn of its removal (docs/qdrant.md). After a leader removes itself, there is no leader for some seconds and its
+/// Qdrant may be suspended (R9), so a majority of the members decides instead.
 pub(crate) fn is_out_of_cluster(settings: &Settings, seen: &Observation, us: PeerId) -> bool {
     let unlisted = |report: &NodeReport| !report.peers.is_empty() && !report.peers.contains(&us);
     let others = || other_members(settings, seen);
-    // One that reads its own removal forgets all others.
+    // A Qdrant that applies its own removal forgets all other peers.
     let forgot = match &seen.child {
         Child::Running(known @ Observed::Known(qdrant)) => {
-            !outlasts(known, us) && qdrant.peers.iter().all(|peer| *peer == us)
+            !is_last_peer(known, us) && qdrant.peers.iter().all(|peer| *peer == us)
         }
         _ => false,
     };
@@ -296,22 +301,22 @@ pub(crate) fn is_out_of_cluster(settings: &Settings, seen: &Observation, us: Pee
         let mut label = seen.disk.label.iter();
         unanswered
             && !others().any(|report| report.leads)
-            && label.any(|label| listing_reports(settings, seen, label, us).go_on_without_us())
+            && label.any(|label| listing_reports(settings, seen, label, us).majority_excludes_us())
     };
     (forgot && others().next().is_some())
         || others().any(|report| report.leads && unlisted(report))
         || majority()
 }
 
-/// It lists nobody but itself and leads on: all others were taken out, and it has what they had.
-fn outlasts(qdrant: &Observed<Qdrant>, us: PeerId) -> bool {
+/// Whether this peer is the leader and the last one left, because all others were removed and handed over to it.
+fn is_last_peer(qdrant: &Observed<Qdrant>, us: PeerId) -> bool {
     qdrant.known().is_some_and(|qdrant| {
         let alone = qdrant.peers.iter().all(|peer| *peer == us);
         alone && qdrant.leads && !qdrant.consensus_stopped
     })
 }
 
-/// The other members of our generation that answer.
+/// The other reachable members of this generation.
 pub(crate) fn other_members<'a>(
     settings: &'a Settings,
     seen: &'a Observation,
@@ -329,19 +334,19 @@ pub(crate) fn other_members<'a>(
     })
 }
 
-/// A shard with a copy here and too few on those who stay.
+/// A shard with a replica on this task and too few replicas on the remaining nodes.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
-#[display("{shard} has {elsewhere} of {wanted} copies elsewhere")]
+#[display("{shard} has {elsewhere} of {wanted} replicas elsewhere")]
 pub struct ShortShard {
-    /// The shard.
+    /// The under-replicated shard.
     pub shard: ShardRef,
-    /// Active copies on members that answer and are not being stopped.
+    /// The number of Active replicas on reachable members that are not stopping.
     pub elsewhere: usize,
-    /// How many copies its collection asks for.
+    /// The collection's replication factor.
     pub wanted: u32,
 }
 
-/// What is short of copies once this task has ended, as far as its Qdrant says.
+/// The shards that will be under-replicated once this task has stopped, according to the local Qdrant.
 pub fn short_shards(
     settings: &Settings,
     seen: &Observation,

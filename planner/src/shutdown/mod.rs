@@ -1,5 +1,4 @@
-//! Stopping a task: hand its copies over, make the final backup, and ask ECS for protection until
-//! then.
+//! Stopping a task: scale-in protection while it holds data, the hand-over of its replicas, and the final backup.
 
 pub mod final_backup;
 pub mod hand_over;

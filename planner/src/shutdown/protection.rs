@@ -1,5 +1,4 @@
-//! Decides whether ECS should protect this task from being stopped: while it holds what others would
-//! miss.
+//! Decides whether to request ECS scale-in protection. A task needs it while it holds data that the cluster may need.
 
 use core::fmt;
 
@@ -8,68 +7,66 @@ use crate::observation::{Child, Observation, Probe};
 use crate::observed::Observed;
 use crate::records::{Stage, WantedService};
 
-/// What this task should ask of ECS.
+/// The protection state that this task should request from ECS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WantedProtection {
-    /// Do not stop this task for a deployment or a smaller count.
+    /// ECS must not stop this task for a deployment or a scale-in.
     Protect(ProtectionReason),
-    /// It may be stopped.
+    /// ECS may stop this task.
     Free(NoProtectionReason),
 }
 
-/// What the disk of a task that should be protected holds.
+/// Why a task needs protection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProtectionReason {
-    /// A peer that is or was in the cluster.
+    /// The disk belongs to a current or former peer of the cluster.
     Peer,
-    /// Data of an earlier generation that was quarantined.
+    /// The disk holds quarantined data from an earlier generation.
     QuarantinedData,
 }
 
 /// Why a task may be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NoProtectionReason {
-    /// Nothing is here that anybody would miss.
+    /// The disk holds no data.
     Empty,
-    /// The controller has emptied it.
+    /// The controller has moved all replicas off the task.
     Drained,
-    /// ECS wants no task at all, and protection would only hold that up.
+    /// The desired count is zero, and protection would only delay the shutdown.
     NoneWanted,
 }
 
 impl fmt::Display for WantedProtection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Protect(ProtectionReason::Peer) => "its disk holds a peer of the cluster",
-            Self::Protect(ProtectionReason::QuarantinedData) => {
-                "its disk holds data that was quarantined"
-            }
-            Self::Free(NoProtectionReason::Empty) => "its disk holds nothing",
-            Self::Free(NoProtectionReason::Drained) => "the controller has drained it",
-            Self::Free(NoProtectionReason::NoneWanted) => "ECS wants no task of this service",
+            Self::Protect(ProtectionReason::Peer) => "this task holds cluster data",
+            Self::Protect(ProtectionReason::QuarantinedData) => "this task holds quarantined data",
+            Self::Free(NoProtectionReason::Empty) => "this task holds no data",
+            Self::Free(NoProtectionReason::Drained) => "the controller has drained this task",
+            Self::Free(NoProtectionReason::NoneWanted) => "the service's desired count is zero",
         })
     }
 }
 
-/// What one round's observation asks for. `told` is what the ECS API told this task itself.
+/// Decides the protection state from one observation. `own_view` is this task's latest result from the ECS API.
 pub fn wanted_protection(
     task: &TaskId,
     service: &str,
     seen: &Observation,
-    told: Option<&WantedService>,
+    own_view: Option<&WantedService>,
 ) -> WantedProtection {
     let disk = &seen.disk;
     let in_a_cluster = disk
         .label
         .as_ref()
-        // A survivor that goes over has data, and no Raft of its own until it is admitted.
+        // A rejoining survivor holds data, but has no Raft term until it is admitted.
         .is_some_and(|label| label.stage == Stage::Member || label.rejoin.is_some() || disk.joined);
     let holding = match (in_a_cluster, disk.quarantined) {
         (true, _) => ProtectionReason::Peer,
         (false, true) => ProtectionReason::QuarantinedData,
         (false, false) => return WantedProtection::Free(NoProtectionReason::Empty),
     };
-    if none_wanted(service, seen, told) {
+    if none_wanted(service, seen, own_view) {
         return WantedProtection::Free(NoProtectionReason::NoneWanted);
     }
     if is_drained(task, seen) {
@@ -78,19 +75,21 @@ pub fn wanted_protection(
     WantedProtection::Protect(holding)
 }
 
-/// Everybody who knows says that ECS wants no task, and somebody does. One who says otherwise is
-/// enough against.
-fn none_wanted(service: &str, seen: &Observation, told: Option<&WantedService>) -> bool {
+/// Whether at least one task knows the desired count, and all that do report zero.
+fn none_wanted(service: &str, seen: &Observation, own_view: Option<&WantedService>) -> bool {
     let others = seen.peers.values().filter_map(|probe| match probe {
         Probe::Task { report, .. } if report.service == service => report.details.wanted.as_ref(),
         _ => None,
     });
-    let mut counts = told.into_iter().chain(others).map(|wanted| wanted.tasks);
+    let mut counts = own_view
+        .into_iter()
+        .chain(others)
+        .map(|wanted| wanted.tasks);
     counts.next() == Some(0) && counts.all(|tasks| tasks == 0)
 }
 
-/// We hold no copy any more, as the cluster's key map says: our own; or, while our Qdrant does not
-/// answer, that of a member that leads and whose data was found to be the cluster's.
+/// Whether the controller's orders mark this task as drained. Uses the local cluster metadata, or that of a verified
+/// leader while the local Qdrant is not responding.
 fn is_drained(task: &TaskId, seen: &Observation) -> bool {
     let own = match &seen.child {
         Child::Running(Observed::Known(qdrant)) => qdrant.orders.known(),
@@ -108,8 +107,7 @@ fn is_drained(task: &TaskId, seen: &Observation) -> bool {
     }
     .into_iter();
     leaving.any(|leaving| {
-        // What it leaves behind may be quarantined, and with that its peer id is dead from the
-        // disk.
+        // The disk has no peer id any more if its remaining files were quarantined after the drain.
         let ours = seen.disk.peer_id.is_none_or(|us| us == leaving.peer);
         leaving.released && leaving.task == *task && ours
     })

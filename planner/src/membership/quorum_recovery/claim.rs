@@ -1,9 +1,8 @@
-//! Decides for a survivor that has claimed the next generation, and for one whose Qdrant is stopped
-//! for another's claim (R4, R8).
+//! The decisions of a survivor that has claimed the next generation, or whose Qdrant is stopped for another survivor's
+//! claim (R4, R8).
 //!
-//! Before Raft is begun anew every survivor's Qdrant is stopped, the claimant's last of all: a copy
-//! that still took writes would have points that the others miss. A cluster without a quorum still
-//! acknowledges writes on the copies that it reaches.
+//! Every survivor stops Qdrant before the Raft state is reset, the claimant last. A cluster without a quorum still
+//! acknowledges writes on its reachable replicas, so a replica left running would get points that the others miss.
 
 use core::time::Duration;
 
@@ -20,7 +19,7 @@ use crate::observed::Observed;
 use crate::records::{ClaimMark, ClaimOutcome, DataLabel, HoldMark, NodeState, RecoveryClaim};
 use crate::settings::Settings;
 
-/// Decides for a member whose disk says that ours is the claim.
+/// Decides for a member whose data label records its own quorum recovery claim.
 pub(crate) fn decide(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -34,20 +33,20 @@ pub(crate) fn decide(
         .is_none_or(|us| !mark.survivors.contains_key(&us))
     {
         let what = format!(
-            "our claim to {} does not name the peer on this disk",
+            "this task's claim to generation {} does not list the peer on this disk",
             mark.claim
         );
         return fence(seen, Alarm::BrokenChain(what));
     }
     let decision = rules(settings, memory, seen, label, mark);
     let mut decision = decision.state(NodeState::HoldsData);
-    // Where the generation has ended in order nothing was lost.
+    // A restart after a clean shutdown loses nothing and needs no alarm.
     if label.ended.is_none() {
         let missing = mark.missing.len();
         let alarm = may_claim::recovery_alarm(&mark.previous, mark.survivors.values(), missing);
         decision = decision.alarm(alarm);
     }
-    // A store that was emptied and taken by another cluster never takes our claim.
+    // If the store was wiped and taken over by another cluster, the claim can never be recorded.
     decision
         .alarms
         .extend(duties::store_alarm(settings, seen, label));
@@ -89,7 +88,7 @@ fn rules(
     if let Some(why) = held_too_long(settings, memory, seen, mark, allowed.is_ok())
         && ours.is_some()
     {
-        return give_up(memory, seen, mark, why);
+        return abandon_claim(memory, seen, mark, why);
     }
     let mut decision = match allowed {
         _ if ours.is_none() => Decision::act(
@@ -97,9 +96,9 @@ fn rules(
             Action::RepeatClaim,
             Reason::ClaimUnseen,
         ),
-        Ok(()) => go_on(settings, seen, mark),
-        Err(ClaimHindered::Never(why)) => return give_up(memory, seen, mark, why.into()),
-        // Somebody may be back: what is begun anew here must not take writes beside a majority.
+        Ok(()) => advance_claim(settings, seen, mark),
+        Err(ClaimHindered::Never(why)) => return abandon_claim(memory, seen, mark, why.into()),
+        // A missing peer may have returned. A reset Qdrant must not accept writes while the old majority might.
         Err(ClaimHindered::NotYet(why)) => {
             let reason = Reason::ClaimOvertaken(why.into());
             match mark.begun && matches!(seen.child, Child::Running(_)) {
@@ -109,7 +108,7 @@ fn rules(
         }
     };
     decision.renew_lease = ours.is_some();
-    // Whoever cannot read the store learns from us that it must rest.
+    // Publish the claim in the node report, so that survivors that cannot read the store also stop Qdrant.
     decision.recovery.claims = ours.is_some().then(|| RecoveryClaim {
         claim: mark.claim.clone(),
         previous: mark.previous.clone(),
@@ -118,12 +117,12 @@ fn rules(
     decision
 }
 
-fn go_on(settings: &Settings, seen: &Observation, mark: &ClaimMark) -> Decision {
+fn advance_claim(settings: &Settings, seen: &Observation, mark: &ClaimMark) -> Decision {
     let act = |action, reason| Decision::act(Phase::RecoveringQuorum, action, reason);
     let wait = |reason| Decision::wait(Phase::RecoveringQuorum, reason);
     let running = may_claim::still_running(settings, seen, &mark.claim);
     match &seen.child {
-        // Whoever began anew has waited for them.
+        // Wait for the other survivors to stop. If the Raft state is already reset, that has happened.
         _ if !mark.begun && !running.is_empty() => wait(Reason::SurvivorsRun(running)),
         Child::Running(_) if !mark.begun => act(Action::Kill, Reason::MayClaimRecovery),
         Child::Stopped => act(Action::StartReinit, Reason::MayClaimRecovery),
@@ -136,8 +135,8 @@ fn go_on(settings: &Settings, seen: &Observation, mark: &ClaimMark) -> Decision 
     }
 }
 
-/// A claim is not held for ever, see `claimant`. Whoever has begun anew cannot go back to its
-/// generation, so it is given as long as the silence must be counted once more.
+/// Times out a claim that cannot be formed, as in `claimant`. A peer that has reset its Raft state cannot return to its
+/// generation, so the limit allows for the loss timeout to run once more.
 fn held_too_long(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -153,16 +152,21 @@ fn held_too_long(
     memory.holding = count(memory.holding, memory.step, limit);
     (memory.holding >= limit).then(|| {
         let what = match allowed {
-            true => "Qdrant did not lead itself",
-            false => "forming was not allowed",
+            true => "Qdrant did not become leader",
+            false => "the conditions for forming the generation were not met",
         };
         format!("{what} for {} s", limit.as_secs_f64())
     })
 }
 
-/// Stopped first of all: once the claim is abandoned the others may run in their generation again, and
-/// what is begun anew here would take writes beside them.
-fn give_up(memory: &mut TaskMemory, seen: &Observation, mark: &ClaimMark, why: String) -> Decision {
+/// Abandons the claim, killing a reset Qdrant first. Once the claim is abandoned, the other survivors may resume the
+/// old generation, and both sides would accept writes.
+fn abandon_claim(
+    memory: &mut TaskMemory,
+    seen: &Observation,
+    mark: &ClaimMark,
+    why: String,
+) -> Decision {
     memory.gave_up = Some(FailedClaim::new(why.clone()));
     if mark.begun && matches!(seen.child, Child::Running(_)) {
         return Decision::act(
@@ -178,10 +182,9 @@ fn give_up(memory: &mut TaskMemory, seen: &Observation, mark: &ClaimMark, why: S
     Decision::act(Phase::RecoveringQuorum, action, Reason::ClaimOvertaken(why))
 }
 
-/// Nobody will ever form our claim. Before Raft was begun anew nothing has happened here; after that
-/// this peer is none of its generation any more, and its data waits for the survivors to try again,
-/// with this task among them. Where the generation lives on after all, it waits for the permission to
-/// begin there anew.
+/// Decides after this task's claim has failed. If the Raft state was not reset, the peer simply resumes. Otherwise it
+/// can no longer run in its generation, and keeps its data for the survivors' next attempt. If the old generation turns
+/// out to be alive, the task asks for permission to quarantine its data and join empty.
 fn after_failed_claim(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -190,7 +193,7 @@ fn after_failed_claim(
     mark: &ClaimMark,
     reason: Reason,
 ) -> Decision {
-    // The next claim is held as long as this one was.
+    // Give the next claim the full timeout.
     memory.holding = Duration::ZERO;
     if !mark.begun {
         return Decision::act(Phase::RecoveringQuorum, Action::Resume, reason);
@@ -206,7 +209,10 @@ fn after_failed_claim(
         if formed.generation != label.generation && evidence::is_survivor(formed, seen) {
             return rejoin::rejoin(settings, memory, seen, formed);
         }
-        let why = format!("it has left generation {}, which lives on", mark.previous);
+        let why = format!(
+            "it has left generation {}, which is still running",
+            mark.previous
+        );
         return quarantine::quarantine_or_ask(
             settings,
             seen,
@@ -231,15 +237,15 @@ fn after_failed_claim(
     }
 }
 
-/// Another survivor's claim names us. Qdrant is stopped in turn, the highest peer first, and begins again only when the claim has come to nothing. `None` while it is not our
-/// turn.
+/// Stops Qdrant for another survivor's claim that lists this peer. Survivors stop in descending order of peer id, and
+/// resume only if the claim fails. Returns `None` until it is this peer's turn.
 pub(crate) fn stop_for_claim(
     settings: &Settings,
     memory: &TaskMemory,
     seen: &Observation,
     label: &DataLabel,
 ) -> Option<Decision> {
-    let (task, succession) = may_claim::claim_for_us(settings, seen, label)?;
+    let (task, claim_details) = may_claim::claim_for_us(settings, seen, label)?;
     if let Some(decision) = abandon_expired(settings, memory, seen, label) {
         let state = match seen.child {
             Child::Running(_) => NodeState::Member,
@@ -249,7 +255,12 @@ pub(crate) fn stop_for_claim(
     }
     let commits = matches!(&seen.child, Child::Running(Observed::Known(qdrant)) if qdrant.commits == Some(true));
     let us = seen.disk.peer_id?;
-    let later = |peer: &PeerId| succession.survivors.get(peer).is_some_and(|t| *t != task);
+    let later = |peer: &PeerId| {
+        claim_details
+            .survivors
+            .get(peer)
+            .is_some_and(|t| *t != task)
+    };
     let still_runs = evidence::node_reports(seen).any(|report| {
         report.generation.as_ref() == Some(&label.generation)
             && !may_claim::is_stopped(report)
@@ -258,21 +269,21 @@ pub(crate) fn stop_for_claim(
     if commits || (still_runs && matches!(seen.child, Child::Running(_))) {
         return None;
     }
-    let survivors = || succession.survivors.values();
-    let alarm = may_claim::recovery_alarm(&succession.previous, survivors(), 0);
-    Some(stop_for(seen, label, &task, &succession).alarm(alarm))
+    let survivors = || claim_details.survivors.values();
+    let alarm = may_claim::recovery_alarm(&claim_details.previous, survivors(), 0);
+    Some(stop_for(seen, label, &task, &claim_details).alarm(alarm))
 }
 
-/// Stopped, and marked so, for this claim.
+/// Stops Qdrant for this claim, and records that in the data label.
 fn stop_for(
     seen: &Observation,
     label: &DataLabel,
     task: &TaskId,
-    succession: &RecoveryClaim,
+    claim_details: &RecoveryClaim,
 ) -> Decision {
     let held = HoldMark {
         task: task.clone(),
-        claim: succession.claim.clone(),
+        claim: claim_details.claim.clone(),
     };
     let reason = Reason::StoppedForClaim(task.clone(), held.claim.number);
     let runs = matches!(seen.child, Child::Running(_));
@@ -281,12 +292,12 @@ fn stop_for(
         true => Decision::act(Phase::RecoveringQuorum, Action::StopForClaim(held), reason),
         false => Decision::wait(Phase::RecoveringQuorum, reason),
     };
-    decision.recovery.rests_for = (!runs && marked).then(|| succession.claim.token.clone());
+    decision.recovery.rests_for = (!runs && marked).then(|| claim_details.claim.token.clone());
     decision.state(NodeState::HoldsData)
 }
 
-/// Our Qdrant is stopped for a claim, and it is not known that this came to nothing: it may be
-/// formed, and what were written here now would be missing there.
+/// Keeps Qdrant stopped until the claim is known to have failed. The claim may still be formed, and writes accepted
+/// here would be missing from the new generation.
 pub(crate) fn stay_stopped_for_claim(seen: &Observation, label: &DataLabel) -> Option<Decision> {
     let held = label.held.as_ref()?;
     if matches!(seen.child, Child::Running(_)) {

@@ -1,9 +1,8 @@
-//! Tells whether consensus still commits. Where there is doubt a write decides, because a role
-//! proves nothing (docs/qdrant.md).
+//! Determines whether Raft still commits. When in doubt a probe write decides, because a node's Raft role proves
+//! nothing (docs/qdrant.md).
 //!
-//! A member without collections whose consensus is stuck counts as empty: the founder may have died
-//! just after the first joiner became a voter. Every peer has a directory for every collection, so a
-//! disk without one holds nothing that could be lost.
+//! A member that cannot commit and has no collections counts as empty. This happens if the first node dies just after
+//! the second became a voter. Every peer has a directory for every collection, so such a disk has nothing to lose.
 
 use core::time::Duration;
 
@@ -15,8 +14,8 @@ use crate::observed::Observed;
 use crate::records::{DataLabel, NodeState};
 use crate::settings::Settings;
 
-/// Counts how long consensus has not committed. Before anything is decided, so that a commit in
-/// this round ends the doubt in this round.
+/// Updates the time since Raft last committed. Runs before any decision, so that a commit takes effect in the same
+/// iteration.
 pub(crate) fn count_time_without_commit(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -24,7 +23,7 @@ pub(crate) fn count_time_without_commit(
     label: &DataLabel,
 ) {
     let Child::Running(Observed::Known(qdrant)) = &seen.child else {
-        // One that says nothing commits nothing either where so few voters are left.
+        // Qdrant is not responding. With at most half of the voters reachable, it could not commit anyway.
         let few = answering(settings, seen, label) * 2 <= seen.disk.voters.len();
         if (seen.disk.collections || seen.disk.cannot_vote(settings.address)) && few {
             memory.no_commit = count(memory.no_commit, memory.step, settings.loss_timeout);
@@ -41,14 +40,14 @@ pub(crate) fn count_time_without_commit(
     }
 }
 
-/// A voter does not answer, or Raft itself is not at ease: only a write can tell.
+/// Whether a probe write is needed: a peer is unreachable, there is no leader, or this node is not a voter.
 fn doubtful(settings: &Settings, seen: &Observation, label: &DataLabel, qdrant: &Qdrant) -> bool {
-    let somebody_missing = qdrant.peers.len() > answering(settings, seen, label);
-    somebody_missing || !qdrant.has_leader || !qdrant.is_voter
+    let peer_missing = qdrant.peers.len() > answering(settings, seen, label);
+    peer_missing || !qdrant.has_leader || !qdrant.is_voter
 }
 
-/// Members that answer, ourselves included. Empty replacements at the addresses of the dead answer
-/// as well, and those that still join or cannot vote.
+/// Counts the reachable members that can vote, including this one. Excludes joining tasks, and empty replacements that
+/// have reused a dead member's address.
 fn answering(settings: &Settings, seen: &Observation, label: &DataLabel) -> usize {
     let others = seen.peers.values().filter(|probe| {
         matches!(probe, Probe::Task { report, .. }
@@ -60,15 +59,14 @@ fn answering(settings: &Settings, seen: &Observation, label: &DataLabel) -> usiz
     usize::from(!seen.disk.cannot_vote(settings.address)) + others.count()
 }
 
-/// Nothing was committed for the loss time-out and no collection is here. It stays so while
-/// Qdrant is started again: only a commit ends it.
+/// Whether nothing has committed for the loss timeout and this disk has no collections. Only a commit clears this
+/// state; restarting Qdrant does not.
 pub(crate) fn is_stuck(settings: &Settings, memory: &TaskMemory, seen: &Observation) -> bool {
     !seen.disk.collections && memory.no_commit >= settings.loss_timeout
 }
 
-/// Puts the doubt into the decision: the probe to make, and once it has lasted, *stuck* in place of
-/// *member* for a node without collections, which then yields like an empty one, and a call for a
-/// person where data is.
+/// Requests a probe write if the quorum is in doubt. After the loss timeout, a node without collections reports `Stuck`
+/// and yields like an empty one, and a node with data raises the quorum loss alarm.
 pub(crate) fn report_doubt(
     settings: &Settings,
     memory: &TaskMemory,
@@ -101,8 +99,8 @@ pub(crate) fn report_doubt(
             answering: answering(settings, seen, label),
             voters: qdrant.peers.len(),
             next: match may_claim::may_claim(settings, memory, seen, label) {
-                Ok(_) => "its survivors go on".to_owned(),
-                Err(why) => format!("its survivors cannot go on by themselves: {why}"),
+                Ok(_) => "starting quorum recovery".to_owned(),
+                Err(why) => format!("automatic quorum recovery is blocked: {why}"),
             },
         });
     }

@@ -1,9 +1,8 @@
-//! Decides whether the survivors of a lost majority may go on, and which of them claims the next
-//! generation (R8). Asked before the claim, before Raft begins anew, and before the generation is
-//! formed.
+//! Decides whether the survivors of a quorum loss may recover, and which of them claims the next generation (R8).
+//! Checked before the claim, before the Raft state is reset, and before the generation is formed.
 //!
-//! Roles and leaders prove nothing here: an isolated leader keeps both for ever (docs/qdrant.md). What
-//! counts is a write that does not commit, on every peer that answers, and the silence of all others.
+//! Raft roles prove nothing here, because an isolated leader stays leader forever (docs/qdrant.md). The evidence is
+//! that writes fail to commit on every reachable peer, and that all other peers show no sign of life.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +20,7 @@ use crate::obstacle::Obstacle;
 use crate::records::{ClaimMode, DataLabel, NodeReport, NodeState, RecoveryClaim, Stage};
 use crate::settings::Settings;
 
-/// Our generation has lost its quorum, as far as it can be told from here.
+/// Whether this generation has lost its quorum, from this task's point of view.
 pub(crate) fn is_quorum_lost(settings: &Settings, memory: &TaskMemory, seen: &Observation) -> bool {
     let lost = |label: &DataLabel| match label.stage {
         Stage::Founding => false,
@@ -36,7 +35,7 @@ pub(crate) fn is_quorum_lost(settings: &Settings, memory: &TaskMemory, seen: &Ob
     seen.disk.collections && seen.disk.label.as_ref().is_some_and(lost)
 }
 
-/// The last entry that is known here to be committed in the generation that our data is of.
+/// The last known commit index in the generation that the local data belongs to.
 pub(crate) fn last_known_commit(seen: &Observation) -> Option<u64> {
     let label = seen.disk.label.as_ref();
     if let Some(mark) = label.and_then(|label| label.recovery_claim.as_ref()) {
@@ -47,15 +46,15 @@ pub(crate) fn last_known_commit(seen: &Observation) -> Option<u64> {
     }
     match &seen.child {
         Child::Running(Observed::Known(qdrant)) => Some(qdrant.commit),
-        // What it would come up with again.
+        // Qdrant would restart from the commit index on disk.
         Child::Running(Observed::Unknown(_)) | Child::Stopped | Child::Resting(_) => {
             seen.disk.commit
         }
     }
 }
 
-/// Why we could not claim were it our turn, for a reason of our own that may last. That others show
-/// life is none: they would be alive for everybody.
+/// Returns a local, possibly lasting reason why this task could not make the claim. Signs of life from missing peers
+/// do not count, because they block all survivors equally.
 pub(crate) fn why_we_cannot_claim(
     settings: &Settings,
     memory: &TaskMemory,
@@ -69,15 +68,18 @@ pub(crate) fn why_we_cannot_claim(
         return Some(format!("DNS: {why}"));
     }
     if let Some(gave_up) = &memory.gave_up {
-        return Some(format!("a claim of ours came to nothing: {}", gave_up.why));
+        return Some(format!(
+            "this task's previous claim failed: {}",
+            gave_up.why
+        ));
     }
     if label.stage != Stage::Member {
-        return Some("this peer is not in the generation".to_owned());
+        return Some("this peer is not a member of the generation".to_owned());
     }
     SurvivorView::of(settings, seen).err().map(String::from)
 }
 
-/// May we claim the next generation for the survivors? The claim, or what is in the way.
+/// Returns the action that claims the next generation for the survivors, or what blocks it.
 pub(crate) fn may_claim(
     settings: &Settings,
     memory: &TaskMemory,
@@ -85,63 +87,60 @@ pub(crate) fn may_claim(
     label: &DataLabel,
 ) -> Result<Action, Obstacle> {
     if !settings.quorum_recovery {
-        let what = "ENTRYPOINT_QUORUM_RECOVERY=wait leaves it to a person: bring the missing tasks back, set it to auto, or restore";
+        let what = "ENTRYPOINT_QUORUM_RECOVERY=wait requires an operator: bring the missing tasks back, set it to auto, or restore from a backup";
         return Err(what.into());
     }
     if !is_quorum_lost(settings, memory, seen) {
-        return Err("it has not been in doubt for long enough".into());
+        return Err("the quorum has not been lost for long enough".into());
     }
     let store = decided_store(settings, seen, label)?;
     if let Some((number, open)) = store.undecided() {
         let task = &open.claim.task;
         return Err(format!("task {task} has claimed generation {number}").into());
     }
-    // Others have their turn first, who wait as long for us (`most_advanced`).
+    // Back off after a failed claim, long enough for the others to stop deferring to this task (`most_advanced`).
     if let Some(gave_up) = &memory.gave_up
         && gave_up.since < settings.loss_timeout + settings.claim_timeout
     {
-        return Err(format!("a claim of ours came to nothing: {}", gave_up.why).into());
+        return Err(format!("this task's previous claim failed: {}", gave_up.why).into());
     }
-    let standing = SurvivorView::of(settings, seen)?;
-    let survivors = standing.survivors(settings, seen);
-    nobody_commits(&standing, &survivors)?;
-    let (voices, voters) = (standing.voices(&survivors), standing.voters.len());
+    let view = SurvivorView::of(settings, seen)?;
+    let survivors = view.survivors(settings, seen);
+    no_survivor_commits(&view, &survivors)?;
+    let (voices, voters) = (view.voices(&survivors), view.voters.len());
     if voices * 2 > voters {
         return Err(format!(
-            "{voices} of {voters} voters are a majority and do not commit: look at their network and disks"
+            "{voices} of {voters} voters are a majority but cannot commit; check their network and disks"
         ).into());
     }
-    most_advanced(settings, memory, &standing, &survivors)?;
-    missing_are_silent(settings, memory)?;
-    // One answer may be partial or empty (rule R3).
+    most_advanced(settings, memory, &view, &survivors)?;
+    missing_peers_timed_out(settings, memory)?;
+    // A single DNS response may be partial or empty (rule R3).
     memory.dns.settled(settings, &seen.dns)?;
-    let missing = standing.missing(&survivors);
-    let behind = standing.behind(&survivors);
+    let missing = view.missing(&survivors);
+    let behind = view.behind(&survivors);
     let others = survivors
         .iter()
         .map(|(peer, report)| (*peer, report.task.clone()));
     Ok(Action::ClaimRecovery {
         number: store.next_number(),
-        previous: standing.generation.clone(),
-        survivors: others
-            .chain([(standing.peer, settings.task.clone())])
-            .collect(),
+        previous: view.generation.clone(),
+        survivors: others.chain([(view.peer, settings.task.clone())]).collect(),
         missing,
-        commit: standing.commit,
+        commit: view.commit,
         behind,
     })
 }
 
-/// Why our own claim may not go on.
+/// Why this task's open claim cannot proceed.
 pub(crate) enum ClaimHindered {
-    /// Not in this round.
+    /// The claim may be able to proceed in a later iteration.
     NotYet(Obstacle),
-    /// It must be given up.
+    /// The claim must be abandoned.
     Never(Obstacle),
 }
 
-/// R8 once more, for our own open claim: nothing that was silent has shown life since, and nobody of
-/// the others commits.
+/// Rechecks R8 for this task's open claim: no missing peer has shown a sign of life, and no other survivor commits.
 pub(crate) fn still_allowed(
     settings: &Settings,
     memory: &TaskMemory,
@@ -152,28 +151,30 @@ pub(crate) fn still_allowed(
     if let Some((claim, _)) = label.claims()
         && store.next_number() > claim.number.saturating_add(1)
     {
-        return Err(ClaimHindered::Never("a higher number is claimed".into()));
+        return Err(ClaimHindered::Never(
+            "a higher generation has been claimed".into(),
+        ));
     }
     if label.ended.is_some() {
-        // We were the only voter, so nobody is missing.
+        // After a clean shutdown this peer was the only voter, so no peer is missing.
         return Ok(());
     }
-    let standing = SurvivorView::of(settings, seen).map_err(ClaimHindered::NotYet)?;
-    let survivors = standing.survivors(settings, seen);
-    nobody_commits(&standing, &survivors).map_err(ClaimHindered::NotYet)?;
-    missing_are_silent(settings, memory).map_err(ClaimHindered::NotYet)
+    let view = SurvivorView::of(settings, seen).map_err(ClaimHindered::NotYet)?;
+    let survivors = view.survivors(settings, seen);
+    no_survivor_commits(&view, &survivors).map_err(ClaimHindered::NotYet)?;
+    missing_peers_timed_out(settings, memory).map_err(ClaimHindered::NotYet)
 }
 
-/// The named survivors that answer and do not say that their Qdrant is stopped for this claim.
+/// The reachable survivors that have not yet reported their Qdrant as stopped for this claim.
 pub(crate) fn still_running(
     settings: &Settings,
     seen: &Observation,
     claim: &GenerationId,
 ) -> Vec<TaskId> {
-    let Ok(standing) = SurvivorView::of(settings, seen) else {
+    let Ok(view) = SurvivorView::of(settings, seen) else {
         return Vec::new();
     };
-    let survivors = standing.survivors(settings, seen);
+    let survivors = view.survivors(settings, seen);
     survivors
         .values()
         .filter(|report| !is_stopped_for(report, &claim.token))
@@ -181,18 +182,18 @@ pub(crate) fn still_running(
         .collect()
 }
 
-/// Its Qdrant is stopped, and it says that it stays so.
+/// Whether the task reports that it holds data and is keeping Qdrant stopped.
 pub(crate) fn is_stopped(report: &NodeReport) -> bool {
     report.state == NodeState::HoldsData && !report.serves
 }
 
-/// The same, for this claim.
+/// Whether the task is keeping Qdrant stopped for this specific claim.
 pub(crate) fn is_stopped_for(report: &NodeReport, claim: &Token) -> bool {
     is_stopped(report) && report.details.recovery.rests_for.as_ref() == Some(claim)
 }
 
-/// An open claim by another survivor that names us, and its claimant: as the store says, or, where it
-/// says nothing, as the claimant itself does.
+/// Returns another survivor's open claim that lists this peer, with its claimant. Uses the store, or the claimant's
+/// node report if the store is unreadable.
 pub(crate) fn claim_for_us(
     settings: &Settings,
     seen: &Observation,
@@ -202,17 +203,17 @@ pub(crate) fn claim_for_us(
     let upon = generation_to_rejoin(settings, seen, label)
         .map_or(&label.generation, |formed| &formed.generation);
     let ours = label.recovery_claim.as_ref().map(|mark| &mark.claim.token);
-    let names_us = |succession: &RecoveryClaim| {
-        succession.previous == *upon
-            && succession.survivors.get(&peer) == Some(&settings.task)
-            && Some(&succession.claim.token) != ours
+    let names_us = |claim_details: &RecoveryClaim| {
+        claim_details.previous == *upon
+            && claim_details.survivors.get(&peer) == Some(&settings.task)
+            && Some(&claim_details.claim.token) != ours
     };
     if seen.store.known().is_some() {
         let (number, open) = our_store(settings, seen, label)?.undecided()?;
         if open.claim.mode != ClaimMode::QuorumRecovery {
             return None;
         }
-        let succession = RecoveryClaim {
+        let claim_details = RecoveryClaim {
             claim: GenerationId {
                 number,
                 token: open.claim.token.clone(),
@@ -220,17 +221,17 @@ pub(crate) fn claim_for_us(
             previous: open.claim.previous.clone()?,
             survivors: open.claim.survivors.clone(),
         };
-        return names_us(&succession).then(|| (open.claim.task.clone(), succession));
+        return names_us(&claim_details).then(|| (open.claim.task.clone(), claim_details));
     }
     reports_by_address(seen)
         .filter(|(_, report)| report.service == settings.service)
         .find_map(|(_, report)| {
-            let succession = report.details.recovery.claims.as_ref()?;
-            names_us(succession).then(|| (report.task.clone(), succession.clone()))
+            let claim_details = report.details.recovery.claims.as_ref()?;
+            names_us(claim_details).then(|| (report.task.clone(), claim_details.clone()))
         })
 }
 
-/// The alarm of everybody who takes part.
+/// The alarm that every participant in a quorum recovery raises.
 pub(crate) fn recovery_alarm<'a>(
     lost: &GenerationId,
     survivors: impl IntoIterator<Item = &'a TaskId>,
@@ -243,7 +244,7 @@ pub(crate) fn recovery_alarm<'a>(
     }
 }
 
-/// The store, when it says that our generation is the highest formed one.
+/// Returns the store if its highest formed generation is the one to recover.
 fn decided_store<'a>(
     settings: &Settings,
     seen: &'a Observation,
@@ -258,7 +259,7 @@ fn decided_store<'a>(
         .as_ref()
         .is_some_and(|identity| identity.store_id == label.store_id);
     if !named || may_found::foreign_store(settings, store).is_some() {
-        return Err("the store is not that of our generation".into());
+        return Err("the store does not belong to this cluster".into());
     }
     let upon = label
         .recovery_claim
@@ -269,43 +270,47 @@ fn decided_store<'a>(
             Ok(store)
         }
         Some(formed) => Err(format!("the highest formed generation is {formed}").into()),
-        None => Err("the store has no record of our generation".into()),
+        None => Err("the store has no record of this generation".into()),
     }
 }
 
-/// Everybody who answers says that nothing commits, or that its Qdrant is stopped; and stays for a
-/// while. Whoever waits to rejoin has nothing that could commit.
-fn nobody_commits(
-    standing: &SurvivorView<'_>,
+/// Checks that no reachable survivor is shutting down, and that each reports a quorum loss or a stopped Qdrant. A
+/// survivor that is waiting to rejoin has nothing that could commit.
+fn no_survivor_commits(
+    view: &SurvivorView<'_>,
     survivors: &BTreeMap<PeerId, &NodeReport>,
 ) -> Result<(), Obstacle> {
     for (peer, report) in survivors {
         let task = &report.task;
         if report.details.ending {
-            return Err(format!("task {task} is ending").into());
+            return Err(format!("task {task} is shutting down").into());
         }
-        let waits = report.state == NodeState::HoldsData && !standing.is_inside(*peer, report);
+        let waits = report.state == NodeState::HoldsData && !view.is_inside(*peer, report);
         if !report.details.quorum_lost && !waits && !is_stopped(report) {
-            return Err(format!("task {task} does not say that nothing commits").into());
+            return Err(format!("task {task} does not report a quorum loss").into());
         }
     }
     Ok(())
 }
 
-/// Nobody of the survivors is before us; or all who are have said for the whole loss time-out, in every
-/// round, that they cannot claim. One that falls silent starts that anew, and the silence with it.
+/// Checks that no survivor outranks this one, or that all that do have continuously reported for the loss timeout that
+/// they cannot claim. If one of them becomes unreachable, both that timer and the missing peers' timer restart.
 fn most_advanced(
     settings: &Settings,
     memory: &TaskMemory,
-    standing: &SurvivorView<'_>,
+    view: &SurvivorView<'_>,
     survivors: &BTreeMap<PeerId, &NodeReport>,
 ) -> Result<(), Obstacle> {
     for (peer, report) in survivors {
-        if standing.is_inside(*peer, report) && !report.details.quorum_lost {
-            return Err(format!("task {} is stopped and does not say why", report.task).into());
+        if view.is_inside(*peer, report) && !report.details.quorum_lost {
+            return Err(format!(
+                "task {} has stopped Qdrant without reporting a quorum loss",
+                report.task
+            )
+            .into());
         }
     }
-    let before = standing.before_us(survivors);
+    let before = view.before_us(survivors);
     let Some(first) = before.first() else {
         return Ok(());
     };
@@ -316,27 +321,27 @@ fn most_advanced(
     Err(Obstacle::from(
         match (&first.details.recovery.cannot_claim, first.details.commit) {
             (Some(why), _) => format!(
-                "task {task} goes first and says that it cannot ({why}); waited for {:.0} s",
+                "task {task} should claim first but cannot ({why}); waited for {:.0} s",
                 memory.deferred.as_secs_f64()
             ),
-            (None, None) => format!("task {task} does not say how far it has come"),
-            (None, Some(_)) => format!("task {task} is ahead of us and goes first"),
+            (None, None) => format!("task {task} does not report its commit index"),
+            (None, Some(_)) => format!("task {task} is ahead of this task and claims first"),
         },
     ))
 }
 
-fn missing_are_silent(settings: &Settings, memory: &TaskMemory) -> Result<(), Obstacle> {
+fn missing_peers_timed_out(settings: &Settings, memory: &TaskMemory) -> Result<(), Obstacle> {
     if memory.majority.complete(settings) {
         return Ok(());
     }
     let lasted = memory.majority.lasted().as_secs_f64();
     Err(Obstacle::from(match memory.majority.hindrance() {
-        Some(what) => format!("the missing are not silent: {what}"),
-        None => format!("the missing have been silent for {lasted:.0} s"),
+        Some(what) => format!("the missing peers may still be alive: {what}"),
+        None => format!("the missing peers have been unreachable for only {lasted:.0} s"),
     }))
 }
 
-/// R5, for those who cannot found: a claim whose lease does not move is given up.
+/// R5 for tasks with data: abandons a claim whose lease has expired.
 pub(crate) fn abandon_expired(
     settings: &Settings,
     memory: &TaskMemory,
@@ -349,7 +354,7 @@ pub(crate) fn abandon_expired(
         return None;
     }
     let why = format!(
-        "its lease has not moved for {} s",
+        "its lease has not been renewed for {} s",
         settings.claim_timeout.as_secs_f64()
     );
     let reason = Reason::FounderSilent(open.claim.task.clone(), number);

@@ -1,4 +1,4 @@
-//! What one round says of the peers that a lost majority misses, and of the survivors before us (R8).
+//! Interprets one iteration's observations of the missing peers and the higher-ranked survivors (R8).
 
 use core::net::IpAddr;
 use core::time::Duration;
@@ -14,8 +14,7 @@ use crate::obstacle::Obstacle;
 use crate::records::{NodeReport, NodeState};
 use crate::settings::Settings;
 
-/// There is reason to count the silence of the others: our consensus is in doubt, we have claimed,
-/// or we wait to rejoin.
+/// Whether to time the missing peers: Raft is not committing, this task has made a claim, or it is waiting to rejoin.
 pub(crate) fn is_quorum_in_doubt(
     settings: &Settings,
     no_commit: Duration,
@@ -27,74 +26,72 @@ pub(crate) fn is_quorum_in_doubt(
         })
 }
 
-/// Some survivors are before us, and each of them says that it cannot claim.
+/// Whether higher-ranked survivors exist and all of them report that they cannot claim.
 pub(crate) fn all_before_us_cannot(settings: &Settings, seen: &Observation) -> bool {
-    let Ok(standing) = SurvivorView::of(settings, seen) else {
+    let Ok(view) = SurvivorView::of(settings, seen) else {
         return false;
     };
-    let survivors = standing.survivors(settings, seen);
-    let before = standing.before_us(&survivors);
+    let survivors = view.survivors(settings, seen);
+    let before = view.before_us(&survivors);
     let cannot = |report: &&NodeReport| report.details.recovery.cannot_claim.is_some();
     !before.is_empty() && before.iter().all(cannot)
 }
 
-/// What this round says about the silence of the missing.
+/// Collects the signs of life from the missing peers in this iteration.
 pub(crate) fn silence_of_missing(
     settings: &Settings,
     seen: &Observation,
 ) -> Result<SilenceEvidence, Obstacle> {
-    let standing = SurvivorView::of(settings, seen)?;
+    let view = SurvivorView::of(settings, seen)?;
     let Observed::Known(store) = &seen.store else {
         return Err("the store cannot be read".into());
     };
-    let survivors = standing.survivors(settings, seen);
+    let survivors = view.survivors(settings, seen);
     let alive: BTreeSet<&TaskId> = survivors
         .values()
         .map(|report| &report.task)
-        .chain(standing.named.into_iter().flat_map(BTreeMap::values))
+        .chain(view.named.into_iter().flat_map(BTreeMap::values))
         .collect();
     let heartbeats = store
         .members
         .iter()
         .filter(|(task, _)| !alive.contains(task))
-        .filter(|(_, member)| {
-            !yields_to_survivors(member.state, member.generation.as_ref(), &standing)
-        })
+        .filter(|(_, member)| !yields_to_survivors(member.state, member.generation.as_ref(), &view))
         .map(|(task, member)| (task.clone(), member.heartbeat))
         .collect();
     Ok(SilenceEvidence {
         subject: SilenceSubject {
-            generation: Some(standing.generation.clone()),
-            missing: standing.missing(&survivors),
+            generation: Some(view.generation.clone()),
+            missing: view.missing(&survivors),
         },
         heartbeats,
         own_heartbeat_seen: store.own_heartbeat_seen,
-        somebody: who_shows_life(settings, seen, store, &standing),
+        sign_of_life: find_sign_of_life(settings, seen, store, &view),
     })
 }
 
-/// Nothing that it has could be needed: data quarantined earlier neither.
+/// Whether the task holds nothing that the recovery could need. Previously quarantined data does not count.
 fn yields_to_survivors(
     state: NodeState,
-    its: Option<&GenerationId>,
-    standing: &SurvivorView<'_>,
+    task_generation: Option<&GenerationId>,
+    view: &SurvivorView<'_>,
 ) -> bool {
-    evidence::yields(state, false, its, Some(standing.generation))
+    evidence::yields(state, false, task_generation, Some(view.generation))
 }
 
-/// Who shows life in this round and neither survives with us nor yields.
-fn who_shows_life(
+/// Describes a possibly live task that is neither a survivor nor empty, if there is one.
+fn find_sign_of_life(
     settings: &Settings,
     seen: &Observation,
     store: &Store,
-    standing: &SurvivorView<'_>,
+    view: &SurvivorView<'_>,
 ) -> Option<String> {
     let listed = match &seen.dns {
         Dns::NotConfigured => None,
         Dns::Failed(why) => return Some(format!("DNS: {why}")),
         Dns::Arrived(addresses) => Some(addresses),
     };
-    let named: BTreeSet<IpAddr> = standing
+    let named: BTreeSet<IpAddr> = view
         .named
         .into_iter()
         .flat_map(BTreeMap::values)
@@ -103,22 +100,22 @@ fn who_shows_life(
     let hinders = |address: &IpAddr| {
         let in_dns = listed.is_some_and(|listed| listed.contains(address));
         match seen.peers.get(address) {
-            // DNS may list a dead survivor for a while; nobody waits for it any more.
+            // A survivor that died after the claim may stay in DNS for a while, and must not block the recovery.
             None | Some(Probe::Silent) => (in_dns && !named.contains(address))
-                .then(|| format!("{address} is listed in DNS and does not answer")),
+                .then(|| format!("{address} is listed in DNS but unreachable")),
             Some(Probe::Opaque(what) | Probe::Unasked(what)) => Some(format!("{address}: {what}")),
             Some(Probe::Task { report, .. }) if report.service != settings.service => {
                 in_dns.then(|| format!("{address} belongs to service {:?}", report.service))
             }
-            Some(Probe::Task { report, .. }) if standing.is_survivor(settings, report) => {
+            Some(Probe::Task { report, .. }) if view.is_survivor(settings, report) => {
                 let named = |named: &BTreeMap<PeerId, TaskId>| {
                     report.peer_id.is_some_and(|peer| named.contains_key(&peer))
                 };
-                let back = standing.named.is_some_and(|n| !named(n));
+                let back = view.named.is_some_and(|n| !named(n));
                 back.then(|| format!("{address}: task {} has come back", report.task))
             }
             Some(Probe::Task { report, .. }) => {
-                (!yields_to_survivors(report.state, report.generation.as_ref(), standing))
+                (!yields_to_survivors(report.state, report.generation.as_ref(), view))
                     .then(|| format!("{address}: task {} is {:?}", report.task, report.state))
             }
         }

@@ -1,4 +1,4 @@
-//! Quorum recovery: the survivors of a lost majority go on as the next generation (R8).
+//! Quorum recovery: the survivors of a quorum loss continue with their data as the next generation (R8).
 
 pub(crate) mod claim;
 pub(crate) mod commits;

@@ -1,8 +1,8 @@
-//! Decides for a survivor whose next generation is formed: it rejoins with its data (R8).
+//! The decisions of a survivor once the next generation is formed: it rejoins with its data (R8).
 //!
-//! A peer that joins anew calls all its copies Active, whatever they missed, and equal point counts
-//! prove nothing. So it drops every copy that a member holds which was stopped after it. It does not
-//! join empty, because it may hold the last copy of a shard.
+//! A rejoining peer marks all its replicas Active even if they missed writes, and equal point counts do not prove
+//! equal content. It therefore drops each replica that is also held by a member that stopped later. It does not join
+//! empty, because it may hold the last replica of a shard.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -21,14 +21,14 @@ use crate::observed::Observed;
 use crate::records::{ClusterIdentity, DataLabel, NodeReport, NodeState, RejoinMark};
 use crate::settings::Settings;
 
-/// Decides for a member of the generation before: stop, then rejoin when it is our turn.
+/// Decides for a member of the previous generation: stop Qdrant, then rejoin in turn.
 pub(crate) fn rejoin(
     settings: &Settings,
     memory: &mut TaskMemory,
     seen: &Observation,
     formed: &ClusterIdentity,
 ) -> Decision {
-    // What broke in the old generation is no verdict on us in the new one.
+    // A consensus failure in the old generation does not carry over to the new one.
     memory.verdict = None;
     memory.consensus_stops = 0;
     let decision = match &seen.child {
@@ -56,9 +56,9 @@ pub(crate) fn decide(
             .state(NodeState::HoldsData);
     };
     if !is_survivor(&formed, seen) {
-        // To try again and again would end as often.
+        // Fence instead of retrying, because every attempt would fail the same way.
         let what = format!(
-            "{} does not count on the peer on this disk",
+            "generation {} does not list the peer on this disk as a survivor",
             formed.generation
         );
         return fence(seen, Alarm::BrokenChain(what));
@@ -68,13 +68,13 @@ pub(crate) fn decide(
     }
     let claimed = may_claim::claim_for_us(settings, seen, label).is_some();
     let mut decision = match &seen.child {
-        // It tries to get into a generation whose survivors go on without it.
+        // Qdrant is trying to join a generation that the survivors are already replacing.
         Child::Running(Observed::Unknown(_)) if claimed => Decision::act(
             Phase::RecoveringQuorum,
             Action::Kill,
             Reason::QdrantStarting,
         ),
-        // The key map comes with the Raft snapshot: whoever has it is in.
+        // The cluster metadata arrives with the Raft snapshot, so seeing the new identity proves that the peer is in.
         Child::Running(Observed::Known(qdrant))
             if qdrant.is_voter
                 && matches!(&qdrant.cluster_identity, Observed::Known(Some(cluster_identity))
@@ -98,7 +98,7 @@ pub(crate) fn decide(
         Child::Resting(why) => wait(Reason::Resting(why.clone())),
         Child::Stopped => rejoin_through_member(settings, memory, seen, &formed),
     };
-    let why = "Raft was begun anew on this disk to rejoin".to_owned();
+    let why = "the Raft state on this disk was reset in order to rejoin".to_owned();
     if memory.adrift >= settings.loss_timeout
         && matches!(
             decision.reason,
@@ -114,9 +114,10 @@ pub(crate) fn decide(
     decision.state(NodeState::HoldsData)
 }
 
-/// The peers that are members of this generation already, and stay: what is dropped here for a copy
-/// there must not be dropped there for the one here. Only those whose copies have missed nothing
-/// that ours have, and only once the same ones have answered for two heartbeats. `None` until then.
+/// The members whose replicas may replace the local ones; `None` until the set has been stable for two heartbeats.
+///
+/// They must have finished joining and not be shutting down, so that two peers never drop a shard in favour of each
+/// other. Their replicas must also have every write that the local ones have.
 fn settled(
     settings: &Settings,
     memory: &mut TaskMemory,
@@ -129,13 +130,13 @@ fn settled(
         .filter_map(|report| report.peer_id)
         .filter(|peer| newer(formed, *peer, us))
         .collect();
-    let patience = settings.heartbeat * 2;
+    let stable_for = settings.heartbeat * 2;
     let lasted = match memory.settled.as_ref() {
-        Some((before, lasted)) if *before == now => count(*lasted, memory.step, patience),
+        Some((before, lasted)) if *before == now => count(*lasted, memory.step, stable_for),
         _ => Duration::ZERO,
     };
     memory.settled = Some((now.clone(), lasted));
-    (lasted >= patience).then_some(now)
+    (lasted >= stable_for).then_some(now)
 }
 
 fn is_member(settings: &Settings, report: &NodeReport, formed: &ClusterIdentity) -> bool {
@@ -144,8 +145,8 @@ fn is_member(settings: &Settings, report: &NodeReport, formed: &ClusterIdentity)
         && report.generation.as_ref() == Some(&formed.generation)
 }
 
-/// What this peer brought has every write that ours has: it was stopped after us. Of two
-/// that had not changed since earlier claims neither is known to.
+/// Whether `peer` has every write that `us` has, because it stopped later. If both are behind, neither is known to be
+/// newer.
 fn newer(formed: &ClusterIdentity, peer: PeerId, us: PeerId) -> bool {
     let behind = |peer| formed.behind.contains(&peer);
     match (behind(peer), behind(us)) {
@@ -180,8 +181,8 @@ fn rejoin_through_member(
             Phase::RecoveringQuorum,
             Reason::NobodyOfNextGeneration(formed.generation.clone()),
         ),
-        JoinTarget::Join(believed) => {
-            match newcomer::member_to_join(memory, settings, seen, believed) {
+        JoinTarget::Join(confirmed) => {
+            match newcomer::member_to_join(memory, settings, seen, confirmed) {
                 None => Decision::wait(Phase::RecoveringQuorum, Reason::NobodyLeads),
                 Some((via, uri, formed)) => {
                     let action = Action::StartRejoin { formed, via, uri };
@@ -192,19 +193,19 @@ fn rejoin_through_member(
     }
 }
 
-/// Another survivor has claimed the generation after this one, and counts on us.
+/// Waits if another survivor has claimed the following generation and lists this peer in it.
 fn wait_for_other_claim(settings: &Settings, seen: &Observation) -> Option<Decision> {
     let label = seen.disk.label.as_ref()?;
-    let (task, succession) = may_claim::claim_for_us(settings, seen, label)?;
-    let reason = Reason::StoppedForClaim(task, succession.claim.number);
+    let (task, claim_details) = may_claim::claim_for_us(settings, seen, label)?;
+    let reason = Reason::StoppedForClaim(task, claim_details.claim.number);
     let mut decision = Decision::wait(Phase::RecoveringQuorum, reason);
-    decision.recovery.rests_for = Some(succession.claim.token);
+    decision.recovery.rests_for = Some(claim_details.claim.token);
     Some(decision)
 }
 
-/// One after the other, who is not behind and then the lowest peer first: whoever rejoins drops the
-/// copies that those before it hold as well, and the one that rested last has missed nothing. One
-/// that cannot, or is silent, is not waited for without end.
+/// Returns a survivor that must rejoin before this one. The order is up-to-date peers first, then ascending peer id.
+/// Each peer drops the replicas that earlier ones also hold, so the peer that stopped last, and missed nothing, must
+/// come first. The wait is limited to the loss timeout.
 fn survivor_before_us(
     settings: &Settings,
     memory: &mut TaskMemory,

@@ -1,4 +1,4 @@
-//! The survivors of a lost majority as this task sees them: who they are, and who goes first.
+//! Identifies the survivors of a quorum loss from this task's point of view, and ranks them.
 
 use core::cmp::Reverse;
 use core::net::IpAddr;
@@ -12,32 +12,31 @@ use crate::obstacle::Obstacle;
 use crate::records::{ClaimMark, ClusterIdentity, DataLabel, NodeReport, NodeState, Stage};
 use crate::settings::Settings;
 
-/// Where we stand in the generation that was lost: from our own Qdrant; once we have claimed, from
-/// the mark on our disk, because a Raft that was begun anew lists nobody else; or, while we wait to
-/// rejoin into it, from its record.
+/// This task's position in the generation that lost its quorum. It normally comes from the local Qdrant. After a claim
+/// it comes from the data label, because a reset Raft state lists no other peers. While the task waits to rejoin, it
+/// comes from the generation's record.
 pub(crate) struct SurvivorView<'a> {
     pub(crate) generation: &'a GenerationId,
     pub(crate) peer: PeerId,
-    /// All peers of the generation, ourselves included.
+    /// All peers of the generation, including this one.
     pub(crate) listed: BTreeSet<PeerId>,
-    /// Those of them that vote.
+    /// The subset of `listed` that are voters.
     pub(crate) voters: BTreeSet<PeerId>,
     pub(crate) commit: u64,
-    /// Whom our open claim names. They were found to have no quorum, and need not answer any more.
+    /// The survivors listed in this task's open claim. They are known to have no quorum and need not stay reachable.
     pub(crate) named: Option<&'a BTreeMap<PeerId, TaskId>>,
-    /// Our own Raft could still vote in it.
+    /// Whether this peer could still vote in the generation.
     pub(crate) votes: bool,
-    /// Our own Raft was begun anew for a claim.
+    /// Whether this peer's Raft state was reset for a claim.
     pub(crate) begun: bool,
-    /// We have been in it; otherwise it only counts on our data.
+    /// Whether this peer has joined the generation, as opposed to only being listed as one of its survivors.
     pub(crate) inside: bool,
-    /// Who came into it with data, or was to.
-    heirs: BTreeSet<PeerId>,
+    /// The peers that carried their data into the generation, or were expected to.
+    inherited: BTreeSet<PeerId>,
 }
 
-/// How far a survivor has come: greater is before. One that has been in the generation, then the
-/// last committed entry, then whoever ran on: what began anew for a claim that came to nothing has
-/// not changed since. Among equals the lowest peer.
+/// A survivor's priority for making the claim; the greatest goes first. In order: it has joined the generation, it has
+/// the highest commit index, its Raft state was not reset for a failed claim, and it has the lowest peer id.
 type Rank = (bool, Option<u64>, bool, Reverse<PeerId>);
 
 impl<'a> SurvivorView<'a> {
@@ -46,7 +45,7 @@ impl<'a> SurvivorView<'a> {
         let (Some(label), Some(peer)) =
             (seen.disk.label.as_ref().filter(member), seen.disk.peer_id)
         else {
-            return Err("this task is no member".into());
+            return Err("this task is not a member".into());
         };
         if let Some(formed) = generation_to_rejoin(settings, seen, label) {
             return Self::outside(seen, label, peer, formed);
@@ -62,7 +61,7 @@ impl<'a> SurvivorView<'a> {
                     generation: &label.generation,
                     peer,
                     listed: qdrant.peers.clone(),
-                    // Whoever is not known to be a learner votes.
+                    // Unless the voters on disk include this peer, assume that all peers vote.
                     voters: match voters.contains(&peer) {
                         true => voters,
                         false => qdrant.peers.clone(),
@@ -72,15 +71,15 @@ impl<'a> SurvivorView<'a> {
                     votes: true,
                     begun: false,
                     inside: true,
-                    heirs: label.survivors.clone(),
+                    inherited: label.survivors.clone(),
                 })
             }
             _ if seen.disk.has_moved(settings.address) => Self::moved(seen, label, peer),
-            _ => Err("our own Qdrant does not say whom it lists".into()),
+            _ => Err("the local Qdrant does not report its peers".into()),
         }
     }
 
-    /// Our Qdrant cannot start at its new address without a quorum, so the disk speaks for it.
+    /// Builds the view from the disk, because Qdrant cannot start at a new address without a quorum.
     fn moved(seen: &Observation, label: &'a DataLabel, peer: PeerId) -> Result<Self, Obstacle> {
         let disk = &seen.disk;
         if let Some(damage) = &disk.raft_damage {
@@ -96,16 +95,16 @@ impl<'a> SurvivorView<'a> {
             votes: false,
             begun: false,
             inside: true,
-            heirs: label.survivors.clone(),
+            inherited: label.survivors.clone(),
         })
     }
 
-    /// Ours is a claim, open or come to nothing.
+    /// Builds the view from this task's own claim, whether it is open or has failed.
     fn marked(seen: &Observation, label: &'a DataLabel, peer: PeerId, mark: &'a ClaimMark) -> Self {
         let open = seen.store.known().is_none_or(|store| {
-            let there = store.generations.get(&mark.claim.number);
-            there.is_none_or(|there| {
-                there.claim.token == mark.claim.token && there.outcome.is_none()
+            let stored = store.generations.get(&mark.claim.number);
+            stored.is_none_or(|stored| {
+                stored.claim.token == mark.claim.token && stored.outcome.is_none()
             })
         });
         let survivors = || mark.survivors.keys().copied();
@@ -121,12 +120,12 @@ impl<'a> SurvivorView<'a> {
             votes: !mark.begun && inside,
             begun: mark.begun,
             inside,
-            heirs: survivors().collect(),
+            inherited: survivors().collect(),
         }
     }
 
-    /// The generation counts on our data, and we have not been in it. Whoever has tried to rejoin
-    /// has begun Raft anew for it, and has nothing left to begin a generation with.
+    /// Builds the view of a listed survivor that has not joined the generation yet. A peer that has attempted to rejoin
+    /// does not qualify, because its reset Raft state cannot start a new generation.
     fn outside(
         seen: &Observation,
         label: &DataLabel,
@@ -134,7 +133,7 @@ impl<'a> SurvivorView<'a> {
         formed: &'a ClusterIdentity,
     ) -> Result<Self, Obstacle> {
         if matches!(seen.child, Child::Running(_)) {
-            return Err("our own Qdrant still runs in the generation before".into());
+            return Err("the local Qdrant is still running in the previous generation".into());
         }
         let mark = label.recovery_claim.as_ref();
         let commit = mark.map(|mark| mark.commit).or(seen.disk.commit);
@@ -143,27 +142,28 @@ impl<'a> SurvivorView<'a> {
             peer,
             listed: formed.survivors.clone(),
             voters: formed.survivors.clone(),
-            commit: commit.ok_or("our own disk does not say how far it has come")?,
+            commit: commit.ok_or("the disk has no commit index")?,
             named: None,
             votes: false,
             begun: mark.is_some_and(|mark| mark.begun),
             inside: false,
-            heirs: formed.survivors.clone(),
+            inherited: formed.survivors.clone(),
         })
     }
 
-    /// A task that holds data which our generation counts on: one of those who would go on.
+    /// Whether the reporting task holds data of this generation and would take part in the recovery.
     pub(crate) fn is_survivor(&self, settings: &Settings, report: &NodeReport) -> bool {
-        let (Some(peer), Some(its)) = (report.peer_id, report.generation.as_ref()) else {
+        let (Some(peer), Some(task_generation)) = (report.peer_id, report.generation.as_ref())
+        else {
             return false;
         };
-        let same = its == self.generation
+        let same = task_generation == self.generation
             && self.listed.contains(&peer)
             && matches!(report.state, NodeState::Member | NodeState::HoldsData);
-        let heir = its.number <= self.generation.number
-            && self.heirs.contains(&peer)
+        let is_inherited = task_generation.number <= self.generation.number
+            && self.inherited.contains(&peer)
             && report.state == NodeState::HoldsData;
-        report.service == settings.service && peer != self.peer && (same || heir)
+        report.service == settings.service && peer != self.peer && (same || is_inherited)
     }
 
     pub(crate) fn survivors<'s>(
@@ -185,8 +185,8 @@ impl<'a> SurvivorView<'a> {
         self.listed.iter().filter(dead).copied().collect()
     }
 
-    /// How many of those who answer could vote, ourselves included. Whoever does not run counts: it
-    /// may run again, and nothing is dead as long as it may.
+    /// Counts the reachable survivors that could vote, including this one. A stopped Qdrant counts, because it may
+    /// restart and restore the quorum.
     pub(crate) fn voices(&self, survivors: &BTreeMap<PeerId, &NodeReport>) -> usize {
         let votes = |(peer, report): &(&PeerId, &&NodeReport)| {
             self.voters.contains(*peer)
@@ -198,7 +198,7 @@ impl<'a> SurvivorView<'a> {
         usize::from(self.votes) + survivors.iter().filter(votes).count()
     }
 
-    /// This survivor has been in the generation, and did not only survive into it.
+    /// Whether the survivor has joined the generation, as opposed to only being listed as one of its survivors.
     pub(crate) fn is_inside(&self, peer: PeerId, report: &NodeReport) -> bool {
         report.generation.as_ref() == Some(self.generation)
             && (report.state == NodeState::Member || (self.inside && self.listed.contains(&peer)))
@@ -213,7 +213,7 @@ impl<'a> SurvivorView<'a> {
         )
     }
 
-    /// The survivors that are before us. One that does not say how far it has come may be.
+    /// The survivors that outrank this one. A survivor that reports no commit index is assumed to.
     pub(crate) fn before_us<'s>(
         &self,
         survivors: &BTreeMap<PeerId, &'s NodeReport>,
@@ -231,21 +231,21 @@ impl<'a> SurvivorView<'a> {
         before.map(|(_, report)| *report).collect()
     }
 
-    /// The survivors whose data has not changed while others went on: by an earlier claim, or
-    /// because they were not in the generation yet.
+    /// The survivors whose data may be stale, because an earlier claim reset their Raft state or because they had not
+    /// yet joined the generation.
     pub(crate) fn behind(&self, survivors: &BTreeMap<PeerId, &NodeReport>) -> BTreeSet<PeerId> {
         let is_inside = |(peer, report): (&PeerId, &&NodeReport)| self.is_inside(*peer, report);
-        let anybody_inside = self.inside || survivors.iter().any(is_inside);
-        let still = |begun: bool, inside: bool| begun || (anybody_inside && !inside);
+        let any_inside = self.inside || survivors.iter().any(is_inside);
+        let is_stale = |begun: bool, inside: bool| begun || (any_inside && !inside);
         let others = survivors.iter().filter_map(|(peer, report)| {
-            still(report.details.recovery.begun, self.is_inside(*peer, report)).then_some(*peer)
+            is_stale(report.details.recovery.begun, self.is_inside(*peer, report)).then_some(*peer)
         });
-        let ours = still(self.begun, self.inside).then_some(self.peer);
+        let ours = is_stale(self.begun, self.inside).then_some(self.peer);
         others.chain(ours).collect()
     }
 }
 
-/// The formed generation that this disk is to rejoin into and has not tried to.
+/// The newer formed generation that lists this peer as a survivor, if the peer has not tried to rejoin it yet.
 pub(crate) fn generation_to_rejoin<'a>(
     settings: &Settings,
     seen: &'a Observation,

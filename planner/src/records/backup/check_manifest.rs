@@ -1,6 +1,6 @@
 //! Checks that a manifest is consistent.
 //!
-//! It must account for every shard: a restore believes `whole` and the files, and nothing else.
+//! A manifest must account for every shard, because a restore relies solely on its `whole` flags and file lists.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::records::backup::layout;
 use crate::records::backup::refusal::{CollectionFault, RecordFault};
 use crate::records::backup::{
     BackupManifest, BackupOrigin, BackupScope, CollectionDescription, CollectionEntry, Requester,
-    Sharding, lies_as_in,
+    Sharding, storage_matches_format,
 };
 
 pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
@@ -34,7 +34,7 @@ pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
             if !files.insert(&file.path) {
                 return Err(RecordFault::Twice(wanted));
             }
-            if !lies_as_in(manifest.format, file.sha256, file.tree) {
+            if !storage_matches_format(manifest.format, file.sha256, file.tree) {
                 return Err(RecordFault::Lies(wanted));
             }
             if file.bytes == 0 {
@@ -46,7 +46,7 @@ pub(super) fn check(manifest: &BackupManifest) -> Result<(), RecordFault> {
     Ok(())
 }
 
-/// Nobody asks for what the clock makes, or a stop.
+/// Only a manual backup may name a requester.
 pub(super) fn asked(origin: BackupOrigin, asked: Option<&Requester>) -> Result<(), RecordFault> {
     match asked {
         Some(_) if origin != BackupOrigin::Hand => Err(RecordFault::Asked),
@@ -54,7 +54,7 @@ pub(super) fn asked(origin: BackupOrigin, asked: Option<&Requester>) -> Result<(
     }
 }
 
-/// Indexes, names and aliases are each there once, and the scope is kept.
+/// Checks that indexes, names and aliases are unique, and that the collections match the scope.
 pub(super) fn names<'a>(
     scope: &BackupScope,
     collections: impl Iterator<
@@ -73,7 +73,7 @@ pub(super) fn names<'a>(
         if !names.insert(name) {
             return Err(RecordFault::SameName(name.clone()));
         }
-        let of = description.into_iter().flat_map(|there| &there.aliases);
+        let of = description.into_iter().flat_map(|present| &present.aliases);
         for alias in of {
             if !aliases.insert(alias) {
                 return Err(RecordFault::SameAlias(alias.clone()));
@@ -87,49 +87,49 @@ pub(super) fn names<'a>(
     }
 }
 
-/// Every shard is either there, once, or named as missing.
+/// Checks that every shard either has exactly one file or is listed as missing.
 fn account(entry: &CollectionEntry) -> Result<(), CollectionFault> {
     if entry.complete != entry.missing.is_empty() {
         return Err(CollectionFault::Contradiction);
     }
-    let mut there = BTreeSet::new();
+    let mut present = BTreeSet::new();
     for file in &entry.files {
-        if !there.insert(file.shard) {
+        if !present.insert(file.shard) {
             return Err(CollectionFault::SecondFile(file.shard));
         }
     }
     let missing: BTreeSet<_> = entry.missing.iter().filter_map(|m| m.shard).collect();
-    if let Some(both) = there.intersection(&missing).next() {
+    if let Some(both) = present.intersection(&missing).next() {
         return Err(CollectionFault::ThereAndMissing(*both));
     }
     let Some(description) = &entry.description else {
-        let nothing = !entry.complete && there.is_empty();
+        let nothing = !entry.complete && present.is_empty();
         return nothing.then_some(()).ok_or(CollectionFault::Undescribed);
     };
     let all = shards(description).ok_or(CollectionFault::Keys)?;
-    let named = there.union(&missing);
-    if let Some(strange) = named.copied().find(|shard| !all.contains(shard)) {
-        return Err(CollectionFault::StrangeShard(strange));
+    let named = present.union(&missing);
+    if let Some(unknown) = named.copied().find(|shard| !all.contains(shard)) {
+        return Err(CollectionFault::StrangeShard(unknown));
     }
     let absent = all
-        .difference(&there)
+        .difference(&present)
         .copied()
         .find(|shard| !missing.contains(shard));
     match absent {
         None => Ok(()),
         Some(shard) if entry.complete => Err(CollectionFault::WholeWithout(shard)),
-        // Something is wrong with the collection as a whole, and each shard has that reason.
+        // A reason given for the whole collection accounts for all of its shards.
         Some(_) if entry.missing.iter().any(|m| m.shard.is_none()) => Ok(()),
         Some(shard) => Err(CollectionFault::Unaccounted(shard)),
     }
 }
 
-/// The shards that a collection has: Qdrant counts them up from 0, and with shard keys as they come.
-/// `None` when keys and number do not fit.
+/// The ids of a collection's shards: consecutive from 0, or arbitrary with custom shard keys. `None` if the keys do not
+/// match the shard count.
 pub(crate) fn shards(description: &CollectionDescription) -> Option<BTreeSet<ShardId>> {
     match description.sharding {
         Sharding::Auto => {
-            // A number that no cluster has would take long to count to.
+            // Reject absurd shard counts, which would take a long time to enumerate.
             let sane = (1..=1 << 20).contains(&description.shards) && description.keys.is_empty();
             sane.then(|| (0..description.shards).map(ShardId).collect())
         }

@@ -3,7 +3,7 @@
 use crate::records::backup::check_manifest::{asked, names, shards};
 use crate::records::backup::layout;
 use crate::records::backup::refusal::{CollectionFault, RecordFault};
-use crate::records::backup::{BackupPlan, PartOutcome, PartRecord, lies_as_in};
+use crate::records::backup::{BackupPlan, PartOutcome, PartRecord, storage_matches_format};
 
 pub(super) fn check(plan: &BackupPlan) -> Result<(), RecordFault> {
     let entries = &plan.collections;
@@ -13,7 +13,7 @@ pub(super) fn check(plan: &BackupPlan) -> Result<(), RecordFault> {
     names(&plan.scope, named)?;
     asked(plan.origin, plan.asked.as_ref())?;
     for entry in entries {
-        let wrong = |fault| RecordFault::Collection(entry.name.clone(), fault);
+        let invalid = |fault| RecordFault::Collection(entry.name.clone(), fault);
         if plan.deleted.contains_key(&entry.name) {
             return Err(RecordFault::Deleted(entry.name.clone()));
         }
@@ -21,12 +21,12 @@ pub(super) fn check(plan: &BackupPlan) -> Result<(), RecordFault> {
             if entry.shards.is_empty() && !entry.missing.is_empty() {
                 continue;
             }
-            return Err(wrong(CollectionFault::Undescribed));
+            return Err(invalid(CollectionFault::Undescribed));
         };
-        let all = shards(description).ok_or_else(|| wrong(CollectionFault::Keys))?;
-        let strange = entry.shards.keys().find(|shard| !all.contains(shard));
-        if let Some(strange) = strange {
-            return Err(wrong(CollectionFault::StrangeShard(*strange)));
+        let all = shards(description).ok_or_else(|| invalid(CollectionFault::Keys))?;
+        let unknown = entry.shards.keys().find(|shard| !all.contains(shard));
+        if let Some(unknown) = unknown {
+            return Err(invalid(CollectionFault::StrangeShard(*unknown)));
         }
         let missing = |shard| {
             let mut all = entry.missing.iter();
@@ -34,8 +34,8 @@ pub(super) fn check(plan: &BackupPlan) -> Result<(), RecordFault> {
         };
         for shard in all {
             match (entry.shards.contains_key(&shard), missing(shard)) {
-                (false, false) => return Err(wrong(CollectionFault::Unaccounted(shard))),
-                (true, true) => return Err(wrong(CollectionFault::ThereAndMissing(shard))),
+                (false, false) => return Err(invalid(CollectionFault::Unaccounted(shard))),
+                (true, true) => return Err(invalid(CollectionFault::ThereAndMissing(shard))),
                 _ => {}
             }
         }
@@ -47,7 +47,9 @@ pub(super) fn check_part(part: &PartRecord) -> Result<(), RecordFault> {
     let path = || layout::payload(part.index, part.shard, part.holder.peer);
     match &part.outcome {
         PartOutcome::Taken(taken) if taken.bytes == 0 => Err(RecordFault::NoBytes(path())),
-        PartOutcome::Taken(taken) if !lies_as_in(part.format, taken.sha256, taken.tree) => {
+        PartOutcome::Taken(taken)
+            if !storage_matches_format(part.format, taken.sha256, taken.tree) =>
+        {
             Err(RecordFault::Lies(path()))
         }
         PartOutcome::Taken(_) | PartOutcome::Failed(_) => Ok(()),

@@ -8,15 +8,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::time::{Civil, Utc};
 
-/// A backup: the UTC second for which it was planned, `YYYYMMDDTHHMMSSZ`. Sorts by time.
+/// A backup's id: the UTC time for which it was planned, as `YYYYMMDDTHHMMSSZ`. Ids sort chronologically.
 ///
-/// One by the clock has the time of its scheduled time, however late it began; one by hand never
-/// has the time of a scheduled time, so that it cannot take the scheduled time's name
-/// ([`crate::backup::schedule::Interval::by_hand`]).
+/// A scheduled backup is named after its scheduled time, however late it started. A manual backup never uses a
+/// scheduled time, so the two cannot collide ([`crate::backup::schedule::Interval::by_hand`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BackupId(Utc);
 
-/// Why a text is not what it should be; the message says what it should be.
+/// A parse error. Its message names the expected format.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 #[display("`{}` is not {wanted}", text.escape_debug())]
 pub struct Malformed {
@@ -25,18 +24,18 @@ pub struct Malformed {
 }
 
 impl BackupId {
-    /// The backup of this second.
+    /// The id of a backup planned for `time`.
     pub fn at(time: Utc) -> Self {
         Self(time)
     }
 
-    /// The second that it is named after.
+    /// The time that the id encodes.
     pub fn time(self) -> Utc {
         self.0
     }
 }
 
-/// The basic form of ISO 8601: no colons, which not every file system and shell takes.
+/// The ISO 8601 basic format. It has no colons, which some file systems and shells do not accept.
 fn basic(civil: Civil) -> String {
     let Civil {
         year,
@@ -65,8 +64,8 @@ impl FromStr for BackupId {
     }
 }
 
-/// Where a collection's files are in a backup: `c000`, `c001`, … Names of collections may hold what
-/// names of folders may not.
+/// A collection's folder in a backup: `c000`, `c001`, … Collection names may contain characters that are invalid in
+/// paths.
 #[derive(
     Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -74,7 +73,7 @@ impl FromStr for BackupId {
 #[serde(transparent)]
 pub struct CollectionIndex(pub u32);
 
-/// What the bytes of a file hash to.
+/// The SHA-256 hash of a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sha256(pub [u8; 32]);
 

@@ -1,7 +1,7 @@
-//! Where the files of a backup are, below `sets/<id>/`.
+//! The paths of a backup's files under `sets/<id>/`.
 //!
-//! A path is only ever made here. What a record says of a path is compared with what is made here
-//! and never used: so no record can name a file outside of its backup.
+//! Only this module builds paths. A path found in a record is compared with the one built here and never used
+//! directly, so a record cannot refer to a file outside its backup.
 
 use core::str::FromStr;
 
@@ -11,42 +11,42 @@ use crate::records::backup::VerificationLevel;
 use crate::records::backup::ids::{BackupId, CollectionIndex};
 use crate::time::Utc;
 
-/// The folder of all backups, in the store.
+/// The store folder that contains all backups.
 pub const SETS: &str = "sets";
-/// Who takes what: created exclusively by the controller, before anything else.
+/// Assigns shards to peers. The controller creates it exclusively, before any other file.
 pub const PLAN: &str = "plan.json";
-/// What the backup holds: created exclusively by the controller, after everything else.
+/// Lists the backup's contents. The controller creates it exclusively, after all shards are done.
 pub const MANIFEST: &str = "manifest.json";
-/// That the backup is being deleted. Outweighs everything else.
+/// Marks a backup that is being deleted. It takes precedence over all other records.
 pub const TOMBSTONE: &str = "tombstone.json";
-/// That the backup must not be deleted.
+/// Marks a backup that must not be deleted.
 pub const PIN: &str = "pin.json";
-/// The folder of the records of single files.
+/// The folder of the per-shard result records.
 const PARTS: &str = "parts";
-/// The folder of the records of verifications.
+/// The folder of the verification records.
 pub const VERIFICATIONS: &str = "proofs";
 
-/// The folder of a backup, in the store.
+/// The path of a backup's folder in the store.
 pub fn backup_folder(backup: BackupId) -> String {
     format!("{SETS}/{backup}")
 }
 
-/// The native snapshot of one shard of one peer, in its backup.
+/// The path of a shard snapshot, relative to its backup.
 pub fn payload(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
     format!("{collection}/s{shard}-{peer}.shard")
 }
 
-/// The record of that file, in its backup.
+/// The path of a shard's result record, relative to its backup.
 pub fn part(collection: CollectionIndex, shard: ShardId, peer: PeerId) -> String {
     format!("{PARTS}/{collection}-s{shard}-{peer}.json")
 }
 
-/// The record of a verification, in its backup.
+/// The path of a verification record, relative to its backup.
 pub(crate) fn verification(level: VerificationLevel, at: Utc) -> String {
     format!("{VERIFICATIONS}/{level}-{}.json", BackupId::at(at))
 }
 
-/// One of the things that may be in a backup.
+/// A file that a backup's folder may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BackupEntry {
     /// [`PLAN`].
@@ -66,7 +66,7 @@ pub enum BackupEntry {
 }
 
 impl BackupEntry {
-    /// Its path in its backup.
+    /// The path relative to the backup's folder.
     pub fn path(self) -> String {
         match self {
             Self::Plan => PLAN.to_owned(),
@@ -79,7 +79,7 @@ impl BackupEntry {
         }
     }
 
-    /// What this path in a backup is; `None`: nothing of ours, and it is left alone.
+    /// Classifies a path in a backup. Returns `None` for a foreign file, which is left alone.
     pub fn of(path: &str) -> Option<Self> {
         let entry = match path {
             PLAN => Self::Plan,
@@ -103,7 +103,7 @@ impl BackupEntry {
                 }
             },
         };
-        // Numbers can be written in several ways; only ours is ours.
+        // Numbers parse from several spellings, such as `01` and `+1`. Accept only the canonical one.
         (entry.path() == path).then_some(entry)
     }
 }

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use crate::ids::PeerId;
 use crate::names::ShardId;
 
-/// One thing that a backup lacks.
+/// A shard or collection that is missing from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Missing {
-    /// Which shard; `None`: the whole collection.
+    /// The missing shard; `None` if the whole collection is missing.
     pub shard: Option<ShardId>,
-    /// Why.
+    /// Why it is missing.
     pub why: MissingReason,
 }
 
@@ -21,38 +21,38 @@ pub struct Missing {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingReason {
-    /// The collection could not be read; for people.
+    /// The collection could not be read. Holds the error message.
     Unread(String),
-    /// Qdrant was changing the number of its shards.
+    /// The collection was being resharded.
     Resharding,
-    /// The number of its shards, their keys or its parameters changed while the backup was made.
+    /// The collection's shard count, shard keys or parameters changed during the backup.
     Changed,
     /// Qdrant lists fewer or other shards than the collection should have.
     Shards,
-    /// Nobody who answers and stays has an Active copy.
+    /// No reachable peer that stays in the cluster has an Active replica.
     NoSource,
-    /// Nothing has come from its source.
+    /// The source peer reported no result.
     NotDelivered {
         /// The source.
         peer: PeerId,
     },
-    /// Its source could not take it, or its read-back failed; for people.
+    /// The source peer failed to take the snapshot or to read it back.
     Failed {
         /// The source.
         peer: PeerId,
         /// What went wrong.
         why: String,
     },
-    /// The copy was not Active all the time, so it may lack writes.
+    /// The replica was not Active throughout the backup, so it may be missing writes.
     NotActive {
         /// The source.
         peer: PeerId,
-        /// When it was not.
+        /// Which check found it not Active.
         when: CheckedWhen,
-        /// What it was instead; nothing when it was not there any more.
+        /// Its state at that check; `None` if the replica no longer existed.
         state: Option<String>,
     },
-    /// The record of the file is not of this plan; for people.
+    /// The shard's result record does not match the plan.
     Stray {
         /// The source.
         peer: PeerId,
@@ -61,15 +61,15 @@ pub enum MissingReason {
     },
 }
 
-/// When a copy was looked at.
+/// When a source replica's state was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckedWhen {
-    /// By its own node, just before.
+    /// By its own node, just before the snapshot.
     Before,
-    /// By its own node, just after.
+    /// By its own node, just after the snapshot.
     After,
-    /// By the controller, at the end.
+    /// By the controller, at the end of the backup.
     AtTheEnd,
 }
 
@@ -85,25 +85,29 @@ impl fmt::Display for Missing {
 impl fmt::Display for MissingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unread(why) => write!(f, "it could not be read: {why}"),
-            Self::Resharding => f.write_str("the number of its shards was being changed"),
-            Self::Changed => f.write_str("it was changed while the backup was made"),
-            Self::Shards => f.write_str("Qdrant did not list the shards that it should have"),
-            Self::NoSource => f.write_str("nobody who answers and stays had an Active copy"),
-            Self::NotDelivered { peer } => write!(f, "peer {peer} did not deliver it"),
-            Self::Failed { peer, why } => write!(f, "peer {peer} could not take it: {why}"),
+            Self::Unread(why) => write!(f, "the collection could not be read: {why}"),
+            Self::Resharding => f.write_str("the collection was being resharded"),
+            Self::Changed => f.write_str("the collection was changed during the backup"),
+            Self::Shards => f.write_str("Qdrant did not list the expected shards"),
+            Self::NoSource => f.write_str("no available peer had an Active replica"),
+            Self::NotDelivered { peer } => write!(f, "peer {peer} did not deliver the snapshot"),
+            Self::Failed { peer, why } => {
+                write!(f, "peer {peer} could not take the snapshot: {why}")
+            }
             Self::NotActive { peer, when, state } => {
                 let when = match when {
-                    CheckedWhen::Before => "before",
-                    CheckedWhen::After => "after",
-                    CheckedWhen::AtTheEnd => "at the end",
+                    CheckedWhen::Before => "before the snapshot",
+                    CheckedWhen::After => "after the snapshot",
+                    CheckedWhen::AtTheEnd => "at the end of the backup",
                 };
                 match state {
-                    Some(state) => write!(f, "the copy on peer {peer} was {state} {when}"),
-                    None => write!(f, "the copy on peer {peer} was not there {when}"),
+                    Some(state) => write!(f, "the replica on peer {peer} was {state} {when}"),
+                    None => write!(f, "the replica on peer {peer} was missing {when}"),
                 }
             }
-            Self::Stray { peer, why } => write!(f, "the record of peer {peer} is not used: {why}"),
+            Self::Stray { peer, why } => {
+                write!(f, "the record from peer {peer} was rejected: {why}")
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Reads a record of a backup. Gives something that can be trusted, or one line that says why not.
+//! Parses and validates a backup record, returning either a trusted value or a one-line error.
 //!
-//! The order matters: the format first, so that a newer record is called newer and not broken; the
-//! shape, with nothing that is not known; then what the record says of itself against where it lies.
+//! The order of the checks matters. The format number comes first, so that a newer record is reported as newer and
+//! not as corrupt. Then the schema is checked, with unknown fields rejected, and finally the record's own location.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -14,25 +14,25 @@ use crate::records::backup::{
 };
 use crate::records::backup::{check_manifest, check_plan};
 
-/// Something that [`read`] reads.
+/// A backup record that [`read`] can parse and validate.
 pub trait Record: DeserializeOwned {
-    /// The backup that it says that it is of.
+    /// The backup that the record claims to belong to.
     fn backup(&self) -> BackupId;
 
-    /// Where in its backup it belongs.
+    /// The path at which the record belongs, relative to its backup.
     fn place(&self) -> String;
 
-    /// Whether it is in accord with itself.
+    /// Checks that the record is internally consistent.
     ///
     /// # Errors
-    /// The first thing that is not.
+    /// Returns the first inconsistency.
     fn check(&self) -> Result<(), RecordFault>;
 }
 
-/// Reads a record that lies at this path of the folder `sets/<folder>`.
+/// Parses the record found at `path` in the folder `sets/<folder>`.
 ///
 /// # Errors
-/// It is refused.
+/// Fails if the record is malformed, inconsistent, misplaced or in a newer format.
 pub fn read<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, RecordRefusal> {
     read_at(folder, path, bytes).map_err(|fault| RecordRefusal {
         folder: folder.to_owned(),
@@ -54,10 +54,10 @@ fn read_at<R: Record>(folder: &str, path: &str, bytes: &[u8]) -> Result<R, Recor
     let format = value.get("format").and_then(Value::as_u64);
     match format.ok_or(RecordFault::NoFormat)? {
         format if format > u64::from(REPOSITORY_FORMAT) => return Err(RecordFault::Newer(format)),
-        0 => return Err(RecordFault::Shape("there was never a format 0".to_owned())),
+        0 => return Err(RecordFault::Shape("format 0 does not exist".to_owned())),
         _ => {}
     }
-    // Once more from the bytes: this says the line, and a key that stands there twice is refused.
+    // Parse the bytes again instead of `value`, so that errors have line numbers and duplicate keys are rejected.
     let record: R =
         serde_json::from_slice(bytes).map_err(|why| RecordFault::Shape(why.to_string()))?;
     if record.backup() != backup {
@@ -89,7 +89,7 @@ macro_rules! record {
     };
 }
 
-fn sound<R>(_: &R) -> Result<(), RecordFault> {
+fn no_checks<R>(_: &R) -> Result<(), RecordFault> {
     Ok(())
 }
 
@@ -111,7 +111,7 @@ record!(
 record!(
     VerificationRecord,
     |this| layout::verification(this.level, this.at),
-    sound
+    no_checks
 );
-record!(Tombstone, |_this| layout::TOMBSTONE.to_owned(), sound);
-record!(Pin, |_this| layout::PIN.to_owned(), sound);
+record!(Tombstone, |_this| layout::TOMBSTONE.to_owned(), no_checks);
+record!(Pin, |_this| layout::PIN.to_owned(), no_checks);

@@ -1,4 +1,4 @@
-//! The reasons why a record of a backup is not used.
+//! The reasons for rejecting a backup record.
 
 use core::fmt;
 
@@ -8,87 +8,88 @@ use crate::names::{CollectionName, ShardId};
 use crate::records::backup::REPOSITORY_FORMAT;
 use crate::records::backup::ids::{BackupId, CollectionIndex};
 
-/// A record that is not used: where it is, and what is wrong with it. Nothing of a backup whose
-/// manifest is refused is used or deleted.
+/// A rejected record, with its location and fault. A backup whose manifest is rejected is neither used nor deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordRefusal {
     /// The folder of the backup, as it is named in the store.
     pub folder: String,
-    /// The record in it.
+    /// The record's path within the folder.
     pub path: String,
-    /// What is wrong.
+    /// Why the record was rejected.
     pub fault: RecordFault,
 }
 
 /// What is wrong with a record.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum RecordFault {
-    /// The folder is not named as backups are.
+    /// The folder name is not a backup id.
     #[display("the folder is not named like a backup (20260228T091500Z)")]
     Folder,
-    /// Nothing of this backup is at this path.
+    /// The path is not that of a backup record.
     #[display("a backup has no such record")]
     Place,
-    /// It has so many bytes, more than any record of ours.
-    #[display("it has {_0} bytes, more than any record")]
+    /// The file has this many bytes, more than any valid record.
+    #[display("the file is too large for a record ({_0} bytes)")]
     TooLarge(u64),
-    /// It ends before its end.
-    #[display("it is cut off")]
+    /// The JSON ends prematurely.
+    #[display("the record is truncated")]
     Truncated,
-    /// It is no JSON.
-    #[display("it is no JSON: {_0}")]
+    /// The file is not valid JSON.
+    #[display("the record is not valid JSON: {_0}")]
     NotJson(String),
-    /// It says no format.
-    #[display("it says no format")]
+    /// The `format` field is missing.
+    #[display("the record has no format number")]
     NoFormat,
-    /// It is of a format that this version does not know.
-    #[display("its format is {_0}, and this version reads {REPOSITORY_FORMAT}")]
+    /// The format is newer than this version supports.
+    #[display(
+        "the record has format {_0}, but this version reads only up to format {REPOSITORY_FORMAT}"
+    )]
     Newer(u64),
-    /// Something is missing, of another type, not known, or not spelled as it must be.
-    #[display("it is not of its format: {_0}")]
+    /// A field is missing, unknown, malformed or of the wrong type.
+    #[display("the record does not match its format: {_0}")]
     Shape(String),
-    /// It is of another backup.
-    #[display("it is of backup {_0}")]
+    /// The record names another backup than its folder does.
+    #[display("the record belongs to backup {_0}")]
     OtherSet(BackupId),
-    /// What it says belongs at another path of the backup.
-    #[display("it belongs at {_0}")]
+    /// The record's contents imply another path.
+    #[display("the record belongs at {_0}")]
     OtherPlace(String),
-    /// It has no collection.
-    #[display("it has no collection")]
+    /// The list of collections is empty.
+    #[display("the record lists no collections")]
     Empty,
-    /// It says of this file that it lies where those of its format do not.
-    #[display("the file {_0} lies where those of its format do not")]
+    /// The file has a restic tree where the format requires a file hash, or the reverse.
+    #[display("the file {_0} is not stored as the record's format requires")]
     Lies(String),
-    /// It is of one collection, and lists other ones.
-    #[display("it is of one collection and lists others")]
+    /// The scope is one collection, but the record lists others.
+    #[display("the backup covers one collection but lists others")]
     Scope,
-    /// Somebody asked for it, and it is not by hand.
-    #[display("it names who asked for it and is not by hand")]
+    /// The record names a requester, but the backup is not manual.
+    #[display("the record names a requester, but the backup is not manual")]
     Asked,
     /// Two collections have this folder.
     #[display("two collections are in the folder {_0}")]
     SameIndex(CollectionIndex),
     /// Two collections have this name.
-    #[display("collection {_0} is there twice")]
+    #[display("collection {_0} is listed twice")]
     SameName(CollectionName),
     /// Two collections have this alias.
     #[display("two collections have the alias {_0}")]
     SameAlias(String),
-    /// A collection is there and deleted at once.
-    #[display("collection {_0} is there and deleted")]
+    /// A collection is listed as both present and deleted.
+    #[display("collection {_0} is listed as both present and deleted")]
     Deleted(CollectionName),
-    /// A file is not where the layout puts it.
-    #[display("it names the file `{found}`, which can only be {wanted}")]
+    /// A file's path differs from the one that the layout prescribes.
+    #[display("the record lists the file `{found}`, but the path must be {wanted}")]
     Path {
-        /// What the record says.
+        /// The path in the record.
         found: String,
-        /// Where it would be.
+        /// The expected path.
         wanted: String,
     },
-    /// A file stands there twice.
-    #[display("it names the file `{_0}` twice")]
+    /// A file is listed more than once.
+    #[display("the record lists the file `{_0}` twice")]
     Twice(String),
-    /// A file of nothing.
+    /// A file has a size of zero.
     #[display("the file {_0} is empty")]
     NoBytes(String),
     /// Something is wrong with one collection.
@@ -99,42 +100,42 @@ pub enum RecordFault {
 /// What is wrong with a collection in a record.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum CollectionFault {
-    /// Two files of one shard.
+    /// A shard has more than one file.
     #[display("shard {_0} has two files")]
     SecondFile(ShardId),
-    /// A shard that it cannot have.
-    #[display("it has no shard {_0}")]
+    /// The record lists a shard that the collection does not have.
+    #[display("shard {_0} does not exist in the collection")]
     StrangeShard(ShardId),
-    /// Complete, and this is missing.
-    #[display("it is called complete and lacks shard {_0}")]
+    /// The collection is marked complete, but this shard has no file.
+    #[display("it is marked complete but lacks shard {_0}")]
     WholeWithout(ShardId),
-    /// Complete, and something is named as missing; or not complete, and nothing is.
-    #[display("whether it is complete and what is missing contradict each other")]
+    /// The collection is marked complete but lists something as missing, or the reverse.
+    #[display("its completeness flag contradicts its list of missing shards")]
     Contradiction,
-    /// A shard that is neither there nor named as missing.
-    #[display("shard {_0} is neither there nor named as missing")]
+    /// A shard has no file and is not listed as missing.
+    #[display("shard {_0} is neither present nor listed as missing")]
     Unaccounted(ShardId),
-    /// A shard that is there and named as missing.
-    #[display("shard {_0} is there and named as missing")]
+    /// A shard has a file and is also listed as missing.
+    #[display("shard {_0} is both present and listed as missing")]
     ThereAndMissing(ShardId),
-    /// It has shards or files, and what it is was not recorded.
+    /// The collection has shards or files but no description.
     #[display("its configuration is not recorded")]
     Undescribed,
-    /// The shard keys do not fit the sharding and the number of shards.
-    #[display("its shard keys do not fit its shards")]
+    /// The shard keys do not match the sharding method and shard count.
+    #[display("its shard keys do not match its shards")]
     Keys,
 }
 
 impl RecordRefusal {
-    /// What a person can do about it.
+    /// The suggested action for the operator.
     fn advice(&self) -> &'static str {
         match &self.fault {
-            RecordFault::Newer(_) => "use a version of the image that reads it",
+            RecordFault::Newer(_) => "use a newer image",
             RecordFault::Folder | RecordFault::Place => {
-                "it is left alone; move it elsewhere if it is yours"
+                "the file is left alone; move it elsewhere if it is yours"
             }
             _ => {
-                "the backup is not used and not deleted; use another one, and look at what wrote this"
+                "this backup is neither used nor deleted; use another one, and find out what wrote this record"
             }
         }
     }
@@ -148,7 +149,7 @@ impl fmt::Display for RecordRefusal {
             fault,
         } = self;
         let line = format!("sets/{folder}/{path}: {fault}: {}", self.advice());
-        // Whatever stands in the record, it is one line and moves no cursor.
+        // Escape control characters from the record, so that the message stays on one line and is safe in a terminal.
         line.chars().try_for_each(|c| match c.is_control() {
             true => write!(f, "{}", c.escape_default()),
             false => write!(f, "{c}"),

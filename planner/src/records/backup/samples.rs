@@ -1,19 +1,19 @@
-//! The points and searches that are noted of a shard, to compare a restored one with.
+//! Sample points and search results, recorded at backup time to verify a restored shard.
 
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::records::backup::ids::Sha256;
 
-/// What was noted of a shard, in the record of its file.
+/// The samples stored in a shard's result record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Samples {
-    /// Points that were the same before and after.
+    /// Points that were identical before and after the snapshot.
     pub points: Vec<Sample>,
-    /// Exact searches among exactly these points.
+    /// Exact searches restricted to the sample points.
     pub searches: Vec<Search>,
-    /// What the two lists hash to: one that has changed since must not speak against a file.
+    /// A checksum of both lists, so that corrupt samples cannot make a valid snapshot fail verification.
     pub sum: Sha256,
 }
 
@@ -29,41 +29,41 @@ pub enum SampleId {
     Uuid(String),
 }
 
-/// One point.
+/// The fingerprint of one sample point.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sample {
-    /// Its id.
+    /// The point's id.
     pub id: SampleId,
-    /// What its payload hashes to.
+    /// The hash of the point's payload.
     pub payload: Sha256,
-    /// What its vectors hash to.
+    /// The hash of the point's vectors.
     pub vectors: Sha256,
 }
 
-/// One search.
+/// A sample search and its results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Search {
-    /// The name of the vector; empty for the one that has none.
+    /// The vector name; empty for the default vector.
     pub vector: String,
-    /// The point whose vector was searched with.
+    /// The point whose vector was the query.
     pub by: SampleId,
-    /// What was found, in the order of the ids.
+    /// The results, sorted by id.
     pub found: Vec<FoundPoint>,
 }
 
-/// A point that was found.
+/// One result of a sample search.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FoundPoint {
-    /// Which.
+    /// The point's id.
     pub id: SampleId,
-    /// How near.
+    /// The point's similarity to the query.
     pub score: Score,
 }
 
-/// A score. JSON has no number that is not equal to itself.
+/// A search score. It can implement `Eq` because JSON cannot represent NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Score(pub f64);

@@ -1,14 +1,12 @@
-//! Decides when several tasks that end at once can make one final backup, and which of them makes
-//! it.
+//! Decides when several tasks that stop together can make one final backup, and which of them makes it.
 //!
-//! Each has had its Qdrant started again where no client reaches it, while its peers still do. Once
-//! that is so of all of them, nothing is acknowledged any more. Who leads then makes a backup like
-//! any other, but that of the copies that are Active it takes those on the task that was shut last.
-//! Until the leader has marked a copy Dead, only the node that acknowledged a write knows that the
-//! copy missed it. The copy that was open longest was there for every acknowledged write. With the
-//! write fence on every node any Active replica will do ([`closed_for`]).
+//! Each task restarts Qdrant closed to clients but open to its peers. Once all are closed, no more writes are
+//! acknowledged. The leader then makes a normal backup, except that it prefers the Active replicas on the task that
+//! closed last. Until the leader marks a replica Dead, only the node that acknowledged a write knows that the replica
+//! missed it, whereas the replica that stayed open longest was available for every acknowledged write. With the write
+//! fence on every node, any Active replica will do ([`closed_for`]).
 //!
-//! No clean-shutdown record is written, because nobody knows that the others have really ended.
+//! No clean-shutdown record is written, because no task can be sure that the others have really stopped.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,29 +20,29 @@ use crate::records::NodeReport;
 use crate::settings::Settings;
 use crate::shutdown::hand_over::{is_out_of_cluster, other_members, short_wait};
 
-/// A peer that nobody answers for is done without after so many moments: one that ends with the others and
-/// has had less time than they. So is a member that goes on.
-const MOMENTS: u32 = 2;
-/// The same while somebody is alive who cannot be read: it may be that peer.
-const MOMENTS_IN_DOUBT: u32 = 4;
+/// The backup proceeds without an unreachable peer after this many short waits, since that peer may have had a shorter
+/// stop timeout. A member that keeps serving for as long is assumed not to be stopping.
+const GRACE_WAITS: u32 = 2;
+/// Replaces `GRACE_WAITS` while a probe is inconclusive, because the missing peer may be at that address.
+const GRACE_WAITS_IN_DOUBT: u32 = 4;
 
-/// What is remembered between two looks: for how long peers have not been answered for, or went on.
+/// Tracks how long each peer has been unreachable, or has kept serving, during a shared shutdown.
 #[derive(Clone, Debug, Default)]
 pub struct SharedShutdown {
     silent: BTreeMap<PeerId, Duration>,
     serving: BTreeMap<PeerId, Duration>,
 }
 
-/// One whom no client reaches any more.
+/// A node that is closed to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClosedNode {
-    /// The task.
+    /// The node's task.
     pub task: TaskId,
-    /// Where its peers reach it.
+    /// The node's peer URI.
     pub uri: String,
-    /// For how long no client has, by its own clock.
+    /// How long the node has been closed, by its own clock.
     pub since: Duration,
-    /// It knows of the backup repository.
+    /// Whether the node supports the restic repository.
     pub repository: bool,
     /// Its Qdrant acknowledges a write only once every replica that Raft lists has it (patch 0005).
     pub write_fence: bool,
@@ -59,50 +57,50 @@ pub fn closed_for(nodes: &BTreeMap<PeerId, ClosedNode>) -> BTreeMap<PeerId, Dura
     ranked.map(|(peer, node)| (*peer, node.since)).collect()
 }
 
-/// Who takes part in the final backup.
+/// The nodes that take part in the final backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Participants {
-    /// Those whom no client reaches; ourselves among them.
+    /// The nodes that are closed to clients, including this one.
     pub peers: BTreeMap<PeerId, ClosedNode>,
-    /// Peers that are done without: what one of these acknowledges, or has acknowledged alone, may be missing.
+    /// The peers left out. Writes that only they acknowledged may be missing from the backup.
     pub absent: BTreeSet<PeerId>,
 }
 
-/// What a look came to.
+/// What a task does next during a shared shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SharedBackupDecision {
-    /// It is ours to make, with these.
+    /// This task makes the backup with these participants.
     Make(Participants),
-    /// Something is missing yet.
+    /// A precondition is not met yet.
     Wait(SharedBackupWaits),
-    /// Our peer is out of the cluster: its hand-over was under way, and nothing here is needed any more.
+    /// This peer's hand-over has completed after all, so the cluster no longer needs its data.
     Out,
-    /// This member goes on and serves clients: nothing ends, and nothing is to be made.
+    /// This member keeps serving clients, so the cluster is not shutting down and needs no final backup.
     GoesOn(PeerId),
-    /// The only other one is dead, and without it we, this peer, can lead nothing: what can be done
-    /// is done alone.
+    /// The only other peer is dead, so there is no quorum. This peer, whose id is given, backs up what it can alone.
     Left(PeerId),
 }
 
-/// What is missing.
+/// What the shared final backup is waiting for.
 #[derive(Clone, Debug, Display, PartialEq, Eq)]
 pub enum SharedBackupWaits {
-    /// Our own Qdrant does not answer.
-    #[display("our own Qdrant has not answered since")]
+    /// The local Qdrant has not responded since its restart.
+    #[display("the local Qdrant has not responded since its restart")]
     Starts,
-    /// Another peer leads, or nobody: whoever does makes the backup.
-    #[display("our own Qdrant does not lead")]
+    /// This node is not the leader, and only the leader makes the backup.
+    #[display("the local Qdrant is not the leader")]
     NotOurs,
-    /// Clients may still reach this one.
+    /// This peer is not yet closed to clients.
     #[display("clients may still reach peer {_0}")]
     Open(PeerId),
-    /// This one does not answer yet.
-    #[display("peer {_0} does not answer")]
+    /// This peer is not responding yet.
+    #[display("peer {_0} is not responding")]
     Silent(PeerId),
 }
 
 impl SharedShutdown {
-    /// Takes in one look, `passed` after the one before. `own`: we ourselves, when the others were asked.
+    /// Decides one iteration. `passed` is the time since the previous one, and `own` describes this node at the time
+    /// the others were probed.
     pub fn verdict(
         &mut self,
         settings: &Settings,
@@ -117,12 +115,16 @@ impl SharedShutdown {
         let others: BTreeMap<PeerId, &NodeReport> = other_members(settings, seen)
             .filter_map(|report| Some((report.peer_id?, report)))
             .collect();
-        // Also one that our Qdrant does not list: it may be about to be listed.
+        // Include members that the local Qdrant does not list, because they may be joining.
         let serves = |report: &&NodeReport| report.details.ready && !report.details.ending;
         let serving = others.iter().filter(|(_, report)| serves(report));
         self.serving = count(&self.serving, serving.map(|(peer, _)| *peer), passed);
-        let patience = short_wait(settings) * MOMENTS;
-        if let Some((peer, _)) = self.serving.iter().find(|(_, so_far)| **so_far >= patience) {
+        let grace_period = short_wait(settings) * GRACE_WAITS;
+        if let Some((peer, _)) = self
+            .serving
+            .iter()
+            .find(|(_, so_far)| **so_far >= grace_period)
+        {
             return SharedBackupDecision::GoesOn(*peer);
         }
         let Child::Running(Observed::Known(qdrant)) = &seen.child else {
@@ -133,24 +135,24 @@ impl SharedShutdown {
         let silent = silent.filter(|peer| *peer != us && !others.contains_key(peer));
         self.silent = count(&self.silent, silent, passed);
         let doubt = |probe: &Probe| matches!(probe, Probe::Opaque(_) | Probe::Unasked(_));
-        let patience = match seen.peers.values().any(doubt) {
-            true => short_wait(settings) * MOMENTS_IN_DOUBT,
-            false => patience,
+        let grace_period = match seen.peers.values().any(doubt) {
+            true => short_wait(settings) * GRACE_WAITS_IN_DOUBT,
+            false => grace_period,
         };
-        // It has just come, and the load balancer does not know it.
+        // A task that has never been ready gets no traffic from the load balancer.
         let is_new = |report: &NodeReport| !report.details.ready && !report.details.ending;
         let mut others_open = others
             .iter()
             .filter(|(_, report)| report.details.shut.is_none() && !is_new(report));
-        // Whoever makes the backup.
+        // Check this before leadership: it applies whichever node makes the backup.
         if let Some((peer, _)) = others_open.next() {
             return SharedBackupDecision::Wait(SharedBackupWaits::Open(*peer));
         }
         if !qdrant.leads || qdrant.commits == Some(false) {
-            // Of two the one that was on its way out took the word of its removal with it. Of more, the others may
-            // have decided something that is not known here.
+            // With two peers, the other may have committed its own removal and exited before this one learned of it.
+            // With more peers, the others may have committed changes that are unknown here.
             let of_two = qdrant.peers.len() == 2 && others.is_empty();
-            let dead = !self.silent.is_empty() && self.silent.values().all(|s| *s >= patience);
+            let dead = !self.silent.is_empty() && self.silent.values().all(|s| *s >= grace_period);
             return match of_two && dead {
                 true => SharedBackupDecision::Left(us),
                 false => SharedBackupDecision::Wait(SharedBackupWaits::NotOurs),
@@ -176,7 +178,11 @@ impl SharedShutdown {
                 }
             }
         }
-        if let Some((peer, _)) = self.silent.iter().find(|(_, so_far)| **so_far < patience) {
+        if let Some((peer, _)) = self
+            .silent
+            .iter()
+            .find(|(_, so_far)| **so_far < grace_period)
+        {
             return SharedBackupDecision::Wait(SharedBackupWaits::Silent(*peer));
         }
         absent.extend(self.silent.keys());
@@ -184,7 +190,7 @@ impl SharedShutdown {
     }
 }
 
-/// Its own Qdrant has read its removal: it knows nobody else, and has stopped.
+/// Whether the local Qdrant has applied its own removal: it lists no other peers and its consensus has stopped.
 fn is_removed(child: &Child) -> bool {
     match child {
         Child::Running(Observed::Known(qdrant)) => {
@@ -194,7 +200,7 @@ fn is_removed(child: &Child) -> bool {
     }
 }
 
-/// For how long each of these has been so, without a look in between in which it was not.
+/// Advances the timers of the peers in `now`, and drops those of all other peers.
 fn count(
     before: &BTreeMap<PeerId, Duration>,
     now: impl Iterator<Item = PeerId>,
