@@ -27,6 +27,7 @@ FULL_ONLY = {
     "NamespaceId",
     "NamespaceName",
     "PermissionsBoundary",
+    "PreviousBackupPasswordSecretArn",
     "ReadOnlyKeySecretArn",
     "ReplicaBucket",
     "VolumeSize",

@@ -17,7 +17,7 @@ Metadata:
       - Label: {default: Operation}
         Parameters: [GracePeriod, Shell, LogDays, AlarmEmail, AlarmTopicArn]
       - Label: {default: Secrets and keys}
-        Parameters: [ApiKeySecretArn, AltApiKeySecretArn, ReadOnlyKeySecretArn, BackupPasswordSecretArn, KmsKeyArn, PermissionsBoundary]
+        Parameters: [ApiKeySecretArn, AltApiKeySecretArn, ReadOnlyKeySecretArn, BackupPasswordSecretArn, PreviousBackupPasswordSecretArn, KmsKeyArn, PermissionsBoundary]
 
 Parameters:
   State:
@@ -312,6 +312,7 @@ Resources:
             - !If [HasAltKey, {Name: QDRANT__SERVICE__ALT_API_KEY, ValueFrom: !Ref ActiveAltApiKey}, !Ref AWS::NoValue]
             - !If [HasReadOnlyKey, {Name: QDRANT__SERVICE__READ_ONLY_API_KEY, ValueFrom: !Ref ReadOnlyKeySecretArn}, !Ref AWS::NoValue]
             - !If [HasPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD, ValueFrom: !Ref BackupPasswordSecretArn}, !Ref AWS::NoValue]
+            - !If [HasPreviousPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS, ValueFrom: !Ref ActivePreviousPassword}, !Ref AWS::NoValue]
           # Says that PID 1 is alive, and nothing about quorum or load.
           HealthCheck:
             Command: [CMD, /qdrant/entrypoint, health]

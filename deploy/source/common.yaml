@@ -59,6 +59,11 @@ Parameters:
     Description: A secret with the password of the backups. To change it, see README.
     Default: ''
     AllowedPattern: '|arn:.+:secret:[^:]+'
+  PreviousBackupPasswordSecretArn:
+    Type: String
+    Description: Secret with the previous backup password. Set it only during a password change (docs/security.md).
+    Default: ''
+    AllowedPattern: '|arn:.+:secret:[^:]+'
   KmsKeyArn:
     Type: String
     Description: A KMS key for disks, store, secrets, logs and topic. Never change it later.
@@ -92,6 +97,11 @@ Rules:
     Assertions:
       - Assert: !Not [!Equals [!Ref NamespaceName, '']]
         AssertDescription: NamespaceId needs NamespaceName.
+  PreviousPassword:
+    RuleCondition: !Not [!Equals [!Ref PreviousBackupPasswordSecretArn, '']]
+    Assertions:
+      - Assert: !Not [!Equals [!Ref BackupPasswordSecretArn, '']]
+        AssertDescription: PreviousBackupPasswordSecretArn requires BackupPasswordSecretArn.
 
 Mappings:
   Sizes:
@@ -110,6 +120,7 @@ Conditions:
   HasAltKey: !Not [!Equals [!Ref AltApiKeySecretArn, '']]
   HasReadOnlyKey: !Not [!Equals [!Ref ReadOnlyKeySecretArn, '']]
   HasPassword: !Not [!Equals [!Ref BackupPasswordSecretArn, '']]
+  HasPreviousPassword: !Not [!Equals [!Ref PreviousBackupPasswordSecretArn, '']]
   HasKms: !Not [!Equals [!Ref KmsKeyArn, '']]
   HasBoundary: !Not [!Equals [!Ref PermissionsBoundary, '']]
   HasTopic: !Not [!Equals [!Ref AlarmTopicArn, '']]
@@ -179,6 +190,17 @@ Resources:
       SecretString: !Sub '{{resolve:secretsmanager:${AltApiKeySecretArn}}}'
       KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
 
+  # Also a copy: the update that clears the parameter revokes access to the original at once, and ECS must still be
+  # able to roll back to the revision that uses it.
+  ActivePreviousPassword:
+    Type: AWS::SecretsManager::Secret
+    Condition: HasPreviousPassword
+    Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: Set KmsKeyArn to use a customer managed key.}]}}
+    Properties:
+      Name: !Sub ['${AWS::StackName}/${Source}.previous', {Source: !Select [6, !Split [':', !Ref PreviousBackupPasswordSecretArn]]}]
+      SecretString: !Sub '{{resolve:secretsmanager:${PreviousBackupPasswordSecretArn}}}'
+      KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
+
   # A service counts as deleted while its tasks are still stopping. This group has no rule, and cannot be deleted
   # before the last task has ended. So whatever it depends on outlasts the final backup.
   DeletionGate:
@@ -244,6 +266,8 @@ Resources:
                   - !Sub 'arn:${AWS::Partition}:secretsmanager:${AWS::Region}:${AWS::AccountId}:secret:${AWS::StackName}/*'
                   - !If [HasReadOnlyKey, !Ref ReadOnlyKeySecretArn, !Ref AWS::NoValue]
                   - !If [HasPassword, !Ref BackupPasswordSecretArn, !Ref AWS::NoValue]
+                  # The revision from before a password change reads this secret as its backup password.
+                  - !If [HasPreviousPassword, !Ref PreviousBackupPasswordSecretArn, !Ref AWS::NoValue]
               - !If [HasKms, {Effect: Allow, Action: 'kms:Decrypt', Resource: !Ref KmsKeyArn}, !Ref AWS::NoValue]
 
   Alarms:

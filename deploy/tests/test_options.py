@@ -12,6 +12,7 @@ SECRETS = {
     "AltApiKeySecretArn": "QDRANT__SERVICE__ALT_API_KEY",
     "ReadOnlyKeySecretArn": "QDRANT__SERVICE__READ_ONLY_API_KEY",
     "BackupPasswordSecretArn": "ENTRYPOINT_BACKUP_PASSWORD",
+    "PreviousBackupPasswordSecretArn": "ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
 }
 
 
@@ -37,6 +38,24 @@ def test_own_secrets_reach_the_task(create: Create, template: str) -> None:
     variables = _variables(stack)
     assert {variables[variable]: variable for variable in SECRETS.values()} == SECRETS
     assert stack.outputs["ApiKeySecret"] == given["ApiKeySecretArn"]
+
+
+@pytest.mark.parametrize("template", ["cluster-full.yaml", "single.yaml"])
+@pytest.mark.parametrize("changing", [False, True])
+def test_the_previous_backup_password_is_readable_only_during_a_change(
+    create: Create, template: str, *, changing: bool
+) -> None:
+    secrets, iam = boto3.client("secretsmanager"), boto3.client("iam")
+    old, new = (secrets.create_secret(Name=name, SecretString=name)["ARN"] for name in ("old", "new"))
+    stack = create(template, BackupPasswordSecretArn=new, PreviousBackupPasswordSecretArn=old if changing else "")
+    variables = _variables(stack)
+    assert variables["ENTRYPOINT_BACKUP_PASSWORD"] == "new"  # noqa: S105
+    assert variables.get("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS") == ("old" if changing else None)
+    policy = str(iam.get_role_policy(RoleName=stack.physical("ExecutionRole"), PolicyName="start-tasks"))
+    assert new in policy
+    assert (old in policy) == changing
+    # Tasks read a copy, so a rollback still starts after the parameter is cleared.
+    assert old not in {one["valueFrom"] for one in _container(stack)["secrets"]}
 
 
 def test_a_changed_secret_does_not_reach_new_tasks(create: Create) -> None:
