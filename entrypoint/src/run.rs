@@ -12,7 +12,7 @@ use qdrant_api::wire::{Connections, Wire};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::control_port;
-use crate::api::metrics::{QdrantFigures, cloudwatch};
+use crate::api::metrics::{QdrantMetrics, cloudwatch};
 use crate::api::overview::peers::{PeersFile, Ports};
 use crate::backup::BackupStore;
 use crate::backup::request::BackupRequests;
@@ -215,7 +215,7 @@ async fn set_up(config: Arc<Config>) -> anyhow::Result<(Task, Held)> {
         watching: control_port::Watching {
             read_only_key: config.qdrant.read_only_api_key.clone(),
             canary,
-            qdrant: QdrantFigures::new(qdrant_client.clone()),
+            qdrant: QdrantMetrics::new(qdrant_client.clone()),
             ports,
             control_port: config.control_port,
             tls,

@@ -26,7 +26,7 @@ use planner::records::CLUSTER_IDENTITY_KEY;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of iterations that are measured.
 const ROUNDS: usize = 20;
 const COLLECTIONS: usize = 3;
@@ -224,7 +224,7 @@ async fn until(world: &Shared, what: &str, done: impl Fn(&World) -> bool) {
             if done(&world) {
                 return;
             }
-            let late = began.elapsed() > PATIENCE;
+            let late = began.elapsed() > TIMEOUT;
             assert!(!late, "{what}: {:?} {:?}", world.own, world.reports);
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

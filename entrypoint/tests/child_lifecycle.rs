@@ -10,7 +10,7 @@
 
 mod child_support;
 
-use child_support::{PATIENCE, capture_output, line, script, start, until_dead};
+use child_support::{TIMEOUT, capture_output, line, script, start, until_dead};
 use entrypoint::qdrant::process::{Oom, SpawnError, Stopped, spawn};
 use nix::sys::signal::{SigSet, Signal};
 use std::{
@@ -168,7 +168,7 @@ async fn the_child_outlives_the_thread_and_the_runtime_that_spawned_it() {
     .unwrap();
     let child = rx.recv().unwrap();
     let fifo = dir.path().join("go");
-    child_support::until("fifo", || fifo.exists(), |there| *there);
+    child_support::until("fifo", || fifo.exists(), |exists| *exists);
     tokio::task::spawn_blocking(move || fs::write(fifo, "7\n").unwrap())
         .await
         .unwrap();
@@ -187,7 +187,7 @@ async fn a_cancelled_spawn_leaves_no_child() {
         }
     }
     // The output closes only when the child has exited.
-    let end = tokio::time::timeout(PATIENCE, lines.recv()).await;
+    let end = tokio::time::timeout(TIMEOUT, lines.recv()).await;
     assert_eq!(end.expect("the child is still running"), None);
 }
 

@@ -13,7 +13,7 @@
 
 mod child_support;
 
-use child_support::{PATIENCE, until, until_dead};
+use child_support::{TIMEOUT, until, until_dead};
 use entrypoint::qdrant::process::passthrough::{self, Passthrough, Why};
 use entrypoint::qdrant::process::{Environment, Reaper, Spec, spawn};
 use nix::{
@@ -90,7 +90,7 @@ async fn orphans(reaper: Reaper) -> i32 {
     });
     futures::future::join_all(children).await;
     let all = reaped.wait_for(|n| *n >= ROUNDS as u64);
-    tokio::time::timeout(PATIENCE, all)
+    tokio::time::timeout(TIMEOUT, all)
         .await
         .expect("orphans reaped in time")
         .unwrap();
@@ -178,7 +178,7 @@ impl Supervisor {
     fn line(&self, begins: &str) -> Vec<u8> {
         let mut before = Vec::new();
         loop {
-            let Ok(line) = self.lines.recv_timeout(PATIENCE) else {
+            let Ok(line) = self.lines.recv_timeout(TIMEOUT) else {
                 panic!("no line {begins:?}, only {before:?}");
             };
             match line.strip_prefix(begins.as_bytes()) {

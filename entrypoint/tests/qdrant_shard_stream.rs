@@ -13,7 +13,7 @@ mod tests {
     use qdrant_api::wire::{Connections, Wire};
     use serde_json::{Value, json};
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// A Qdrant process on loopback, which is killed on drop.
     struct Qdrant {
@@ -50,7 +50,7 @@ mod tests {
                 .unwrap();
             let url = format!("http://127.0.0.1:{http}");
             let qdrant = Self { child, url };
-            let end = Instant::now() + PATIENCE;
+            let end = Instant::now() + TIMEOUT;
             loop {
                 match qdrant.send("GET", "/readyz", String::new()).await {
                     Ok(_) => return qdrant,
@@ -68,7 +68,7 @@ mod tests {
                 .header("content-type", "application/json")
                 .body(body.into())?;
             let answer = Wire::new(Connections::single(), None)?
-                .send(request, PATIENCE)
+                .send(request, TIMEOUT)
                 .await?;
             anyhow::ensure!(answer.code() == 200, "{path}: status {}", answer.code());
             Ok(answer.whole(usize::MAX).await?.unwrap_or_default())

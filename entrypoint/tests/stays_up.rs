@@ -18,7 +18,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Task {
     process: Child,
@@ -81,8 +81,8 @@ impl Task {
 
     /// Sends a GET request to the control port, and returns the status code and body.
     fn get(&self, path: &str) -> std::io::Result<(u16, String)> {
-        let mut stream = TcpStream::connect_timeout(&self.control, PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = TcpStream::connect_timeout(&self.control, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nHost: task\r\nConnection: close\r\n\r\n"
@@ -106,7 +106,7 @@ impl Task {
                 None,
                 "the task has exited"
             );
-            assert!(began.elapsed() < PATIENCE, "{what}: last seen {seen:?}");
+            assert!(began.elapsed() < TIMEOUT, "{what}: last seen {seen:?}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -122,7 +122,7 @@ impl Task {
                 return status.code();
             }
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < TIMEOUT,
                 "the task did not exit on SIGTERM"
             );
             std::thread::sleep(Duration::from_millis(10));

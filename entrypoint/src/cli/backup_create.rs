@@ -152,7 +152,7 @@ async fn outcome(backup_store: &BackupStore, backup: BackupId) -> Option<Result<
 /// Summarizes a finished backup. An incomplete one is an error.
 fn verdict(manifest: &BackupManifest) -> Result<String> {
     let all = &manifest.collections;
-    let files = all.iter().flat_map(|there| &there.files);
+    let files = all.iter().flat_map(|collection| &collection.files);
     let bytes: u64 = files.map(|file| file.bytes).sum();
     let line = format!(
         "{}  {} collections, {bytes} bytes",
@@ -174,8 +174,8 @@ mod tests {
         let mut manifest = sample::manifest();
         let why = verdict(&manifest).unwrap_err().to_string();
         assert!(why.contains("incomplete: collection-0000: "), "{why}");
-        for there in &mut manifest.collections {
-            there.complete = true;
+        for collection in &mut manifest.collections {
+            collection.complete = true;
         }
         let line = verdict(&manifest).unwrap();
         assert!(line.ends_with("1 collections, 1000 bytes"), "{line}");

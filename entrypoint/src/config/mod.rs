@@ -134,14 +134,14 @@ impl Config {
     #[must_use]
     pub fn at(mut self, address: IpAddr) -> Self {
         let everywhere = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        let open = |name: &str, now: IpAddr| {
+        let needs_ipv6 = |name: &str, current: IpAddr| {
             let mut all = self.effective.iter();
             let set = all.any(|one| one.name == name && one.source == Source::Set);
-            address.is_ipv6() && now == everywhere && !set
+            address.is_ipv6() && current == everywhere && !set
         };
         let (bind, host) = (
-            open(vars::BIND.name, self.bind),
-            open(vars::QDRANT_HOST.name, self.qdrant.host),
+            needs_ipv6(vars::BIND.name, self.bind),
+            needs_ipv6(vars::QDRANT_HOST.name, self.qdrant.host),
         );
         if bind {
             self.bind = Ipv6Addr::UNSPECIFIED.into();

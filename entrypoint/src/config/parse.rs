@@ -176,9 +176,7 @@ impl Value for u16 {
 /// which template engines without an integer type produce.
 fn digits(text: &str) -> Result<&str> {
     let text = match text.split_once('.') {
-        Some((complete, zeros)) if !zeros.is_empty() && zeros.bytes().all(|b| b == b'0') => {
-            complete
-        }
+        Some((whole, zeros)) if !zeros.is_empty() && zeros.bytes().all(|b| b == b'0') => whole,
         _ => text,
     };
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {

@@ -12,7 +12,7 @@ use std::{
 use tokio::sync::mpsc;
 
 /// A timeout that is generous even on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A shell script whose environment has only `PATH`, and `dir` as `$DIR`.
 pub fn script(text: &str, dir: &Path) -> Spec {
@@ -51,7 +51,7 @@ pub fn capture_output(spec: &mut Spec) -> mpsc::Receiver<String> {
 
 /// Returns the next line, and panics on timeout or end of output.
 pub async fn line(lines: &mut mpsc::Receiver<String>) -> String {
-    let next = tokio::time::timeout(PATIENCE, lines.recv()).await;
+    let next = tokio::time::timeout(TIMEOUT, lines.recv()).await;
     next.expect("a line in time")
         .expect("a line before the end")
 }
@@ -65,8 +65,8 @@ pub fn until<T: Debug>(what: &str, poll: impl Fn() -> T, done: impl Fn(&T) -> bo
             return seen;
         }
         assert!(
-            start.elapsed() < PATIENCE,
-            "{what}: not within {PATIENCE:?}, last seen {seen:?}"
+            start.elapsed() < TIMEOUT,
+            "{what}: not within {TIMEOUT:?}, last seen {seen:?}"
         );
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use super::Shared;
 use crate::api::metrics;
-use crate::api::metrics::QdrantFigures;
+use crate::api::metrics::QdrantMetrics;
 use crate::api::overview::peers;
 use crate::api::overview::peers::Ports;
 use crate::api::{overview, page};
@@ -38,7 +38,7 @@ pub(crate) struct Watching {
     pub read_only_key: Option<Secret>,
     pub canary: Canary,
     /// Cached values from Qdrant's own `/metrics`.
-    pub qdrant: QdrantFigures,
+    pub qdrant: QdrantMetrics,
     pub ports: Ports,
     /// The control port, which is the same on every task.
     pub control_port: u16,
@@ -59,8 +59,8 @@ pub(super) async fn page() -> Response {
 
 pub(super) async fn metrics(State(shared): State<Shared>) -> Response {
     let qdrant = shared.backups.watching.qdrant.recent().await;
-    let figures = metrics::figures(&shared.board.borrow().status, qdrant, Timestamp::now());
-    ([(CONTENT_TYPE, metrics::MEDIA_TYPE)], figures.text()).into_response()
+    let samples = metrics::collect(&shared.board.borrow().status, qdrant, Timestamp::now());
+    ([(CONTENT_TYPE, metrics::MEDIA_TYPE)], samples.text()).into_response()
 }
 
 /// Query parameters of the routes that may be forwarded to the leader.

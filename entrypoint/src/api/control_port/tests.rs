@@ -57,7 +57,7 @@ pub(crate) fn watching(qdrant: &Client) -> Watching {
             watch::channel(board()).0,
             watch::channel(None).1,
         ),
-        qdrant: crate::api::metrics::QdrantFigures::new(qdrant.clone()),
+        qdrant: crate::api::metrics::QdrantMetrics::new(qdrant.clone()),
         ports: crate::api::overview::peers::Ports {
             http: 6333,
             grpc: 6334,
@@ -114,7 +114,7 @@ async fn get(url: String, header: Option<(&str, &str)>) -> (u16, String) {
 async fn sent(request: request::Builder, body: &str) -> (u16, String) {
     let wire = Wire::new(Connections::single(), None).unwrap();
     let request = request.body(Bytes::copy_from_slice(body.as_bytes()));
-    let answer = wire.send(request.unwrap(), PATIENCE).await.unwrap();
+    let answer = wire.send(request.unwrap(), TIMEOUT).await.unwrap();
     let code = answer.code();
     let text = answer.whole(usize::MAX).await.unwrap().unwrap();
     (code, String::from_utf8(text).unwrap())
@@ -181,7 +181,7 @@ async fn without_a_key_v1_is_open_and_the_node_report_follows_the_status() {
 
 #[tokio::test]
 async fn the_read_only_key_allows_only_reads() {
-    let (base, _board) = start(board(), &["key"], PATIENCE).await;
+    let (base, _board) = start(board(), &["key"], TIMEOUT).await;
     let reader = Some(("api-key", "reader"));
     for path in [
         "/metrics",
@@ -213,7 +213,7 @@ async fn the_read_only_key_allows_only_reads() {
 
 #[tokio::test]
 async fn the_page_needs_no_key_and_contains_no_data() {
-    let (base, _board) = start(board(), &["key"], PATIENCE).await;
+    let (base, _board) = start(board(), &["key"], TIMEOUT).await;
     let (code, page) = get(format!("{base}/"), None).await;
     assert_eq!((code, page.as_str()), (200, crate::api::page::HTML));
     assert!(!page.contains("vectors"), "the name of the service");
@@ -235,7 +235,7 @@ async fn the_overview_falls_back_to_local_data_if_the_leader_is_unreachable() {
         id: planner::ids::PeerId(7),
         uri: "http://127.0.0.1:6335".to_owned(),
     }];
-    let (base, _board) = start(one, &[], PATIENCE).await;
+    let (base, _board) = start(one, &[], TIMEOUT).await;
     let (code, text) = get(format!("{base}/v1/overview"), None).await;
     let overview: Value = serde_json::from_str(&text).unwrap();
     assert_eq!((code, &overview["service"]), (200, &json!("vectors")));
@@ -251,7 +251,7 @@ async fn a_pause_needs_the_key_an_owner_a_reason_an_end_and_a_qdrant() {
     let good = r#"{"owner":"on call","reason":"a restore","seconds":60}"#;
     assert_eq!(ask(good, "wrong").await.0, 401);
     assert_eq!(ask(good, "key").await.0, 503, "Qdrant is unreachable");
-    for (bad, code, says) in [
+    for (bad, code, expected) in [
         (r#"{"owner":" ","reason":"r","seconds":60}"#, 400, "owner"),
         (
             r#"{"owner":"o","reason":"r","seconds":0}"#,
@@ -268,7 +268,7 @@ async fn a_pause_needs_the_key_an_owner_a_reason_an_end_and_a_qdrant() {
     ] {
         let (found, text) = ask(bad, "key").await;
         assert_eq!(found, code, "{bad}: {text}");
-        assert!(text.contains(says), "{bad}: {text}");
+        assert!(text.contains(expected), "{bad}: {text}");
     }
 }
 
@@ -312,18 +312,18 @@ async fn post(url: String, key: &str, body: &str) -> (u16, String) {
 }
 
 const ALL: &str = r#"{"owner":"on call"}"#;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
     let (client, keys) = qdrant().await;
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
-    let (base, _board) = serve_with(board(), &["key"], PATIENCE, client, &env).await;
+    let (base, _board) = serve_with(board(), &["key"], TIMEOUT, client, &env).await;
     let url = || format!("{base}/v1/backups");
     assert_eq!(post(url(), "wrong", ALL).await.0, 401);
     let header = Some(("api-key", "key"));
     assert_eq!(get(url(), header).await, (200, "null".to_owned()));
-    for (bad, code, says) in [
+    for (bad, code, expected) in [
         (r#"{"owner":" "}"#, 400, "owner"),
         (r#"{}"#, 422, "owner"),
         (r#"{"owner":"o","when":"now"}"#, 422, "when"),
@@ -335,7 +335,7 @@ async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
     ] {
         let (found, text) = post(url(), "key", bad).await;
         assert_eq!(found, code, "{bad}: {text}");
-        assert!(text.contains(says), "{bad}: {text}");
+        assert!(text.contains(expected), "{bad}: {text}");
     }
     assert!(keys.lock().unwrap().is_empty());
     let one = r#"{"owner":"on call","collection":"notes"}"#;
@@ -343,8 +343,8 @@ async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
     assert_eq!(code, 202, "{text}");
     let record: crate::backup::request::Record = serde_json::from_str(&text).unwrap();
     assert_eq!(get(url(), header).await, (200, text));
-    let there = keys.lock().unwrap().get("entrypoint.take").cloned();
-    assert_eq!(there.unwrap(), serde_json::to_value(&record).unwrap());
+    let stored = keys.lock().unwrap().get("entrypoint.take").cloned();
+    assert_eq!(stored.unwrap(), serde_json::to_value(&record).unwrap());
     let (code, text) = post(url(), "key", ALL).await;
     assert_eq!(code, 409);
     let since = record.at.to_string();
@@ -355,7 +355,7 @@ async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
 
 #[tokio::test]
 async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
-    for (env, says) in [
+    for (env, expected) in [
         (vec![], "ENTRYPOINT_BACKUP_INTERVAL is off"),
         (
             vec![
@@ -366,10 +366,10 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
         ),
     ] {
         let (client, keys) = qdrant().await;
-        let (base, _board) = serve_with(board(), &[], PATIENCE, client, &env).await;
+        let (base, _board) = serve_with(board(), &[], TIMEOUT, client, &env).await;
         let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
         assert_eq!(code, 409, "{text}");
-        assert!(text.contains(says), "{text}");
+        assert!(text.contains(expected), "{text}");
         assert!(keys.lock().unwrap().is_empty());
     }
     let (client, keys) = qdrant().await;
@@ -379,12 +379,12 @@ async fn a_backup_request_that_cannot_run_is_rejected_with_the_reason() {
         .unwrap()
         .insert("entrypoint.pause".to_owned(), paused);
     let env = [("ENTRYPOINT_BACKUP_INTERVAL", "15m")];
-    let (base, _board) = serve_with(board(), &[], PATIENCE, client, &env).await;
+    let (base, _board) = serve_with(board(), &[], TIMEOUT, client, &env).await;
     let (code, text) = post(format!("{base}/v1/sets"), "", ALL).await;
     assert_eq!(code, 409, "{text}");
     assert!(text.contains("ops") && text.contains("a move"), "{text}");
     // With Qdrant unreachable, the request cannot be checked.
-    let (base, _board) = start(board(), &[], PATIENCE).await;
+    let (base, _board) = start(board(), &[], TIMEOUT).await;
     assert_eq!(post(format!("{base}/v1/sets"), "", ALL).await.0, 503);
 }
 
@@ -404,7 +404,7 @@ async fn a_stuck_loop_fails_both_readiness_checks() {
 
 #[tokio::test]
 async fn the_grpc_health_check_reports_readiness_over_http_2() {
-    let (base, board) = start(board(), &["key"], PATIENCE).await;
+    let (base, board) = start(board(), &["key"], TIMEOUT).await;
     for (ready, message) in [(false, &[][..]), (true, &[0, 0, 0, 0, 2, 8, 1])] {
         board.send_modify(|board| board.status.ready = ready);
         assert_eq!(grpc_check(&base).await, message);
@@ -418,6 +418,6 @@ async fn grpc_check(base: &str) -> Vec<u8> {
     };
     let wire = Wire::new(http2, None).unwrap();
     let check = Request::post(format!("{base}{}", grpc_health::ROUTE)).body(Bytes::new());
-    let answer = wire.send(check.unwrap(), PATIENCE).await.unwrap();
+    let answer = wire.send(check.unwrap(), TIMEOUT).await.unwrap();
     answer.whole(64).await.unwrap().unwrap()
 }

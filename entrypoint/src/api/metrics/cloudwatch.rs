@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::figures::Figures;
+use super::figures::Samples;
 use super::list::ALL;
 use crate::config::{Name, Period as Pause};
 use crate::log;
@@ -28,7 +28,7 @@ pub(crate) async fn run(mut board: watch::Receiver<Board>, pause: Pause, namespa
         let line = {
             let status = &board.borrow().status;
             let namespace = namespace.as_ref().map_or(&*status.service, Name::as_str);
-            line(&raised, &super::figures(status, None, now), namespace, now)
+            line(&raised, &super::collect(status, None, now), namespace, now)
         };
         log::plain(&line);
     }
@@ -59,7 +59,7 @@ pub(crate) async fn raised_within(
 /// Renders one log line in the embedded metric format.
 pub(crate) fn line(
     raised: &BTreeSet<AlarmName>,
-    figures: &Figures,
+    samples: &Samples,
     namespace: &str,
     now: Timestamp,
 ) -> String {
@@ -69,7 +69,7 @@ pub(crate) fn line(
         values.insert(name, json!(value));
     };
     for metric in ALL {
-        if let (Some(unit), [sample]) = (metric.cloudwatch, figures.of(metric)) {
+        if let (Some(unit), [sample]) = (metric.cloudwatch, samples.of(metric)) {
             add(metric.name.to_owned(), unit.name(), sample.value);
         }
     }

@@ -5,23 +5,23 @@ use planner::records::backup::{BackupOrigin, VerificationLevel};
 use planner::repair::liveness::Liveness;
 use planner::time::Utc;
 
-use super::figures::Figures;
+use super::figures::Samples;
 use super::list as m;
 use crate::runtime::status::Backup;
 use crate::runtime::status::Status;
 
 /// Adds the Raft and peer metrics that every member exports.
-pub(super) fn member(figures: &mut Figures, status: &Status) {
+pub(super) fn member(samples: &mut Samples, status: &Status) {
     let generation = status.generation.as_ref();
-    figures.put(
+    samples.put(
         &m::GENERATION,
         generation.map(|generation| generation.number),
     );
     if let Some(raft) = &status.seen.raft {
-        figures.put(&m::LEADS, Some(status.role.as_deref() == Some("Leader")));
-        figures.put(&m::LEADER_KNOWN, Some(raft.leader.is_some()));
-        figures.put(&m::COMMIT_AGE, Some(raft.committed.elapsed()));
-        figures.put(&m::FAILING_NODES, Some(raft.failing));
+        samples.put(&m::LEADS, Some(status.role.as_deref() == Some("Leader")));
+        samples.put(&m::LEADER_KNOWN, Some(raft.leader.is_some()));
+        samples.put(&m::COMMIT_AGE, Some(raft.committed.elapsed()));
+        samples.put(&m::FAILING_NODES, Some(raft.failing));
     }
     let Some(peers) = &status.seen.peers else {
         return;
@@ -43,29 +43,29 @@ pub(super) fn member(figures: &mut Figures, status: &Status) {
         ("unsure", unsure),
         ("dead", dead),
     ] {
-        figures.with(&m::NODES, &[("state", state)], Some(count));
+        samples.with(&m::NODES, &[("state", state)], Some(count));
     }
-    figures.put(&m::NODES_SILENT, Some(hung + unsure + dead));
+    samples.put(&m::NODES_SILENT, Some(hung + unsure + dead));
     let others = peers.values().filter(|peer| peer.voter).count();
     let ours = usize::from(status.is_voter == Some(true));
-    figures.put(&m::VOTERS, Some(others + ours));
+    samples.put(&m::VOTERS, Some(others + ours));
 }
 
 /// Adds the shard and replica metrics from the controller's latest view of the cluster.
-pub(super) fn controller(figures: &mut Figures, status: &Status) {
+pub(super) fn controller(samples: &mut Samples, status: &Status) {
     let Some(seen) = &status.controller.cluster else {
         return;
     };
     let (view, report) = (&seen.view, &seen.report);
-    figures.put(&m::PAUSED, Some(view.paused.is_some()));
-    figures.put(&m::RESTORING, Some(!status.restore.activity.is_empty()));
+    samples.put(&m::PAUSED, Some(view.paused.is_some()));
+    samples.put(&m::RESTORING, Some(!status.restore.activity.is_empty()));
     if let Some((done, all)) = status
         .restore
         .progress
         .filter(|_| !status.restore.activity.is_empty())
     {
-        figures.with(&m::RESTORE_COLLECTIONS, &[("state", "done")], Some(done));
-        figures.with(
+        samples.with(&m::RESTORE_COLLECTIONS, &[("state", "done")], Some(done));
+        samples.with(
             &m::RESTORE_COLLECTIONS,
             &[("state", "left")],
             all.checked_sub(done),
@@ -74,37 +74,39 @@ pub(super) fn controller(figures: &mut Figures, status: &Status) {
     if !report.collections_read {
         return;
     }
-    figures.put(&m::SHARDS, Some(report.shards));
+    samples.put(&m::SHARDS, Some(report.shards));
     let copies = &seen.copies;
     let complete = report.shards.saturating_sub(copies.short);
-    figures.put(&m::SHARDS_COMPLETE, Some(complete));
-    figures.put(&m::SHARDS_INCOMPLETE, Some(copies.short));
-    figures.put(&m::SHARDS_ONE_COPY, Some(report.single));
-    figures.put(&m::SHARDS_ZONE_SHORT, Some(report.crowded));
-    figures.put(&m::SHARDS_UNAVAILABLE, Some(report.dark.len()));
-    figures.put(&m::SHARDS_LOST, Some(report.broken.len()));
-    figures.put(&m::SHARDS_DIVERGED, Some(status.comparison.diverged.len()));
+    samples.put(&m::SHARDS_COMPLETE, Some(complete));
+    samples.put(&m::SHARDS_INCOMPLETE, Some(copies.short));
+    samples.put(&m::SHARDS_ONE_COPY, Some(report.single));
+    samples.put(&m::SHARDS_ZONE_SHORT, Some(report.crowded));
+    samples.put(&m::SHARDS_UNAVAILABLE, Some(report.dark.len()));
+    samples.put(&m::SHARDS_LOST, Some(report.broken.len()));
+    samples.put(&m::SHARDS_DIVERGED, Some(status.comparison.diverged.len()));
     for (shard, at) in &status.comparison.compared {
         let id = shard.shard.0.to_string();
         let labels = [("collection", shard.collection.0.as_str()), ("shard", &id)];
-        figures.with(&m::COMPARISON_AGE, &labels, Some(at.elapsed()));
+        samples.with(&m::COMPARISON_AGE, &labels, Some(at.elapsed()));
     }
-    figures.put(&m::COMPARED_POINTS, Some(status.comparison.compared_points));
-    figures.put(&m::COPIES_WANTED, Some(copies.wanted));
-    figures.put(&m::COPIES_ACTIVE, Some(copies.active));
-    let transfers = view.known().map(|(_, there)| there.transfers.len());
-    figures.put(&m::TRANSFERS, Some(transfers.sum::<usize>()));
+    samples.put(&m::COMPARED_POINTS, Some(status.comparison.compared_points));
+    samples.put(&m::COPIES_WANTED, Some(copies.wanted));
+    samples.put(&m::COPIES_ACTIVE, Some(copies.active));
+    let transfers = view
+        .known()
+        .map(|(_, collection)| collection.transfers.len());
+    samples.put(&m::TRANSFERS, Some(transfers.sum::<usize>()));
     let repair = &status.controller.repair;
     let running = repair.since.map(|since| since.elapsed());
-    figures.put(&m::REPAIR_AGE, Some(running.unwrap_or_default()));
-    figures.put(&m::REPAIR_LAST, repair.last);
+    samples.put(&m::REPAIR_AGE, Some(running.unwrap_or_default()));
+    samples.put(&m::REPAIR_LAST, repair.last);
 }
 
 /// Adds the metrics about backups and their verification.
-pub(super) fn backups(figures: &mut Figures, status: &Status, now: Timestamp) {
+pub(super) fn backups(samples: &mut Samples, status: &Status, now: Timestamp) {
     if let Some(kept) = &status.backups.kept {
-        figures.put(&m::SETS_MISSED, Some(kept.missed));
-        figures.put(
+        samples.put(&m::SETS_MISSED, Some(kept.missed));
+        samples.put(
             &m::SET_AGE,
             kept.newest.map(|newest| age(newest.time(), now)),
         );
@@ -114,38 +116,38 @@ pub(super) fn backups(figures: &mut Figures, status: &Status, now: Timestamp) {
                 .is_some_and(|origin| origin != BackupOrigin::Hand)
         };
         let newest = kept.all.iter().rev().find(regular);
-        figures.put(&m::SET_BYTES, newest.and_then(|newest| newest.bytes));
-        figures.put(&m::SET_SECONDS, newest.and_then(|newest| newest.seconds));
-        figures.put(&m::SET_MISSING, newest.and_then(|newest| newest.missing));
+        samples.put(&m::SET_BYTES, newest.and_then(|newest| newest.bytes));
+        samples.put(&m::SET_SECONDS, newest.and_then(|newest| newest.seconds));
+        samples.put(&m::SET_MISSING, newest.and_then(|newest| newest.missing));
     }
     let Some(verifications) = &status.verification.ages else {
         return;
     };
     for (level, backup) in &verifications.newest {
         let labels = [("level", name(*level))];
-        figures.with(&m::PROOF_SET_AGE, &labels, Some(age(backup.time(), now)));
+        samples.with(&m::PROOF_SET_AGE, &labels, Some(age(backup.time(), now)));
     }
     for (level, time) in &verifications.last {
-        figures.with(
+        samples.with(
             &m::PROOF_AGE,
             &[("level", name(*level))],
             Some(age(*time, now)),
         );
     }
-    figures.put(&m::SETS_BAD, Some(verifications.bad.len()));
+    samples.put(&m::SETS_BAD, Some(verifications.bad.len()));
 }
 
 /// Adds the metrics of the last canary run.
-pub(super) fn canary(figures: &mut Figures, status: &Status, now: Timestamp) {
+pub(super) fn canary(samples: &mut Samples, status: &Status, now: Timestamp) {
     let Some(canary) = status.latest_canary() else {
         return;
     };
-    figures.put(&m::CANARY_OK, Some(canary.is_well()));
+    samples.put(&m::CANARY_OK, Some(canary.is_well()));
     let age = now.duration_since(canary.at).as_secs_f64();
-    figures.put(&m::CANARY_AGE, Some(age));
-    figures.put(&m::CANARY_SECONDS, Some(canary.seconds));
+    samples.put(&m::CANARY_AGE, Some(age));
+    samples.put(&m::CANARY_SECONDS, Some(canary.seconds));
     for step in &canary.steps {
-        figures.with(
+        samples.with(
             &m::CANARY_STEP,
             &[("step", step.name.as_str())],
             Some(step.seconds),

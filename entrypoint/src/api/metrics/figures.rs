@@ -20,43 +20,43 @@ pub struct Sample {
 }
 
 /// A type that converts to a metric value.
-pub trait Figure {
+pub trait MetricValue {
     /// Converts to the `f64` that Prometheus and CloudWatch use.
     fn number(self) -> f64;
 }
 
-impl Figure for f64 {
+impl MetricValue for f64 {
     fn number(self) -> f64 {
         self
     }
 }
 
-impl Figure for u64 {
+impl MetricValue for u64 {
     fn number(self) -> f64 {
         // Exact up to 2^53 (8 PiB), and close enough above that.
         self as f64
     }
 }
 
-impl Figure for i64 {
+impl MetricValue for i64 {
     fn number(self) -> f64 {
         self as f64
     }
 }
 
-impl Figure for usize {
+impl MetricValue for usize {
     fn number(self) -> f64 {
         self as f64
     }
 }
 
-impl Figure for bool {
+impl MetricValue for bool {
     fn number(self) -> f64 {
         f64::from(u8::from(self))
     }
 }
 
-impl Figure for Duration {
+impl MetricValue for Duration {
     fn number(self) -> f64 {
         self.as_secs_f64()
     }
@@ -64,24 +64,24 @@ impl Figure for Duration {
 
 /// The samples of one scrape, by metric name.
 #[derive(Debug, Default)]
-pub struct Figures {
+pub struct Samples {
     all: HashMap<&'static str, Vec<Sample>>,
 }
 
-impl Figures {
+impl Samples {
     /// Adds a sample without labels. `None` adds nothing.
-    pub fn put<F: Figure>(&mut self, metric: &'static Metric, value: Option<F>) {
+    pub fn put<F: MetricValue>(&mut self, metric: &'static Metric, value: Option<F>) {
         self.with(metric, &[], value);
     }
 
     /// Adds a sample with labels. `None` and non-finite values add nothing.
-    pub fn with<F: Figure>(
+    pub fn with<F: MetricValue>(
         &mut self,
         metric: &'static Metric,
         labels: &[Label<'_>],
         value: Option<F>,
     ) {
-        let value = value.map(Figure::number);
+        let value = value.map(MetricValue::number);
         let Some(value) = value.filter(|value| value.is_finite()) else {
             return;
         };
@@ -147,9 +147,9 @@ mod tests {
 
     #[test]
     fn label_values_are_escaped() {
-        let mut figures = Figures::default();
-        figures.with(&list::ALARM, &[("name", "a\"} 1\nb\\")], Some(1.0));
-        let text = figures.text();
+        let mut samples = Samples::default();
+        samples.with(&list::ALARM, &[("name", "a\"} 1\nb\\")], Some(1.0));
+        let text = samples.text();
         let last = text.lines().last().unwrap();
         assert_eq!(last, r#"entrypoint_alarm{name="a\"} 1\nb\\"} 1"#);
         assert_eq!(text.lines().count(), 3);
@@ -157,9 +157,9 @@ mod tests {
 
     #[test]
     fn unknown_values_are_omitted() {
-        let mut figures = Figures::default();
-        figures.put(&list::READY, None::<u64>);
-        figures.put(&list::SET_AGE, Some(f64::NAN));
-        assert_eq!(figures.text(), "");
+        let mut samples = Samples::default();
+        samples.put(&list::READY, None::<u64>);
+        samples.put(&list::SET_AGE, Some(f64::NAN));
+        assert_eq!(samples.text(), "");
     }
 }

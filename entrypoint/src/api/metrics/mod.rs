@@ -11,24 +11,24 @@ mod task;
 
 use jiff::Timestamp;
 
-pub(crate) use self::figures::Figures;
-pub(crate) use self::qdrant::{Asked, QdrantFigures};
+pub(crate) use self::figures::Samples;
+pub(crate) use self::qdrant::{QdrantMetrics, QdrantValues};
 use crate::runtime::status::Status;
 
-/// The content type of [`Figures::text`].
+/// The content type of [`Samples::text`].
 pub const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Collects all metrics from `status` at time `now`. `qdrant` holds recent values from Qdrant's own metrics.
-pub fn figures(status: &Status, qdrant: Option<Asked>, now: Timestamp) -> Figures {
-    let mut figures = Figures::default();
-    task::general(&mut figures, status);
-    task::vitals(&mut figures, &status.vitals);
-    task::qdrant(&mut figures, status, qdrant);
-    cluster::member(&mut figures, status);
-    cluster::controller(&mut figures, status);
-    cluster::backups(&mut figures, status, now);
-    cluster::canary(&mut figures, status, now);
-    figures
+pub fn collect(status: &Status, qdrant: Option<QdrantValues>, now: Timestamp) -> Samples {
+    let mut samples = Samples::default();
+    task::general(&mut samples, status);
+    task::vitals(&mut samples, &status.vitals);
+    task::qdrant(&mut samples, status, qdrant);
+    cluster::member(&mut samples, status);
+    cluster::controller(&mut samples, status);
+    cluster::backups(&mut samples, status, now);
+    cluster::canary(&mut samples, status, now);
+    samples
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ const MAX_AGE: Duration = Duration::from_secs(180);
 
 /// Values read from Qdrant's own `/metrics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Asked {
+pub struct QdrantValues {
     /// The number of collections.
     pub collections: Option<f64>,
     /// The number of vectors in all collections.
@@ -23,7 +23,7 @@ pub struct Asked {
     pub recovery_mode: Option<f64>,
 }
 
-impl Asked {
+impl QdrantValues {
     /// Parses the Prometheus text format. Missing or malformed metrics are `None`.
     fn parse(text: &str) -> Self {
         let value = |name: &str| {
@@ -42,7 +42,7 @@ impl Asked {
 
 /// A cache of the local Qdrant's metrics.
 #[derive(Clone)]
-pub(crate) struct QdrantFigures {
+pub(crate) struct QdrantMetrics {
     client: Client,
     last: Arc<Mutex<Last>>,
 }
@@ -50,10 +50,10 @@ pub(crate) struct QdrantFigures {
 #[derive(Default)]
 struct Last {
     begun: Option<Instant>,
-    answer: Option<(Instant, Asked)>,
+    answer: Option<(Instant, QdrantValues)>,
 }
 
-impl QdrantFigures {
+impl QdrantMetrics {
     pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
@@ -62,7 +62,7 @@ impl QdrantFigures {
     }
 
     /// Returns the cached values, and starts a background refresh if one is due.
-    pub(crate) async fn recent(&self) -> Option<Asked> {
+    pub(crate) async fn recent(&self) -> Option<QdrantValues> {
         let mut last = self.last.lock().await;
         if last
             .begun
@@ -73,13 +73,13 @@ impl QdrantFigures {
             tokio::spawn(async move {
                 // On failure, keep the cached values until they expire.
                 if let Ok(text) = this.client.metrics().await {
-                    let answer = Some((Instant::now(), Asked::parse(&text)));
+                    let answer = Some((Instant::now(), QdrantValues::parse(&text)));
                     this.last.lock().await.answer = answer;
                 }
             });
         }
-        let (at, asked) = last.answer?;
-        (at.elapsed() < MAX_AGE).then_some(asked)
+        let (at, values) = last.answer?;
+        (at.elapsed() < MAX_AGE).then_some(values)
     }
 }
 
@@ -91,8 +91,8 @@ mod tests {
     fn valid_metrics_are_read_even_if_others_are_malformed() {
         let text =
             "# TYPE collections_total gauge\ncollections_total 3\ncollections_vector_total x\n";
-        let asked = Asked::parse(text);
-        assert_eq!((asked.collections, asked.vectors), (Some(3.0), None));
-        assert_eq!(Asked::parse("<html>"), Asked::default());
+        let values = QdrantValues::parse(text);
+        assert_eq!((values.collections, values.vectors), (Some(3.0), None));
+        assert_eq!(QdrantValues::parse("<html>"), QdrantValues::default());
     }
 }

@@ -48,7 +48,7 @@ fn backup(missing: usize, origin: BackupOrigin) -> Backup {
 
 fn text(status: &Status) -> String {
     let now = Timestamp::from_second(1_800_000_600).unwrap();
-    figures(status, None, now).text()
+    collect(status, None, now).text()
 }
 
 /// The status of a controller with `shards` shards. Each has three replicas, one of which is Dead.
@@ -196,7 +196,7 @@ fn each_known_value_is_exported_once() {
         "container_memory_rss 300",
         "cluster_term 3",
     ] {
-        let count = text.lines().filter(|there| *there == line).count();
+        let count = text.lines().filter(|printed| *printed == line).count();
         assert_eq!(count, 1, "{line}: {text}");
     }
 }
@@ -204,7 +204,7 @@ fn each_known_value_is_exported_once() {
 #[test]
 fn a_backup_dated_in_the_future_has_a_negative_age() {
     let behind = Timestamp::from_second(1_799_999_940).unwrap();
-    let text = figures(&full(), None, behind).text();
+    let text = collect(&full(), None, behind).text();
     assert!(text.contains("entrypoint_set_age_seconds -60\n"), "{text}");
 }
 
@@ -281,7 +281,7 @@ fn the_cloudwatch_line_stays_within_limits_with_all_alarms_active() {
     let status = full();
     let all = AlarmName::ALL.iter().copied().collect();
     let now = Timestamp::from_second(1_800_000_600).unwrap();
-    let line = cloudwatch::line(&all, &figures(&status, None, now), "search", now);
+    let line = cloudwatch::line(&all, &collect(&status, None, now), "search", now);
     assert!(
         line.len() < 16 << 10 && !line.contains('\n'),
         "{}",

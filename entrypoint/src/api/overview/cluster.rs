@@ -19,8 +19,8 @@ pub(crate) fn of(seen: &Cluster, nodes: &Index) -> Value {
         Observed::Unknown(why) => json!({ "unknown": why }),
         Observed::Known(all) => all
             .iter()
-            .map(|(name, there)| match there {
-                Observed::Known(there) => collection(seen, &name.0, there, nodes),
+            .map(|(name, observed)| match observed {
+                Observed::Known(observed) => collection(seen, &name.0, observed, nodes),
                 Observed::Unknown(why) => json!({ "name": name, "unknown": why }),
             })
             .collect(),

@@ -74,20 +74,20 @@ pub(crate) fn all(status: &Status) -> Vec<Node> {
             .cluster
             .as_ref()
             .and_then(|seen| seen.view.peers.get(id));
-        listed(*id, peer, leader, view.is_some_and(|there| there.leaving))
+        listed(*id, peer, leader, view.is_some_and(|other| other.leaving))
     });
     let outside = status
         .controller
         .cluster
         .iter()
         .flat_map(|seen| &seen.view.service.outside);
-    let outside = outside.map(|(task, there)| Node {
+    let outside = outside.map(|(task, other)| Node {
         task: Some(task.clone()),
         peer: None,
-        zone: there.zone.as_ref().map(|zone| zone.0.clone()),
+        zone: other.zone.as_ref().map(|zone| zone.0.clone()),
         state: "outside",
-        says: format!("{:?}", there.state).to_lowercase(),
-        ..details(&there.details)
+        says: format!("{:?}", other.state).to_lowercase(),
+        ..details(&other.details)
     });
     [ourselves]
         .into_iter()

@@ -70,16 +70,16 @@ pub(crate) fn of(status: &Status, ports: Ports) -> Option<Peers> {
         status.ready,
         Some(status.task.clone()),
     );
-    let others = seen.iter().filter_map(|(id, there)| {
-        let zone = there.zone.as_ref().map(|zone| zone.0.clone());
+    let others = seen.iter().filter_map(|(id, other)| {
+        let zone = other.zone.as_ref().map(|zone| zone.0.clone());
         let ready =
-            there.liveness == Liveness::Alive && there.details.ready && !there.details.ending;
+            other.liveness == Liveness::Alive && other.details.ready && !other.details.ending;
         Some(peer(
             *id,
-            host_of(&there.uri)?,
+            host_of(&other.uri)?,
             zone,
             ready,
-            there.task.clone(),
+            other.task.clone(),
         ))
     });
     let mut peers: Vec<_> = others.chain([ourselves]).collect();

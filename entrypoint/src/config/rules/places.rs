@@ -135,7 +135,7 @@ pub(super) static RULES: &[Rule] = &[
             }
         },
     },
-    // A store on S3 needs `AWS_REGION`, and the credentials of a task role (`AWS_CONTAINER_CREDENTIALS_RELATIVE_URI`)
+    // A store on S3 needs `AWS_REGION`, and either task role credentials (`AWS_CONTAINER_CREDENTIALS_RELATIVE_URI`)
     // or static credentials (`AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`).
     Rule {
         uses: &[
