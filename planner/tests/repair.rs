@@ -1,7 +1,7 @@
 //! Tests the repair planner against a simulated Qdrant cluster.
 //!
-//! `UPDATE_GOLDEN=1` rewrites the golden files `repair/scripts/*.out`. `MODEL_LONG=1` and `MODEL_DEEP=1` run more random
-//! schedules ([`depth`]), and `HEAL_SEED=n` runs a single one.
+//! `UPDATE_GOLDEN=1` rewrites the golden files `repair/scripts/*.out`. `MODEL_LONG=1` and `MODEL_DEEP=1` run more
+//! random schedules ([`depth`]), and `HEAL_SEED=n` runs a single one.
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Model-checks the write path of Qdrant v1.19.0 with our write fence, which keeps acknowledged writes on every replica.
-//! It covers one shard, one write, and every order in which nodes apply Raft entries, transfer the shard and fail.
+//! Model-checks the write path of Qdrant v1.19.0 with our write fence, which keeps acknowledged writes on every
+//! replica. It covers one shard, one write, and every order of Raft entries, shard transfers and failures.
 //!
 //! `MODEL_LONG=1` runs more long random histories, and `MODEL_DEEP=1` also searches larger models: [`depth`].
 #![allow(
@@ -34,7 +34,7 @@ use depth::deep;
 use few::Few;
 use raft::Method;
 use rules::{Rule, Setting};
-use search::{NOBODY_BLAMED, NOTHING_MISSING};
+use search::{NOTHING_MISSING, REFUSAL_IS_NOT_FAILURE};
 
 #[track_caller]
 fn holds(name: &str, setting: Setting) {
@@ -47,9 +47,9 @@ fn holds(name: &str, setting: Setting) {
 
 /// Asserts that the search finds a violation of this property, and prints the shortest counterexample.
 #[track_caller]
-fn breaks(promise: &str, name: &str, setting: Setting) {
+fn breaks(property: &str, name: &str, setting: Setting) {
     let found = search::search(setting).expect_err(&format!("{name}: no violation was found"));
-    assert!(found.to_string().contains(promise), "{name}: {found}");
+    assert!(found.to_string().contains(property), "{name}: {found}");
     println!("{name}: {found}");
 }
 
@@ -146,7 +146,11 @@ fn every_rule_is_needed() {
 #[test]
 fn a_refusal_is_not_treated_as_a_failure() {
     let rule = Rule::RefusalIsNoFailure;
-    breaks(NOBODY_BLAMED, "blamed", Setting::PAIR.without(rule));
+    breaks(
+        REFUSAL_IS_NOT_FAILURE,
+        "blamed",
+        Setting::PAIR.without(rule),
+    );
 }
 
 /// During a rolling update, a single node without the fence is enough to lose a write.
@@ -203,9 +207,9 @@ fn every_rule_of_ordered_writes_is_needed() {
             ..setting
         });
         let found = found.expect_err(&format!("{rule:?}: no violation was found"));
-        let promises = [ordering::REPLICAS_AGREE, ordering::LATER_WRITE_STAYS];
+        let properties = [ordering::REPLICAS_AGREE, ordering::LATER_WRITE_STAYS];
         assert!(
-            promises.iter().any(|it| found.to_string().contains(it)),
+            properties.iter().any(|it| found.to_string().contains(it)),
             "{rule:?}: {found}"
         );
         println!("{rule:?}: {found}");

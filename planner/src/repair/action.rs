@@ -263,7 +263,10 @@ impl fmt::Display for RepairAction {
                 write!(f, "drop the replica of {shard} on peer {peer}")
             }
             Self::RecordLoss { peer, shards } => {
-                write!(f, "record the loss of shards whose last replica was on peer {peer}:")?;
+                write!(
+                    f,
+                    "record the loss of shards whose last replica was on peer {peer}:"
+                )?;
                 shards.iter().try_for_each(|shard| write!(f, " {shard}"))
             }
             Self::RemovePeer { peer } => write!(f, "remove peer {peer}"),
@@ -286,7 +289,11 @@ impl fmt::Display for RepairAction {
             }
             Self::Grant(grant) => write!(f, "allow task {} to {}", grant.task.0, grant.kind),
             Self::Withdraw(grant) => {
-                write!(f, "clear the permission for task {} to {}", grant.task.0, grant.kind)
+                write!(
+                    f,
+                    "clear the permission for task {} to {}",
+                    grant.task.0, grant.kind
+                )
             }
             Self::Drain(leaving) => {
                 write!(f, "drain task {}, peer {}", leaving.task.0, leaving.peer)
@@ -301,7 +308,10 @@ impl fmt::Display for RepairAction {
                 write!(f, "clear the drain order for task {}", leaving.task.0)
             }
             Self::RaiseFactor { collection, factor } => {
-                write!(f, "raise the replication factor of {collection} to {factor}")
+                write!(
+                    f,
+                    "raise the replication factor of {collection} to {factor}"
+                )
             }
         }
     }

@@ -74,7 +74,7 @@ impl ServiceView {
         let own = task
             .wanted
             .as_ref()
-            .and_then(|told| told.deployments.as_ref());
+            .and_then(|wanted| wanted.deployments.as_ref());
         let ids = own.zip(self.deployment.as_ref());
         Some(other_revision || ids.is_some_and(|(ids, primary)| ids.own != *primary))
     }
@@ -213,7 +213,7 @@ impl Copy {
 impl Shard {
     /// Whether the replica on `peer` is missing data while a peer that is not dead has a complete Active replica.
     /// Using this replica as a source, or keeping only this one, would lose that data.
-    pub(crate) fn is_outdone(&self, view: &ClusterView, peer: PeerId) -> bool {
+    pub(crate) fn has_better_replica(&self, view: &ClusterView, peer: PeerId) -> bool {
         let complete = |copy: &Copy| copy.lacks.is_none();
         let lacks = self.copies.get(&peer).is_some_and(|copy| !complete(copy));
         let mut others = self.copies.iter().filter(|(other, _)| **other != peer);
@@ -242,7 +242,12 @@ impl ClusterView {
     /// The transfers in progress in all collections that could be read.
     pub fn transfers(&self) -> impl Iterator<Item = (&CollectionName, &Transfer)> {
         let all = self.known();
-        all.flat_map(|(name, there)| there.transfers.iter().map(move |transfer| (name, transfer)))
+        all.flat_map(|(name, collection)| {
+            collection
+                .transfers
+                .iter()
+                .map(move |transfer| (name, transfer))
+        })
     }
 
     /// The first read error for the collection list or a collection, if any.
@@ -262,8 +267,8 @@ impl ClusterView {
         let Observed::Known(all) = &mut self.collections else {
             return;
         };
-        for (peer, there) in &self.peers {
-            for name in &there.details.health.unloaded {
+        for (peer, member) in &self.peers {
+            for name in &member.details.health.unloaded {
                 if let Some(Observed::Known(collection)) = all.get_mut(&name.collection)
                     && let Some(shard) = collection.shards.get_mut(&name.shard)
                     && let Some(replica) = shard.copies.get_mut(peer).filter(|it| it.is_active())
@@ -287,9 +292,9 @@ impl ClusterView {
     pub fn assume(&mut self, action: &RepairAction) {
         match action {
             RepairAction::DropReplica { shard, peer } => {
-                let there = self.collection_mut(&shard.collection);
-                if let Some(there) = there.and_then(|there| there.shards.get_mut(&shard.shard)) {
-                    there.copies.remove(peer);
+                let collection = self.collection_mut(&shard.collection);
+                if let Some(replica_set) = collection.and_then(|c| c.shards.get_mut(&shard.shard)) {
+                    replica_set.copies.remove(peer);
                 }
             }
             RepairAction::Replicate { shard, from, to } => {
@@ -303,10 +308,10 @@ impl ClusterView {
     }
 
     fn assume_transfer(&mut self, name: &ShardRef, from: PeerId, to: PeerId, sync: bool) {
-        let Some(there) = self.collection_mut(&name.collection) else {
+        let Some(collection) = self.collection_mut(&name.collection) else {
             return;
         };
-        there.transfers.push(Transfer {
+        collection.transfers.push(Transfer {
             shard: name.shard,
             from,
             to,
@@ -314,17 +319,17 @@ impl ClusterView {
             files: false,
             stalled: Duration::ZERO,
         });
-        let Some(shard) = there.shards.get_mut(&name.shard) else {
+        let Some(shard) = collection.shards.get_mut(&name.shard) else {
             return;
         };
         let needed = needed(shard);
-        let coming = Copy {
+        let recovering = Copy {
             state: CopyState::Other("Partial".to_owned()),
             bytes: shard.copies.get(&from).and_then(|copy| copy.bytes),
             unwell: Duration::ZERO,
             lacks: None,
         };
-        shard.copies.insert(to, coming);
+        shard.copies.insert(to, recovering);
         if let Some(disk) = self.peers.get_mut(&to).and_then(|peer| peer.disk.as_mut()) {
             disk.free = disk.free.saturating_sub(needed);
         }
@@ -335,7 +340,7 @@ impl ClusterView {
             return None;
         };
         match all.get_mut(name)? {
-            Observed::Known(there) => Some(there),
+            Observed::Known(collection) => Some(collection),
             Observed::Unknown(_) => None,
         }
     }
@@ -425,7 +430,7 @@ pub(crate) fn needed(shard: &Shard) -> u64 {
 }
 
 /// The number of consecutive comparisons that must find the replicas identical.
-const AGREE: usize = 2;
+const REQUIRED_MATCHES: usize = 2;
 
 /// The shards for which the controller created extra replicas.
 pub type ExtraCopies = BTreeMap<ShardRef, ExtraCopyCount>;
@@ -451,8 +456,8 @@ impl ExtraCopyCount {
     }
 
     /// Whether enough consecutive comparisons found all current replicas identical.
-    pub fn agree(&self, there: &Shard) -> bool {
-        self.agreed >= AGREE && self.holders.iter().eq(there.copies.keys())
+    pub fn agree(&self, shard: &Shard) -> bool {
+        self.agreed >= REQUIRED_MATCHES && self.holders.iter().eq(shard.copies.keys())
     }
 
     /// Records the shard's health and the result of a comparison, if one ran.

@@ -20,7 +20,7 @@ use crate::repair::settings::ControllerSettings;
 use crate::repair::waiting::Waiting;
 
 /// Consecutive failures of an action that raise an alarm. With backoff, they take about ten minutes.
-const FAILURES: u32 = 6;
+const FAILURES_FOR_ALARM: u32 = 6;
 
 /// The subject of a stuck or failing repair.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,7 +70,9 @@ pub enum Concern {
     #[display("all replicas of shard {_0} are lost: restore or delete its collection")]
     Lost(ShardRef),
     /// No live peer has an Active replica of the shard.
-    #[display("shard {_0} has no Active replica on a reachable peer: check the tasks that held its replicas")]
+    #[display(
+        "shard {_0} has no Active replica on a reachable peer: check the tasks that held its replicas"
+    )]
     Dark(ShardRef),
     /// A new task has the address of a dead peer that held a shard's last replica, and so cannot join.
     #[display(
@@ -81,21 +83,19 @@ pub enum Concern {
     #[display("the controller is making no progress on {_0}: run `entrypoint plan` for the reason")]
     Stuck(ConcernSubject),
     /// The controller's requests to Qdrant for this subject keep failing.
-    #[display(
-        "controller actions for {_0} keep failing: search the leader's log for heal.failed"
-    )]
+    #[display("controller actions for {_0} keep failing: search the leader's log for heal.failed")]
     Fails(ConcernSubject),
 }
 
 /// The current problems and how long each has lasted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Concerns {
-    all: BTreeMap<Concern, Lasting>,
+    all: BTreeMap<Concern, ConcernTimer>,
     ready: BTreeSet<PeerId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Lasting {
+struct ConcernTimer {
     age: Duration,
     unseen: Duration,
 }
@@ -124,26 +124,26 @@ impl Concerns {
         }
         now.extend(
             memory
-                .failing(FAILURES)
+                .failing(FAILURES_FOR_ALARM)
                 .map(|action| Concern::Fails(purpose(action))),
         );
         now.extend(transfers(view));
         now.extend(plans.iter().flat_map(|plan| occupied(view, plan)));
         // Stop the clock on stuck repairs during a pause, and while they are queued behind a transfer that is
         // progressing or reports no progress data. The transfer's own clock only stops during a pause.
-        let held = view.paused.is_some();
+        let paused = view.paused.is_some();
         let mut transfers = view.transfers();
         let busy = transfers.any(|(_, transfer)| transfer.stalled < settings.patience);
-        let stands = |concern: &Concern| match concern {
-            Concern::Stuck(ConcernSubject::Transfer { .. }) => held,
-            Concern::Stuck(_) => held || busy,
+        let clock_stopped = |concern: &Concern| match concern {
+            Concern::Stuck(ConcernSubject::Transfer { .. }) => paused,
+            Concern::Stuck(_) => paused || busy,
             _ => false,
         };
-        for (concern, lasting) in &mut self.all {
-            if !stands(concern) {
-                lasting.age = lasting.age.saturating_add(step);
+        for (concern, timer) in &mut self.all {
+            if !clock_stopped(concern) {
+                timer.age = timer.age.saturating_add(step);
             }
-            lasting.unseen = lasting.unseen.saturating_add(step);
+            timer.unseen = timer.unseen.saturating_add(step);
         }
         for concern in now {
             if let Concern::Lost(shard) = &concern {
@@ -153,32 +153,32 @@ impl Concerns {
         }
         // Keep a problem through short gaps: the plan lists no wait while an action is attempted or a reply is late.
         self.all
-            .retain(|_, lasting| lasting.unseen < settings.sight_timeout);
+            .retain(|_, timer| timer.unseen < settings.sight_timeout);
     }
 
     /// Records an iteration in which the cluster state could not be read, `step` after the previous one. Problems
     /// observed earlier remain.
     pub fn blind(&mut self, step: Duration) {
-        let lasting = self.all.entry(Concern::Blind).or_default();
-        lasting.age = lasting.age.saturating_add(step);
-        lasting.unseen = Duration::ZERO;
+        let timer = self.all.entry(Concern::Blind).or_default();
+        timer.age = timer.age.saturating_add(step);
+        timer.unseen = Duration::ZERO;
     }
 
     /// The problems that have lasted long enough to raise an alarm.
     pub fn alarms(&self, settings: &ControllerSettings) -> Vec<Concern> {
-        let heard = |(concern, lasting): &(&Concern, &Lasting)| match concern {
+        let is_due = |(concern, timer): &(&Concern, &ConcernTimer)| match concern {
             Concern::Lost(_) | Concern::Fails(_) => true,
             Concern::Dark(_) | Concern::Blind | Concern::Occupied(_) => {
-                lasting.age >= settings.patience
+                timer.age >= settings.patience
             }
             // Qdrant reports progress for only one transfer method, so allow transfers much longer.
             Concern::Stuck(ConcernSubject::Transfer { .. }) => {
-                lasting.age >= settings.lost_copy_timeout.saturating_mul(4)
+                timer.age >= settings.lost_copy_timeout.saturating_mul(4)
             }
             // Every wait that `lost_copy_timeout` bounds has ended by then.
-            Concern::Stuck(_) => lasting.age >= settings.lost_copy_timeout.saturating_mul(2),
+            Concern::Stuck(_) => timer.age >= settings.lost_copy_timeout.saturating_mul(2),
         };
-        let all = self.all.iter().filter(heard);
+        let all = self.all.iter().filter(is_due);
         all.map(|(concern, _)| concern.clone()).collect()
     }
 }

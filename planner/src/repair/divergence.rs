@@ -49,16 +49,16 @@ pub struct Change {
 /// The state of all shards between two comparisons.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Divergence {
-    shards: BTreeMap<ShardRef, Watched>,
+    shards: BTreeMap<ShardRef, ShardState>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Watched {
+struct ShardState {
     /// The ticks of the previous comparison, unless it was interrupted.
     ticks: Option<BTreeMap<PeerId, Ticks>>,
     differing: Difference,
     /// How many comparisons in a row found `differing`.
-    looks: u32,
+    streak: u32,
     verdict: DivergenceState,
 }
 
@@ -70,50 +70,50 @@ impl Divergence {
         shard: &ShardRef,
         ticks: Option<BTreeMap<PeerId, Ticks>>,
     ) -> Option<Change> {
-        let watched = self.shards.entry(shard.clone()).or_default();
-        let before = std::mem::replace(&mut watched.ticks, ticks);
-        let Some((before, now)) = before.as_ref().zip(watched.ticks.as_ref()) else {
-            watched.looks = 0;
+        let state = self.shards.entry(shard.clone()).or_default();
+        let before = std::mem::replace(&mut state.ticks, ticks);
+        let Some((before, now)) = before.as_ref().zip(state.ticks.as_ref()) else {
+            state.streak = 0;
             return None;
         };
         let behind = missing_writes::behind(before, now);
-        watched.looks = match (behind.is_empty(), behind == watched.differing.behind) {
+        state.streak = match (behind.is_empty(), behind == state.differing.behind) {
             (true, _) => 0,
-            (false, true) => watched.looks.saturating_add(1),
+            (false, true) => state.streak.saturating_add(1),
             (false, false) => 1,
         };
-        watched.differing = Difference { behind };
-        let verdict = match watched.looks {
+        state.differing = Difference { behind };
+        let verdict = match state.streak {
             0 => DivergenceState::Equal,
             LOOKS.. => DivergenceState::Diverged,
             // A divergence lasts until the clocks are seen equal.
-            _ => watched.verdict.max(DivergenceState::Suspect),
+            _ => state.verdict.max(DivergenceState::Suspect),
         };
-        (std::mem::replace(&mut watched.verdict, verdict) != verdict).then(|| Change {
+        (std::mem::replace(&mut state.verdict, verdict) != verdict).then(|| Change {
             shard: shard.clone(),
             verdict,
-            difference: watched.differing.clone(),
+            difference: state.differing.clone(),
         })
     }
 
     /// The replicas that the last comparison found behind. They are marked at once, because the writer's next
     /// write hides the gap.
     pub fn behind(&self, shard: &ShardRef) -> Option<&BTreeSet<PeerId>> {
-        let watched = self.shards.get(shard)?;
-        (watched.looks > 0).then_some(&watched.differing.behind)
+        let state = self.shards.get(shard)?;
+        (state.streak > 0).then_some(&state.differing.behind)
     }
 
     /// Whether any suspected divergence still needs further comparisons.
     pub fn is_undecided(&self) -> bool {
         let mut shards = self.shards.values();
-        shards.any(|watched| (1..LOOKS).contains(&watched.looks))
+        shards.any(|state| (1..LOOKS).contains(&state.streak))
     }
 
     /// Discards the previous ticks of these shards, so that comparison starts over. Their state is unchanged.
     pub fn interrupted(&mut self, which: impl Fn(&ShardRef) -> bool) {
-        for (_, watched) in self.shards.iter_mut().filter(|(shard, _)| which(shard)) {
-            watched.ticks = None;
-            watched.looks = 0;
+        for (_, state) in self.shards.iter_mut().filter(|(shard, _)| which(shard)) {
+            state.ticks = None;
+            state.streak = 0;
         }
     }
 
@@ -124,9 +124,9 @@ impl Divergence {
 
     /// The shards in this state.
     pub fn of(&self, verdict: DivergenceState) -> impl Iterator<Item = (&ShardRef, &Difference)> {
-        let of = move |(_, watched): &(&ShardRef, &Watched)| watched.verdict == verdict;
+        let of = move |(_, state): &(&ShardRef, &ShardState)| state.verdict == verdict;
         let all = self.shards.iter().filter(of);
-        all.map(|(shard, watched)| (shard, &watched.differing))
+        all.map(|(shard, state)| (shard, &state.differing))
     }
 }
 

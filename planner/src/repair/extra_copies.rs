@@ -11,7 +11,7 @@ use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::missing_writes::ComparedCopies;
-use crate::repair::shard_health::{ShardHealth, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, desired_replicas};
 
 pub use crate::repair::cluster_view::{ExtraCopies, ExtraCopyCount};
 
@@ -19,12 +19,12 @@ pub use crate::repair::cluster_view::{ExtraCopies, ExtraCopyCount};
 pub fn begun(extra: &mut ExtraCopies, view: &ClusterView, action: &RepairAction) {
     match action {
         RepairAction::Replicate { shard, to, .. } => {
-            let Some(there) = view.shard(shard) else {
+            let Some(replica_set) = view.shard(shard) else {
                 return;
             };
-            let holders = there.copies.keys();
+            let holders = replica_set.copies.keys();
             let holders = holders.filter(|peer| view.peers.get(peer).is_some_and(may_stay));
-            if !there.copies.contains_key(to) && holders.count() >= wanted(view, shard) {
+            if !replica_set.copies.contains_key(to) && holders.count() >= wanted(view, shard) {
                 extra.entry(shard.clone()).or_default().copies += 1;
             }
         }
@@ -47,15 +47,16 @@ pub fn observe(
     view: &ClusterView,
 ) {
     let unread = |name: &CollectionName| match view.collections.known() {
-        Some(all) => all.get(name).is_some_and(|there| there.known().is_none()),
+        Some(all) => all.get(name).is_some_and(|read| read.known().is_none()),
         None => true,
     };
     extra.retain(|shard, extra| {
-        let there = view.shard(shard);
-        let complete = there.is_some_and(|there| ShardHealth::of(view, there).is_complete());
+        let replica_set = view.shard(shard);
+        let complete =
+            replica_set.is_some_and(|replica_set| ShardHealth::of(view, replica_set).is_complete());
         extra.compare(complete, found.get(shard));
         if !unread(&shard.collection) {
-            let listed = there.map_or(0, |there| there.copies.len());
+            let listed = replica_set.map_or(0, |replica_set| replica_set.copies.len());
             extra.copies = listed.saturating_sub(wanted(view, shard)).min(extra.copies);
         }
         extra.copies > 0
@@ -66,7 +67,7 @@ pub fn observe(
 fn wanted(view: &ClusterView, shard: &ShardRef) -> usize {
     let peers = view.peers.values().filter(|peer| may_stay(peer)).count();
     let collection = view.collection(&shard.collection);
-    collection.map_or(0, |there| wanted_copies(there.factor, peers))
+    collection.map_or(0, |c| desired_replicas(c.factor, peers))
 }
 
 fn may_stay(peer: &Peer) -> bool {

@@ -24,11 +24,11 @@ pub(crate) struct PeerLoad<'a> {
 #[derive(Debug)]
 pub(crate) struct ClusterCounts<'a> {
     /// The live voters that are neither draining nor shutting down, by id.
-    pub(crate) seats: BTreeMap<PeerId, PeerLoad<'a>>,
+    pub(crate) eligible: BTreeMap<PeerId, PeerLoad<'a>>,
     /// The replica count of each collection on each peer.
     pub(crate) spread: BTreeMap<&'a CollectionName, BTreeMap<PeerId, u32>>,
     /// The replicas on all other peers: draining, stopping, unreachable, dead or no longer in Raft.
-    pub(crate) elsewhere: BTreeMap<PeerId, Vec<ShardRef>>,
+    pub(crate) on_other_peers: BTreeMap<PeerId, Vec<ShardRef>>,
     /// The size of every replica is known.
     pub(crate) sized: bool,
     /// The largest free disk space above the reserve on any eligible peer.
@@ -37,31 +37,31 @@ pub(crate) struct ClusterCounts<'a> {
 
 impl<'a> ClusterCounts<'a> {
     pub(crate) fn of(view: &'a ClusterView) -> Self {
-        let seats = view.peers.iter().filter(|(_, there)| there.stays());
+        let eligible = view.peers.iter().filter(|(_, member)| member.stays());
         let mut facts = Self {
-            seats: seats
-                .map(|(peer, there)| {
-                    let seat = PeerLoad {
+            eligible: eligible
+                .map(|(peer, member)| {
+                    let candidate = PeerLoad {
                         peer: *peer,
-                        zone: there.zone.as_ref(),
-                        disk: there.disk,
-                        protected: there.is_protected(),
+                        zone: member.zone.as_ref(),
+                        disk: member.disk,
+                        protected: member.is_protected(),
                         copies: 0,
                         bytes: 0,
                     };
-                    (*peer, seat)
+                    (*peer, candidate)
                 })
                 .collect(),
             spread: BTreeMap::new(),
-            elsewhere: BTreeMap::new(),
+            on_other_peers: BTreeMap::new(),
             sized: true,
             room: 0,
         };
         let spare = |disk: Disk| disk.free.saturating_sub(disk.reserve);
         let rooms = facts
-            .seats
+            .eligible
             .values()
-            .map(|seat| seat.disk.map_or(u64::MAX, spare));
+            .map(|candidate| candidate.disk.map_or(u64::MAX, spare));
         facts.room = rooms.max().unwrap_or(0);
         for (name, collection) in view.known() {
             let spread = facts.spread.entry(name).or_default();
@@ -69,15 +69,20 @@ impl<'a> ClusterCounts<'a> {
                 for (peer, copy) in &shard.copies {
                     *spread.entry(*peer).or_insert(0) += 1;
                     facts.sized &= copy.bytes.is_some();
-                    match facts.seats.get_mut(peer) {
-                        Some(seat) => {
-                            seat.copies += 1;
-                            seat.bytes = seat.bytes.saturating_add(copy.bytes.unwrap_or(0));
+                    match facts.eligible.get_mut(peer) {
+                        Some(candidate) => {
+                            candidate.copies += 1;
+                            candidate.bytes =
+                                candidate.bytes.saturating_add(copy.bytes.unwrap_or(0));
                         }
-                        None => facts.elsewhere.entry(*peer).or_default().push(ShardRef {
-                            collection: name.clone(),
-                            shard: *id,
-                        }),
+                        None => facts
+                            .on_other_peers
+                            .entry(*peer)
+                            .or_default()
+                            .push(ShardRef {
+                                collection: name.clone(),
+                                shard: *id,
+                            }),
                     }
                 }
             }
@@ -94,10 +99,10 @@ impl<'a> ClusterCounts<'a> {
             *spread.entry(peer).or_insert(0) += 1;
         }
         let needed = view.shard(name).map_or(0, needed);
-        if let Some(seat) = self.seats.get_mut(&peer) {
-            seat.copies += 1;
-            seat.bytes = seat.bytes.saturating_add(needed / 2);
-            if let Some(disk) = &mut seat.disk {
+        if let Some(candidate) = self.eligible.get_mut(&peer) {
+            candidate.copies += 1;
+            candidate.bytes = candidate.bytes.saturating_add(needed / 2);
+            if let Some(disk) = &mut candidate.disk {
                 disk.free = disk.free.saturating_sub(needed);
             }
         }

@@ -3,16 +3,16 @@
 
 use crate::ids::{PeerId, TaskId};
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::guard::{changes_allowed, holdings, replacing};
+use crate::repair::guard::{changes_allowed, replacement_peers, shards_on};
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 
 /// The peer with the lowest id whose Qdrant has been hung long enough to consider replacing its task.
 pub fn hung_task(settings: &ControllerSettings, view: &ClusterView) -> Option<(PeerId, TaskId)> {
     let mut peers = view.peers.iter();
-    peers.find_map(|(peer, there)| match there.liveness {
+    peers.find_map(|(peer, member)| match member.liveness {
         Liveness::Hung { lasted } if lasted >= settings.patience => {
-            Some((*peer, there.task.clone()?))
+            Some((*peer, member.task.clone()?))
         }
         _ => None,
     })
@@ -31,17 +31,19 @@ pub fn may_be_unready(settings: &ControllerSettings, view: &ClusterView) -> Opti
         let wanted = collection.saturating_sub(1).max(2);
         others >= usize::try_from(wanted).unwrap_or(usize::MAX)
     };
-    let replaced = holdings(view, peer).all(|name| {
+    let replaced = shards_on(view, peer).all(|name| {
         let collection = view.collection(&name.collection);
         collection.is_some_and(|collection| {
             let shard = collection.shards.get(&name.shard);
             let others = shard.map_or(0, |shard| {
-                replacing(shard, peer).filter(|other| stays(*other)).count()
+                replacement_peers(shard, peer)
+                    .filter(|other| stays(*other))
+                    .count()
             });
             !collection.resharding && safe(collection.factor, others)
         })
     });
-    let voters = view.peers.values().filter(|there| there.voter).count();
-    let alive = view.peers.values().filter(|there| there.stays()).count();
+    let voters = view.peers.values().filter(|member| member.voter).count();
+    let alive = view.peers.values().filter(|member| member.stays()).count();
     (replaced && alive * 2 > voters).then_some(task)
 }

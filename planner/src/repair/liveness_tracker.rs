@@ -59,37 +59,37 @@ pub enum DnsListing {
 /// The failure detector's timers for every peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LivenessTracker {
-    peers: BTreeMap<PeerId, Counts>,
+    peers: BTreeMap<PeerId, PeerTimers>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Counts {
-    quiet: Duration,
-    silent: Duration,
-    unread: Duration,
+struct PeerTimers {
+    qdrant_down: Duration,
+    unreachable: Duration,
+    unidentified: Duration,
     dead: Duration,
     heartbeat: Option<u64>,
-    still: Duration,
+    heartbeat_age: Duration,
     absent: usize,
     absent_complete: bool,
     /// The time since DNS last listed the peer.
-    unnamed: Duration,
+    not_in_dns: Duration,
     liveness: Liveness,
 }
 
-impl Counts {
+impl PeerTimers {
     /// All timers start when a peer is first seen, so a restarted process waits the full timeouts.
     fn new() -> Self {
         Self {
-            quiet: Duration::ZERO,
-            silent: Duration::ZERO,
-            unread: Duration::ZERO,
+            qdrant_down: Duration::ZERO,
+            unreachable: Duration::ZERO,
+            unidentified: Duration::ZERO,
             dead: Duration::ZERO,
             heartbeat: None,
-            still: Duration::ZERO,
+            heartbeat_age: Duration::ZERO,
             absent: 0,
             absent_complete: false,
-            unnamed: Duration::ZERO,
+            not_in_dns: Duration::ZERO,
             liveness: Liveness::Alive,
         }
     }
@@ -105,21 +105,21 @@ impl LivenessTracker {
         seen: &BTreeMap<PeerId, PeerObservation>,
     ) {
         self.peers.retain(|peer, _| seen.contains_key(peer));
-        for (peer, sighting) in seen {
+        for (peer, observation) in seen {
             let known = step.and_then(|step| Some((step, self.peers.get(peer)?)));
-            let mut counts = known.map_or_else(Counts::new, |(_, counts)| counts.clone());
+            let mut timers = known.map_or_else(PeerTimers::new, |(_, timers)| timers.clone());
             let step = known.map_or(Duration::ZERO, |(step, _)| step);
-            counts.take_in(settings, step, sighting);
-            self.peers.insert(*peer, counts);
+            timers.record(settings, step, observation);
+            self.peers.insert(*peer, timers);
         }
     }
 
     /// The time until the next unreachable peer reaches the dead timeout. The caller should run an iteration at that
     /// moment, because repair of the peer's replicas cannot start earlier.
     pub fn due(&self, settings: &ControllerSettings) -> Option<Duration> {
-        let waits = |counts: &&Counts| {
+        let waits = |timers: &&PeerTimers| {
             matches!(
-                counts.liveness,
+                timers.liveness,
                 Liveness::Unsure {
                     why: UnsureReason::TooSoon,
                     ..
@@ -127,7 +127,7 @@ impl LivenessTracker {
             )
         };
         let waiting = self.peers.values().filter(waits);
-        let left = waiting.map(|counts| settings.dead_timeout.saturating_sub(counts.silent));
+        let left = waiting.map(|timers| settings.dead_timeout.saturating_sub(timers.unreachable));
         left.min()
     }
 
@@ -138,24 +138,26 @@ impl LivenessTracker {
                 why: UnsureReason::TooSoon,
                 lasted: Duration::ZERO,
             },
-            |counts| counts.liveness.clone(),
+            |timers| timers.liveness.clone(),
         )
     }
 }
 
-impl Counts {
-    fn take_in(&mut self, settings: &ControllerSettings, step: Duration, seen: &PeerObservation) {
+impl PeerTimers {
+    fn record(&mut self, settings: &ControllerSettings, step: Duration, seen: &PeerObservation) {
         match &seen.heartbeat {
-            Observed::Known(heartbeat) if *heartbeat == self.heartbeat => self.still += step,
+            Observed::Known(heartbeat) if *heartbeat == self.heartbeat => {
+                self.heartbeat_age += step
+            }
             Observed::Known(heartbeat) => {
                 self.heartbeat = *heartbeat;
-                self.still = Duration::ZERO;
+                self.heartbeat_age = Duration::ZERO;
             }
-            Observed::Unknown(_) => self.still = Duration::ZERO,
+            Observed::Unknown(_) => self.heartbeat_age = Duration::ZERO,
         }
-        self.unnamed = match &seen.dns {
+        self.not_in_dns = match &seen.dns {
             Observed::Known(DnsListing::Listed) => Duration::ZERO,
-            _ => self.unnamed.saturating_add(step),
+            _ => self.not_in_dns.saturating_add(step),
         };
         match &seen.dns {
             Observed::Known(DnsListing::Absent { complete }) => {
@@ -169,26 +171,31 @@ impl Counts {
             // A failed lookup leaves the counters unchanged, and confirms nothing in this iteration.
             Observed::Unknown(_) => {}
         }
-        self.liveness = self.judge(settings, step, seen);
+        self.liveness = self.classify(settings, step, seen);
     }
 
-    fn judge(
+    fn classify(
         &mut self,
         settings: &ControllerSettings,
         step: Duration,
         seen: &PeerObservation,
     ) -> Liveness {
         if seen.qdrant == PeerAnswer::Answers {
-            (self.quiet, self.silent, self.unread, self.dead) = Default::default();
+            (
+                self.qdrant_down,
+                self.unreachable,
+                self.unidentified,
+                self.dead,
+            ) = Default::default();
             return Liveness::Alive;
         }
-        self.quiet += step;
-        let lasted = self.quiet;
+        self.qdrant_down += step;
+        let lasted = self.qdrant_down;
         if seen.pid1 == PeerAnswer::Answers {
-            (self.silent, self.unread, self.dead) = Default::default();
+            (self.unreachable, self.unidentified, self.dead) = Default::default();
             return Liveness::Hung { lasted };
         }
-        match self.doubt(settings, step, seen) {
+        match self.confirm_dead(settings, step, seen) {
             Err(why) => {
                 self.dead = Duration::ZERO;
                 Liveness::Unsure { why, lasted }
@@ -204,40 +211,40 @@ impl Counts {
     }
 
     /// The signals that confirm the peer is dead, or the reason why it cannot be declared dead.
-    fn doubt(
+    fn confirm_dead(
         &mut self,
         settings: &ControllerSettings,
         step: Duration,
         seen: &PeerObservation,
     ) -> Result<BTreeSet<DeathWitness>, UnsureReason> {
-        let mut stranger = None;
+        let mut unknown_responder = None;
         for answer in [&seen.qdrant, &seen.pid1] {
             match answer {
                 PeerAnswer::Unclear(why) => {
-                    (self.silent, self.unread) = Default::default();
+                    (self.unreachable, self.unidentified) = Default::default();
                     return Err(UnsureReason::CouldNotAsk(why.clone()));
                 }
-                PeerAnswer::Unreadable(why) => stranger = Some(why),
+                PeerAnswer::Unreadable(why) => unknown_responder = Some(why),
                 PeerAnswer::Answers | PeerAnswer::Silent => {}
             }
         }
-        self.unread += step;
-        self.silent = match stranger {
+        self.unidentified += step;
+        self.unreachable = match unknown_responder {
             Some(_) => Duration::ZERO,
-            None => self.silent + step,
+            None => self.unreachable + step,
         };
         if let Some(peer) = seen.heard_by {
             return Err(UnsureReason::HeardBy(peer));
         }
-        if let Some(why) = stranger {
-            return self.stranger(settings, seen, why);
+        if let Some(why) = unknown_responder {
+            return self.unknown_responder(settings, seen, why);
         }
-        if self.silent < settings.dead_timeout {
+        if self.unreachable < settings.dead_timeout {
             return Err(UnsureReason::TooSoon);
         }
         let heartbeats = matches!(seen.heartbeat, Observed::Known(Some(_)));
         let taken = seen.address_taken == Observed::Known(true);
-        if heartbeats && self.still < settings.dead_timeout {
+        if heartbeats && self.heartbeat_age < settings.dead_timeout {
             return Err(UnsureReason::HeartbeatMoves);
         }
         let absent = self.absent_lately(seen) && self.absent_complete;
@@ -247,7 +254,7 @@ impl Counts {
             (taken, DeathWitness::AddressTaken),
         ]
         .into_iter()
-        .filter_map(|(says, witness)| says.then_some(witness))
+        .filter_map(|(confirmed, witness)| confirmed.then_some(witness))
         .collect();
         match witnesses.is_empty() {
             true => Err(UnsureReason::NoWitness),
@@ -257,14 +264,17 @@ impl Counts {
     /// Handles an unusable response from the peer's address. It may come from the peer itself, with another API key
     /// or version, or from a host that reused the address after the peer died. Only in the second case does the
     /// heartbeat stop *and* the DNS record disappear, so both must hold for the whole of `lost_copy_timeout`.
-    fn stranger(
+    fn unknown_responder(
         &self,
         settings: &ControllerSettings,
         seen: &PeerObservation,
         why: &str,
     ) -> Result<BTreeSet<DeathWitness>, UnsureReason> {
         let heartbeats = matches!(seen.heartbeat, Observed::Known(Some(_)));
-        let lasted = self.still.min(self.unread).min(self.unnamed);
+        let lasted = self
+            .heartbeat_age
+            .min(self.unidentified)
+            .min(self.not_in_dns);
         let stopped = heartbeats && lasted >= settings.lost_copy_timeout;
         match stopped && self.absent_lately(seen) {
             true => Ok([DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into()),

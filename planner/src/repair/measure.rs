@@ -11,20 +11,22 @@ use crate::names::ShardRef;
 use crate::records::GrantKind;
 use crate::repair::cluster_view::{ClusterView, Copy, Peer};
 use crate::repair::facts::ClusterCounts;
-use crate::repair::guard::{baseless, blocks, doomed, holdings, is_lost_for_good, joins};
+use crate::repair::guard::{
+    blocks, is_permanently_lost, joins, obsolete_drain, shards_on, should_abort,
+};
 use crate::repair::liveness::Liveness;
 use crate::repair::missing_writes::MissingData;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, crowd, wanted_copies};
-use crate::repair::transfer_method::is_too_new;
+use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
+use crate::repair::transfer_method::is_snapshot_to_older_version;
 
 /// How far the cluster is from its desired state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Measure {
     /// Drain orders that are no longer needed.
-    baseless: u64,
+    obsolete_drain: u64,
     /// Tasks that are surplus or block a deployment, and are not being drained yet.
-    to_go: u64,
+    to_drain: u64,
     /// Tasks that are waiting for permission to join.
     pub outside: u64,
     /// Members that are waiting for permission to become ready.
@@ -34,9 +36,9 @@ pub struct Measure {
     /// The total shortfall of the collections' replication factors against the configured one.
     pub factors: u64,
     /// Transfers that must be aborted.
-    doomed: u64,
+    should_abort: u64,
     /// Snapshot transfers to an older Qdrant version.
-    too_new: u64,
+    older_targets: u64,
     /// Lost shards that are not recorded as lost yet.
     unrecorded: u64,
     /// Replicas on dead peers.
@@ -88,26 +90,30 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
     }
     sum.extra = count(view.service.extra.values().map(|extra| extra.copies).sum());
     admissions(view, &mut sum);
-    evacuations(settings, view, &mut sum);
-    let tasks = view.wanted_tasks.unwrap_or(0).max(facts.seats.len());
+    drains(settings, view, &mut sum);
+    let tasks = view.wanted_tasks.unwrap_or(0).max(facts.eligible.len());
     let tasks = u32::try_from(tasks).unwrap_or(u32::MAX);
     let factor = settings.wanted_factor.unwrap_or(0).min(tasks);
     for (name, collection) in view.known() {
         sum.factors += u64::from(factor.saturating_sub(collection.factor));
-        let wanted = wanted_copies(collection.factor, facts.seats.len());
+        let wanted = desired_replicas(collection.factor, facts.eligible.len());
         let transfers = collection.transfers.iter();
         sum.doomed += count(
             transfers
-                .filter(|t| doomed(settings, view, name, t))
+                .filter(|t| should_abort(settings, view, name, t))
                 .count(),
         );
         let transfers = collection.transfers.iter();
-        sum.too_new += count(transfers.filter(|t| is_too_new(view, t)).count());
+        sum.older_targets += count(
+            transfers
+                .filter(|t| is_snapshot_to_older_version(view, t))
+                .count(),
+        );
         for (id, shard) in &collection.shards {
             let health = ShardHealth::of(view, shard);
             sum.single += u64::from(health.is_single(settings, view, wanted));
             sum.missing += count(wanted.saturating_sub(health.present(settings, view)));
-            sum.recovering += count(health.coming.len());
+            sum.recovering += count(health.recovering.len());
             let lacks = |copy: &&Copy| copy.lacks.is_some_and(MissingData::is_proven);
             sum.incomplete += count(shard.copies.values().filter(lacks).count());
             sum.crowding += squares(crowd(view, shard, None).values());
@@ -126,11 +132,11 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
                 collection: name.clone(),
                 shard: *id,
             };
-            let unrecorded = health.living.is_empty()
+            let unrecorded = health.healthy.is_empty()
                 && !view.losses.contains(&name)
                 && dead()
                     .chain(unlisted())
-                    .any(|peer| is_lost_for_good(settings, view, &name, *peer).is_ok());
+                    .any(|peer| is_permanently_lost(settings, view, &name, *peer).is_ok());
             sum.unrecorded += u64::from(unrecorded);
         }
     }
@@ -139,17 +145,23 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
             .get(peer)
             .is_some_and(|p| p.leaving && !view.dead(*peer))
     };
-    let leaving = facts.elsewhere.iter().filter(|(peer, _)| leaving(peer));
+    let leaving = facts
+        .on_other_peers
+        .iter()
+        .filter(|(peer, _)| leaving(peer));
     sum.leaving_copies = leaving.map(|(_, shards)| count(shards.len())).sum();
     for spread in facts.spread.values() {
         let here: BTreeMap<_, _> = spread
             .iter()
-            .filter(|(peer, _)| facts.seats.contains_key(peer))
+            .filter(|(peer, _)| facts.eligible.contains_key(peer))
             .collect();
         sum.uneven_collections += squares(here.into_values());
     }
-    sum.uneven_counts = squares(facts.seats.values().map(|seat| &seat.copies));
-    let bytes = facts.seats.values().map(|seat| u128::from(seat.bytes));
+    sum.uneven_counts = squares(facts.eligible.values().map(|candidate| &candidate.copies));
+    let bytes = facts
+        .eligible
+        .values()
+        .map(|candidate| u128::from(candidate.bytes));
     sum.uneven_bytes = bytes.map(|bytes| bytes.saturating_mul(bytes)).sum();
     sum
 }
@@ -163,7 +175,7 @@ fn admissions(view: &ClusterView, sum: &mut Measure) {
     }
     let has = |kind, task: &TaskId| out.is_some_and(|out| out.kind == kind && out.task == *task);
     let outside = service.outside.iter();
-    let outside = outside.filter(|(task, there)| joins(there) && !has(GrantKind::Join, task));
+    let outside = outside.filter(|(task, waiting)| joins(waiting) && !has(GrantKind::Join, task));
     sum.outside = count(outside.count());
     let unready = view
         .peers
@@ -176,18 +188,18 @@ fn admissions(view: &ClusterView, sum: &mut Measure) {
     sum.unready = count(unready.count());
 }
 
-fn evacuations(settings: &ControllerSettings, view: &ClusterView, sum: &mut Measure) {
+fn drains(settings: &ControllerSettings, view: &ClusterView, sum: &mut Measure) {
     if let Some(leaving) = &view.service.orders.leaving {
-        sum.baseless = u64::from(baseless(settings, view, leaving).is_some());
+        sum.obsolete_drain = u64::from(obsolete_drain(settings, view, leaving).is_some());
         sum.unreleased = u64::from(!leaving.released);
-        let holds = holdings(view, leaving.peer).next().is_some();
+        let holds = shards_on(view, leaving.peer).next().is_some();
         sum.exposed = u64::from(leaving.released && holds);
     }
     let stay = || view.peers.values().filter(|peer| peer.stays());
     let here = stay().count();
     let surplus = view.limit().map_or(0, |limit| here.saturating_sub(limit));
     let blocking = stay().filter(|peer| blocks(view, peer)).count();
-    sum.to_go = count(surplus.saturating_add(blocking));
+    sum.to_drain = count(surplus.saturating_add(blocking));
 }
 
 fn count(number: usize) -> u64 {

@@ -16,16 +16,16 @@ use crate::repair::guard::blocks;
 use crate::repair::liveness::Liveness;
 use crate::repair::progress::{Progress, progress};
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::short_shard;
+use crate::repair::shard_health::first_under_replicated;
 
 /// Qdrant acknowledges a transfer only after applying it, so one that is still not visible after this long has
 /// failed between two observations.
-const TRANSFER_SHOWS: Duration = Duration::from_secs(5);
+const TRANSFER_VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The controller's state between iterations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMemory {
-    asked: Vec<Asked>,
+    asked: Vec<PendingAction>,
     failures: BTreeMap<RepairAction, Failures>,
     alive: usize,
     since_loss: Duration,
@@ -35,10 +35,10 @@ pub struct ControllerMemory {
     transfers: BTreeMap<(ShardRef, PeerId, PeerId), Duration>,
     granted: Option<Granted>,
     leaving: Option<(DrainOrder, Duration, Duration)>,
-    wedged: Duration,
+    repair_stalled: Duration,
     surplus: Option<Duration>,
     blocked: Option<Duration>,
-    kept_by_ecs: Vec<TaskId>,
+    not_stopped_by_ecs: Vec<TaskId>,
 }
 
 /// The outstanding permission and its timers.
@@ -51,7 +51,7 @@ struct Granted {
 
 /// An action that was requested and has not finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Asked {
+struct PendingAction {
     action: RepairAction,
     /// The time since the request, or since its transfer was last observed.
     age: Duration,
@@ -106,7 +106,7 @@ impl ControllerMemory {
         let more = view.limit().is_some_and(|limit| alive > limit);
         self.surplus = more.then(|| lasted(self.surplus, step));
         if view.limit().is_some_and(|limit| view.peers.len() <= limit) {
-            self.kept_by_ecs.clear();
+            self.not_stopped_by_ecs.clear();
         }
         self.observe_orders(step, view);
         let tried = self.tried();
@@ -142,7 +142,7 @@ impl ControllerMemory {
         let service = &view.service;
         self.granted = service.orders.grant.as_ref().map(|grant| {
             let before = self.granted.take().filter(|before| before.grant == *grant);
-            let there =
+            let present =
                 service.outside.contains_key(&grant.task) || view.peer_of(&grant.task).is_some();
             let lasted = |count: fn(&Granted) -> Duration| {
                 let count = before.as_ref().map(count);
@@ -150,7 +150,7 @@ impl ControllerMemory {
             };
             Granted {
                 age: lasted(|before| before.age),
-                unseen: if there {
+                unseen: if present {
                     Duration::ZERO
                 } else {
                     lasted(|before| before.unseen)
@@ -160,7 +160,7 @@ impl ControllerMemory {
         });
         self.leaving = service.orders.leaving.as_ref().map(|leaving| {
             let before = self.leaving.take().filter(|(before, ..)| before == leaving);
-            let there = service.outside.contains_key(&leaving.task)
+            let present = service.outside.contains_key(&leaving.task)
                 || view.peers.contains_key(&leaving.peer);
             let (age, unseen) = before.map_or_else(Default::default, |(_, age, unseen)| {
                 (age.saturating_add(step), unseen.saturating_add(step))
@@ -168,15 +168,17 @@ impl ControllerMemory {
             (
                 leaving.clone(),
                 age,
-                if there { Duration::ZERO } else { unseen },
+                if present { Duration::ZERO } else { unseen },
             )
         });
         let busy = !self.asked.is_empty() || !self.transfers.is_empty();
         let waits = |peer: &Peer| peer.stays() && !peer.details.ready;
         let asked = service.complete && view.peers.values().any(waits);
-        self.wedged = match asked && !busy && short_shard(view, &ClusterCounts::of(view)).is_some()
+        self.repair_stalled = match asked
+            && !busy
+            && first_under_replicated(view, &ClusterCounts::of(view)).is_some()
         {
-            true => self.wedged.saturating_add(step),
+            true => self.repair_stalled.saturating_add(step),
             false => Duration::ZERO,
         };
     }
@@ -186,12 +188,12 @@ impl ControllerMemory {
         settings: &ControllerSettings,
         step: Duration,
         view: &ClusterView,
-        mut asked: Asked,
-    ) -> Option<Asked> {
+        mut asked: PendingAction,
+    ) -> Option<PendingAction> {
         asked.age = asked.age.saturating_add(step);
         let late = asked.age >= settings.appear_timeout;
         let stalled = asked.age >= settings.stall_timeout;
-        let missed = asked.action.transfer().is_some() && asked.age >= TRANSFER_SHOWS;
+        let missed = asked.action.transfer().is_some() && asked.age >= TRANSFER_VISIBLE_TIMEOUT;
         match progress(view, &asked.action) {
             Progress::Done => {
                 self.failures.remove(&asked.action);
@@ -204,7 +206,10 @@ impl ControllerMemory {
             }
             // A transfer whose source or target is dead will never appear, so fail it without waiting.
             Progress::Unseen
-                if asked.seen || late || missed || end_is_gone(view, &asked.action) =>
+                if asked.seen
+                    || late
+                    || missed
+                    || source_or_target_is_dead(view, &asked.action) =>
             {
                 self.fail(settings, &asked.action);
                 None
@@ -226,8 +231,8 @@ impl ControllerMemory {
         }
         if let RepairAction::EndDrain(leaving) = &action {
             if leaving.released && self.leaving().0 >= settings.release_timeout {
-                self.kept_by_ecs.retain(|task| *task != leaving.task);
-                self.kept_by_ecs.push(leaving.task.clone());
+                self.not_stopped_by_ecs.retain(|task| *task != leaving.task);
+                self.not_stopped_by_ecs.push(leaving.task.clone());
             }
             let again = DrainOrder {
                 released: false,
@@ -240,7 +245,7 @@ impl ControllerMemory {
             let ended = self.asked.swap_remove(ended);
             self.fail(settings, &ended.action);
         }
-        self.asked.push(Asked {
+        self.asked.push(PendingAction {
             action,
             age: Duration::ZERO,
             seen: false,
@@ -260,9 +265,9 @@ impl ControllerMemory {
     }
 
     /// The actions that have failed at least this many times in a row.
-    pub(crate) fn failing(&self, often: u32) -> impl Iterator<Item = &RepairAction> {
+    pub(crate) fn failing(&self, times: u32) -> impl Iterator<Item = &RepairAction> {
         let all = self.failures.iter();
-        all.filter(move |(_, failures)| failures.count >= often)
+        all.filter(move |(_, failures)| failures.count >= times)
             .map(|(action, _)| action)
     }
 
@@ -318,13 +323,13 @@ impl ControllerMemory {
     }
 
     /// The drained tasks that ECS did not stop, most recent last. Cleared once the service has no surplus tasks.
-    pub(crate) fn kept_by_ecs(&self) -> &[TaskId] {
-        &self.kept_by_ecs
+    pub(crate) fn not_stopped_by_ecs(&self) -> &[TaskId] {
+        &self.not_stopped_by_ecs
     }
 
     /// How long a task has been waiting to become ready while replicas are missing and no repair is in progress.
-    pub(crate) fn wedged(&self) -> Duration {
-        self.wedged
+    pub(crate) fn repair_stalled(&self) -> Duration {
+        self.repair_stalled
     }
 
     /// How long the cluster has had more tasks than desired.
@@ -359,7 +364,7 @@ fn lasted(before: Option<Duration>, step: Duration) -> Duration {
 }
 
 /// Whether the source or the target of this transfer is dead.
-fn end_is_gone(view: &ClusterView, action: &RepairAction) -> bool {
+fn source_or_target_is_dead(view: &ClusterView, action: &RepairAction) -> bool {
     let transfer = action.transfer();
     transfer.is_some_and(|(_, from, to)| view.dead(from) || view.dead(to))
 }

@@ -53,9 +53,9 @@ pub fn behind(before: &BTreeMap<PeerId, Ticks>, now: &BTreeMap<PeerId, Ticks>) -
     let clocks: BTreeSet<_> = now.values().flat_map(BTreeMap::keys).collect();
     let mut behind = BTreeSet::new();
     for clock in clocks {
-        let of = |look: &BTreeMap<PeerId, Ticks>| -> BTreeMap<PeerId, u64> {
+        let of = |read: &BTreeMap<PeerId, Ticks>| -> BTreeMap<PeerId, u64> {
             let tick = |ticks: &Ticks| ticks.get(clock).copied().unwrap_or(0);
-            look.iter().map(|(peer, all)| (*peer, tick(all))).collect()
+            read.iter().map(|(peer, all)| (*peer, tick(all))).collect()
         };
         let ticks = of(now);
         if ticks == of(before) {

@@ -14,19 +14,19 @@ use crate::repair::shard_health::crowd;
 
 /// A candidate peer for a new replica.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct ReplicaTarget {
     pub(crate) peer: PeerId,
     /// Replicas of the shard already in the peer's zone.
     crowd: u32,
     /// Replicas of the collection already on the peer.
-    here: u32,
+    collection_replicas: u32,
 }
 
-impl Place {
+impl ReplicaTarget {
     /// Whether the zone has no replica of the shard and the peer has none of the collection. Rebalancing will not
     /// move a replica that is placed there.
     pub(crate) fn is_free(self) -> bool {
-        self.crowd == 0 && self.here == 0
+        self.crowd == 0 && self.collection_replicas == 0
     }
 }
 
@@ -37,31 +37,38 @@ pub(crate) fn places(
     name: &CollectionName,
     shard: &Shard,
     without: Option<PeerId>,
-) -> Vec<Place> {
+) -> Vec<ReplicaTarget> {
     if facts.room < needed(shard) {
         // Fast path: checking every peer for every shard is slow when all disks are full.
         return Vec::new();
     }
     let crowd = crowd(view, shard, without);
-    let crowded = |seat: &PeerLoad<'_>| {
-        let there = crowd.get(&seat.zone).copied().unwrap_or(0);
-        match seat.zone {
-            Some(_) => there,
-            None => there.max(1),
+    let crowded = |candidate: &PeerLoad<'_>| {
+        let in_zone = crowd.get(&candidate.zone).copied().unwrap_or(0);
+        match candidate.zone {
+            Some(_) => in_zone,
+            None => in_zone.max(1),
         }
     };
     let mut places: Vec<_> = facts
-        .seats
+        .eligible
         .values()
-        .filter(|seat| !shard.copies.contains_key(&seat.peer) && has_room_for(seat.disk, shard))
-        .map(|seat| {
-            let place = Place {
-                peer: seat.peer,
-                crowd: crowded(seat),
-                here: facts.of_collection(name, seat.peer),
+        .filter(|candidate| {
+            !shard.copies.contains_key(&candidate.peer) && has_room_for(candidate.disk, shard)
+        })
+        .map(|candidate| {
+            let place = ReplicaTarget {
+                peer: candidate.peer,
+                crowd: crowded(candidate),
+                collection_replicas: facts.of_collection(name, candidate.peer),
             };
-            let load = (place.here, seat.copies, seat.bytes, !seat.protected);
-            (place.crowd, load, seat.peer, place)
+            let load = (
+                place.collection_replicas,
+                candidate.copies,
+                candidate.bytes,
+                !candidate.protected,
+            );
+            (place.crowd, load, candidate.peer, place)
         })
         .collect();
     places.sort_unstable_by_key(|(crowd, load, peer, _)| (*crowd, *load, *peer));
@@ -73,11 +80,11 @@ pub(crate) fn places(
 pub(crate) fn sources(
     view: &ClusterView,
     shard: &Shard,
-    living: &[PeerId],
+    healthy: &[PeerId],
     to: PeerId,
 ) -> Vec<PeerId> {
     let zone = |peer: PeerId| view.peers.get(&peer).and_then(|p| p.zone.as_ref());
-    let mut sources = living.to_vec();
+    let mut sources = healthy.to_vec();
     sources.sort_by_key(|peer| {
         let lacks = shard.copies.get(peer).and_then(|copy| copy.lacks);
         (lacks, Reverse(zone(*peer) == zone(to)), *peer)

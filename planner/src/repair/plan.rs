@@ -79,10 +79,10 @@ fn planned(
     memory: &ControllerMemory,
     view: &ClusterView,
     all: &[steps::Step],
-    copies_rest: bool,
+    repairs_disabled: bool,
 ) -> RepairPlan {
-    let mut round = PlanBuilder {
-        copies_rest,
+    let mut builder = PlanBuilder {
+        repairs_disabled,
         settings,
         memory,
         view,
@@ -90,25 +90,25 @@ fn planned(
         waiting: Vec::new(),
         chosen: Vec::new(),
         after: None,
-        awaited: BTreeSet::new(),
+        reserved_peers: BTreeSet::new(),
     };
-    steps::report_unknowns(&mut round);
+    steps::report_unknowns(&mut builder);
     match memory.unseen() {
-        Some((action, age)) => round.wait(Waiting::Unseen {
+        Some((action, age)) => builder.wait(Waiting::Unseen {
             action: action.clone(),
             age,
         }),
         None => {
-            all.iter().any(|step| step(&mut round));
+            all.iter().any(|step| step(&mut builder));
         }
     }
     let mut plan = RepairPlan {
         actions: Vec::new(),
         withheld: None,
-        waiting_on: round.waiting,
-        report: report(settings, view, &round.facts),
+        waiting_on: builder.waiting,
+        report: report(settings, view, &builder.facts),
     };
-    match (guard::changes_allowed(view), round.chosen) {
+    match (guard::changes_allowed(view), builder.chosen) {
         (Ok(()), chosen) => plan.actions.extend(chosen),
         (Err(why), chosen) => {
             plan.waiting_on.insert(0, Waiting::Closed(why.clone()));

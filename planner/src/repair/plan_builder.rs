@@ -20,18 +20,18 @@ pub(crate) struct PlanBuilder<'a> {
     pub(crate) view: &'a ClusterView,
     pub(crate) facts: ClusterCounts<'a>,
     /// Repairs are disabled, so readiness does not wait for missing replicas.
-    pub(crate) copies_rest: bool,
+    pub(crate) repairs_disabled: bool,
     pub(crate) waiting: Vec<Waiting>,
     pub(crate) chosen: Vec<PlannedAction>,
     /// The expected cluster view once all chosen actions have started.
     pub(crate) after: Option<ClusterView>,
     /// Busy peers that hold a shard's only replica. They are reserved, so that less urgent transfers cannot overtake
     /// that shard.
-    pub(crate) awaited: BTreeSet<PeerId>,
+    pub(crate) reserved_peers: BTreeSet<PeerId>,
 }
 
 /// The maximum number of actions per plan, so that the cluster view does not go stale while they are submitted.
-const AT_ONCE: usize = 64;
+const MAX_ACTIONS: usize = 64;
 
 impl PlanBuilder<'_> {
     /// Adds the action to the plan and returns true if it can run now; otherwise records why it must wait.
@@ -74,13 +74,13 @@ impl PlanBuilder<'_> {
 
     /// Whether the plan can take another action.
     pub(crate) fn has_room(&self) -> bool {
-        self.chosen.len() < AT_ONCE
+        self.chosen.len() < MAX_ACTIONS
     }
 
     /// Whether this transfer can run alongside those in progress. If not, records the one that blocks it.
-    pub(crate) fn has_way(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) -> bool {
+    pub(crate) fn can_transfer(&mut self, shard: &ShardRef, from: PeerId, to: PeerId) -> bool {
         let meets = |peer: PeerId| peer == from || peer == to;
-        if self.awaited.iter().copied().any(meets) {
+        if self.reserved_peers.iter().copied().any(meets) {
             return false;
         }
         let after = self.after.as_ref().unwrap_or(self.view);
@@ -110,7 +110,7 @@ impl PlanBuilder<'_> {
     }
 
     /// Whether no transfer is in progress. Otherwise records one of them as the reason for waiting.
-    pub(crate) fn no_transfer_runs(&mut self) -> bool {
+    pub(crate) fn no_transfer_running(&mut self) -> bool {
         let why = match (self.view.transfers().next(), self.memory.hidden().next()) {
             (Some((name, transfer)), _) => Waiting::Transfer {
                 shard: ShardRef {
@@ -135,11 +135,11 @@ impl PlanBuilder<'_> {
     /// Whether a task is draining, is drained but not stopped yet, or is about to be drained for a scale-in.
     /// Rebalancing waits meanwhile: each departing task changes the load, and a transfer that is running when a peer
     /// stops waits ten seconds or more for that peer (docs/qdrant.md).
-    pub(crate) fn somebody_goes(&mut self) -> bool {
+    pub(crate) fn drain_pending(&mut self) -> bool {
         let leaving = self.view.service.orders.leaving.as_ref();
         let leaving = leaving.map(|leaving| leaving.task.clone());
-        let limit = self.view.limit().filter(|_| self.empties());
-        let too_many = limit.is_some_and(|limit| self.facts.seats.len() > limit);
+        let limit = self.view.limit().filter(|_| self.may_drain_tasks());
+        let too_many = limit.is_some_and(|limit| self.facts.eligible.len() > limit);
         if leaving.is_none() && !too_many {
             return false;
         }
@@ -151,15 +151,19 @@ impl PlanBuilder<'_> {
     }
 
     /// Whether the controller may drain tasks: the cluster has formed and the target revision is known.
-    pub(crate) fn empties(&self) -> bool {
+    pub(crate) fn may_drain_tasks(&self) -> bool {
         let service = &self.view.service;
         service.complete && service.wanted_revision.is_some()
     }
 
     /// The remaining time to wait for a replacement task; `None` if none is expected.
     pub(crate) fn replacement_due(&self) -> Option<Duration> {
-        let here = self.facts.seats.len();
-        if self.view.wanted_tasks.is_some_and(|wanted| here >= wanted) {
+        let eligible_peers = self.facts.eligible.len();
+        if self
+            .view
+            .wanted_tasks
+            .is_some_and(|wanted| eligible_peers >= wanted)
+        {
             return None;
         }
         let wait = self.settings.replacement_wait;

@@ -4,7 +4,7 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::{ClusterView, Copy, Transfer};
-use crate::repair::guard::holdings;
+use crate::repair::guard::shards_on;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
@@ -24,7 +24,7 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
             read(view, shard, || transfer(view, shard, *from, *to).is_none())
         }
         RepairAction::RestartTransfer { shard, from, to } => read(view, shard, || {
-            transfer(view, shard, *from, *to).is_none_or(|there| !there.files)
+            transfer(view, shard, *from, *to).is_none_or(|running| !running.files)
         }),
         RepairAction::DropReplica { shard, peer } => {
             read(view, shard, || copy(view, shard, *peer).is_none())
@@ -37,7 +37,7 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
         RepairAction::ForgetUnlisted { peer } => view
             .unknown()
             .is_none()
-            .then(|| holdings(view, *peer).next().is_none()),
+            .then(|| shards_on(view, *peer).next().is_none()),
         RepairAction::Replicate { shard, from, to }
         | RepairAction::MoveReplica { shard, from, to } => {
             if transfer(view, shard, *from, *to).is_some() {
@@ -59,7 +59,7 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
         RepairAction::EndDrain(_) => Some(view.service.orders.leaving.is_none()),
         RepairAction::RaiseFactor { collection, factor } => view
             .collection(collection)
-            .map(|there| there.factor >= *factor),
+            .map(|collection_state| collection_state.factor >= *factor),
     };
     match done {
         Some(true) => Progress::Done,
@@ -71,7 +71,7 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
 fn read(view: &ClusterView, shard: &ShardRef, what: impl FnOnce() -> bool) -> Option<bool> {
     let all = view.collections.known()?;
     match all.get(&shard.collection) {
-        Some(there) => there.known().map(|_| what()),
+        Some(collection_state) => collection_state.known().map(|_| what()),
         // The collection was deleted, so there is nothing left to do.
         None => Some(true),
     }

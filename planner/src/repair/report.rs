@@ -5,7 +5,7 @@ use crate::repair::cluster_view::ClusterView;
 use crate::repair::facts::ClusterCounts;
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, crowd, kept_copies, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas, min_remaining_replicas};
 
 /// Peer and shard counts by health.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,31 +78,35 @@ pub(crate) fn report(
     let unread = view.collections.known().into_iter().flatten();
     let unread = unread.filter(|(_, collection)| collection.known().is_none());
     report.unread = unread.map(|(name, _)| name.clone()).collect();
-    let mut zones: Vec<_> = facts.seats.values().filter_map(|seat| seat.zone).collect();
+    let mut zones: Vec<_> = facts
+        .eligible
+        .values()
+        .filter_map(|candidate| candidate.zone)
+        .collect();
     zones.sort_unstable();
     zones.dedup();
     for (name, collection) in view.known() {
         if Some(collection.factor) < settings.wanted_factor {
             report.low_factor.push(name.clone());
         }
-        let wanted = wanted_copies(collection.factor, facts.seats.len());
-        let kept = kept_copies(collection.factor, view);
+        let wanted = desired_replicas(collection.factor, facts.eligible.len());
+        let kept = min_remaining_replicas(collection.factor, view);
         for (id, shard) in &collection.shards {
             let health = ShardHealth::of(view, shard);
-            let living = health.living.len();
-            let pending = health.coming.len() + health.absent.len();
-            report.settled += usize::from(living >= kept && pending == 0);
+            let healthy = health.healthy.len();
+            let pending = health.recovering.len() + health.absent.len();
+            report.settled += usize::from(healthy >= kept && pending == 0);
             report.shards += 1;
-            report.complete += usize::from(living >= wanted);
-            report.single += usize::from(living == 1 && wanted > 1);
-            report.spare += usize::from(living > wanted);
+            report.complete += usize::from(healthy >= wanted);
+            report.single += usize::from(healthy == 1 && wanted > 1);
+            report.spare += usize::from(healthy > wanted);
             let crowd = crowd(view, shard, None);
             let of = |zone| crowd.get(&Some(zone)).copied().unwrap_or(0);
             let fewest = zones.iter().map(|zone| of(zone)).min();
             let most = zones.iter().map(|zone| of(zone)).max();
             report.crowded += usize::from(most > fewest.map(|fewest| fewest + 1));
             // A shard that resharding is filling has no Active replica until resharding finishes.
-            if living == 0 && !collection.resharding {
+            if healthy == 0 && !collection.resharding {
                 let name = ShardRef {
                     collection: name.clone(),
                     shard: *id,

@@ -15,9 +15,9 @@ use crate::repair::waiting::MissingCopies;
 #[derive(Debug, Default)]
 pub(crate) struct ShardHealth {
     /// Active replicas on live peers.
-    pub(crate) living: Vec<PeerId>,
+    pub(crate) healthy: Vec<PeerId>,
     /// Replicas on live peers that are not Active; Qdrant is recovering them.
-    pub(crate) coming: Vec<PeerId>,
+    pub(crate) recovering: Vec<PeerId>,
     /// Replicas on hung or unreachable peers, which may come back.
     pub(crate) absent: Vec<PeerId>,
     /// Replicas on dead peers or former Raft members, and replicas on draining peers that are not Active or are
@@ -29,13 +29,13 @@ impl ShardHealth {
     pub(crate) fn of(view: &ClusterView, shard: &Shard) -> Self {
         let mut health = Self::default();
         for (peer, copy) in &shard.copies {
-            let there = view.peers.get(peer);
-            let spared = |leaving: bool| !leaving || !shard.is_outdone(view, *peer);
-            let kind = match there.map(|there| (&there.liveness, there.leaving)) {
+            let member = view.peers.get(peer);
+            let spared = |leaving: bool| !leaving || !shard.has_better_replica(view, *peer);
+            let kind = match member.map(|member| (&member.liveness, member.leaving)) {
                 Some((Liveness::Alive, leaving)) if copy.is_active() && spared(leaving) => {
-                    &mut health.living
+                    &mut health.healthy
                 }
-                Some((Liveness::Alive, false)) => &mut health.coming,
+                Some((Liveness::Alive, false)) => &mut health.recovering,
                 Some((Liveness::Hung { .. } | Liveness::Unsure { .. }, _)) => &mut health.absent,
                 Some((Liveness::Alive, true) | (Liveness::Dead { .. }, _)) | None => {
                     &mut health.lost
@@ -50,15 +50,16 @@ impl ShardHealth {
     /// `lost_copy_timeout` is replaced even if the peer is not dead, because an entrypoint can keep responding forever
     /// next to a hung Qdrant. The original replica is kept.
     pub(crate) fn present(&self, settings: &ControllerSettings, view: &ClusterView) -> usize {
-        let waited_for = |peer: &&PeerId| away_for(view, **peer) < settings.lost_copy_timeout;
+        let waited_for =
+            |peer: &&PeerId| unresponsive_for(view, **peer) < settings.lost_copy_timeout;
         let absent = self.absent.iter().filter(waited_for).count();
-        self.living.len() + self.coming.len() + absent
+        self.healthy.len() + self.recovering.len() + absent
     }
 
     /// Whether the shard has replicas and all of them are healthy.
     pub(crate) fn is_complete(&self) -> bool {
-        !self.living.is_empty()
-            && self.coming.is_empty()
+        !self.healthy.is_empty()
+            && self.recovering.is_empty()
             && self.absent.is_empty()
             && self.lost.is_empty()
     }
@@ -72,15 +73,15 @@ impl ShardHealth {
         view: &ClusterView,
         wanted: usize,
     ) -> bool {
-        let soon = |peer: &&PeerId| away_for(view, **peer) < settings.patience;
-        self.living.len() == 1
-            && self.coming.is_empty()
+        let soon = |peer: &&PeerId| unresponsive_for(view, **peer) < settings.patience;
+        self.healthy.len() == 1
+            && self.recovering.is_empty()
             && 1 + self.absent.iter().filter(soon).count() < wanted
     }
 }
 
 /// How long a hung or unsure peer has been unresponsive; `Duration::MAX` for any other peer.
-fn away_for(view: &ClusterView, peer: PeerId) -> Duration {
+fn unresponsive_for(view: &ClusterView, peer: PeerId) -> Duration {
     match view.liveness(peer) {
         Some(Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }) => *lasted,
         _ => Duration::MAX,
@@ -89,15 +90,18 @@ fn away_for(view: &ClusterView, peer: PeerId) -> Duration {
 
 /// The first under-replicated shard that is not recorded as lost, or the first read error. Only Active replicas on
 /// eligible peers count, so one on a stopping task does not. Collections that are being resharded are skipped.
-pub(crate) fn short_shard(view: &ClusterView, facts: &ClusterCounts<'_>) -> Option<MissingCopies> {
+pub(crate) fn first_under_replicated(
+    view: &ClusterView,
+    facts: &ClusterCounts<'_>,
+) -> Option<MissingCopies> {
     if let Some((name, _)) = view.unknown() {
         return Some(MissingCopies::Unread(name.cloned()));
     }
-    for (name, collection) in view.known().filter(|(_, there)| !there.resharding) {
-        let wanted = wanted_copies(collection.factor, facts.seats.len());
+    for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
+        let wanted = desired_replicas(collection.factor, facts.eligible.len());
         for (id, shard) in &collection.shards {
             let stays = |(peer, copy): &(&PeerId, &Copy)| {
-                copy.is_active() && facts.seats.contains_key(*peer)
+                copy.is_active() && facts.eligible.contains_key(*peer)
             };
             if shard.copies.iter().filter(stays).count() >= wanted {
                 continue;
@@ -115,17 +119,17 @@ pub(crate) fn short_shard(view: &ClusterView, facts: &ClusterCounts<'_>) -> Opti
 }
 
 /// The desired replica count: the replication factor, capped at the number of peers.
-pub(crate) fn wanted_copies(factor: u32, staying: usize) -> usize {
+pub(crate) fn desired_replicas(factor: u32, staying: usize) -> usize {
     usize::try_from(factor).unwrap_or(usize::MAX).min(staying)
 }
 
 /// The number of replicas that must remain elsewhere before one on a draining peer is dropped. It is the desired
 /// count after unreachable peers have come back and surplus tasks have left, and at least one.
-pub(crate) fn kept_copies(factor: u32, view: &ClusterView) -> usize {
+pub(crate) fn min_remaining_replicas(factor: u32, view: &ClusterView) -> usize {
     let may_stay = |peer: &&Peer| !peer.leaving && !peer.liveness.is_dead();
     let peers = view.peers.values().filter(may_stay).count();
     let peers = view.limit().map_or(peers, |limit| peers.min(limit));
-    wanted_copies(factor, peers).max(1)
+    desired_replicas(factor, peers).max(1)
 }
 
 /// The shard's replica count in each zone, excluding lost replicas and the one on `without`. Peers with an unknown
@@ -137,10 +141,10 @@ pub(crate) fn crowd<'a>(
 ) -> BTreeMap<Option<&'a Zone>, u32> {
     let mut crowd = BTreeMap::new();
     for peer in shard.copies.keys().filter(|peer| Some(**peer) != without) {
-        if let Some(there) = view.peers.get(peer)
-            && !there.liveness.is_dead()
+        if let Some(member) = view.peers.get(peer)
+            && !member.liveness.is_dead()
         {
-            *crowd.entry(there.zone.as_ref()).or_insert(0) += 1;
+            *crowd.entry(member.zone.as_ref()).or_insert(0) += 1;
         }
     }
     crowd

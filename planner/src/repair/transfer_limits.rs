@@ -7,7 +7,7 @@
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardId, ShardRef};
 use crate::repair::cluster_view::ClusterView;
-use crate::repair::guard::{Refusal, under_way};
+use crate::repair::guard::{Refusal, transfer_refusal};
 
 /// The maximum number of concurrent small transfers per peer. 64 is no faster (`bench-many`): the target lags so far
 /// behind in Raft that Qdrant's ten-second waits time out.
@@ -34,7 +34,7 @@ pub(crate) fn may_transfer(
         let meets = ends(from) || ends(to);
         let full = at_source.max(at_target) >= SMALL_AT_ONCE;
         if same || (meets && (full || !small || !is_small(name, other.shard))) {
-            return Err(under_way(name, other));
+            return Err(transfer_refusal(name, other));
         }
     }
     Ok(())

@@ -25,7 +25,7 @@ pub fn transfer_method(view: &ClusterView, from: PeerId, to: PeerId) -> Transfer
 }
 
 /// Whether a transfer, started by Qdrant or by a user, sends a snapshot to a version known to be older than the source.
-pub(crate) fn is_too_new(view: &ClusterView, transfer: &Transfer) -> bool {
+pub(crate) fn is_snapshot_to_older_version(view: &ClusterView, transfer: &Transfer) -> bool {
     let (from, to) = (runs(view, transfer.from), runs(view, transfer.to));
     transfer.files && is_older(to, from) == Some(true)
 }

@@ -36,12 +36,12 @@ fn shard() -> ShardRef {
     }
 }
 
-struct Watched {
+struct Monitor {
     concerns: Concerns,
     memory: ControllerMemory,
 }
 
-impl Watched {
+impl Monitor {
     fn new() -> Self {
         Self {
             concerns: Concerns::default(),
@@ -72,7 +72,7 @@ impl Watched {
 
 #[test]
 fn a_healthy_cluster_raises_no_alarm() {
-    assert_eq!(Watched::new().see(&three(), 10_000), []);
+    assert_eq!(Monitor::new().see(&three(), 10_000), []);
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_new_task_at_the_address_of_a_dead_last_replica_raises_an_alarm() {
     if let Observed::Known(all) = &mut view.collections {
         all.remove(&CollectionName::from("c"));
     }
-    for (witness, heard) in [
+    for (witness, raised) in [
         (DeathWitness::NotInDns, false),
         (DeathWitness::AddressTaken, true),
     ] {
@@ -92,27 +92,27 @@ fn a_new_task_at_the_address_of_a_dead_last_replica_raises_an_alarm() {
             witnesses: [witness].into(),
             lasted: Duration::from_secs(60),
         };
-        let patience = sim.settings.patience.as_secs();
-        let alarms = Watched::new().see_view(&sim.settings, &view, patience + 1);
+        let grace_period = sim.settings.patience.as_secs();
+        let alarms = Monitor::new().see_view(&sim.settings, &view, grace_period + 1);
         let occupied = Concern::Occupied(PeerId(3));
-        assert_eq!(alarms.contains(&occupied), heard, "{witness}: {alarms:?}");
+        assert_eq!(alarms.contains(&occupied), raised, "{witness}: {alarms:?}");
     }
 }
 
 #[test]
 fn an_unreachable_peer_not_confirmed_dead_raises_an_alarm_until_it_returns() {
     let mut sim = three();
-    let mut watched = Watched::new();
+    let mut monitor = Monitor::new();
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
     (0..60).for_each(|_| drop(sim.tick()));
     let long = sim.settings.lost_copy_timeout.as_secs() * 2;
-    assert_eq!(watched.see(&sim, long - 60), []);
+    assert_eq!(monitor.see(&sim, long - 60), []);
     let stuck = Concern::Stuck(ConcernSubject::Peer(PeerId(3)));
-    assert!(watched.see(&sim, 120).contains(&stuck));
+    assert!(monitor.see(&sim, 120).contains(&stuck));
 
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Up;
     (0..3).for_each(|_| drop(sim.tick()));
-    assert_eq!(watched.see(&sim, 11), []);
+    assert_eq!(monitor.see(&sim, 11), []);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn no_stuck_alarm_is_raised_while_paused() {
         owner: "on call".to_owned(),
         reason: "investigating the peer".to_owned(),
     });
-    assert_eq!(Watched::new().see(&sim, 10_000), []);
+    assert_eq!(Monitor::new().see(&sim, 10_000), []);
 }
 
 #[test]
@@ -142,25 +142,25 @@ fn only_the_transfer_itself_is_reported_as_stuck_while_it_makes_progress() {
         to,
     };
     sim.request(&action).unwrap();
-    let mut watched = Watched::new();
+    let mut monitor = Monitor::new();
     let hour = sim.settings.lost_copy_timeout.as_secs() * 4;
-    assert_eq!(watched.see(&sim, hour), []);
+    assert_eq!(monitor.see(&sim, hour), []);
     let long = Concern::Stuck(ConcernSubject::Transfer { shard, from, to });
-    assert_eq!(watched.see(&sim, 1), [long]);
+    assert_eq!(monitor.see(&sim, 1), [long]);
 }
 
 #[test]
 fn an_unreadable_cluster_raises_an_alarm_after_the_grace_period() {
     let sim = three();
-    let mut watched = Watched::new();
-    watched.see(&sim, 1);
+    let mut monitor = Monitor::new();
+    monitor.see(&sim, 1);
     for _ in 0..sim.settings.patience.as_secs() {
-        assert_eq!(watched.concerns.alarms(&sim.settings), []);
-        watched.concerns.blind(ROUND);
+        assert_eq!(monitor.concerns.alarms(&sim.settings), []);
+        monitor.concerns.blind(ROUND);
     }
-    assert_eq!(watched.concerns.alarms(&sim.settings), [Concern::Blind]);
+    assert_eq!(monitor.concerns.alarms(&sim.settings), [Concern::Blind]);
     let long = sim.settings.sight_timeout.as_secs() + 1;
-    assert_eq!(watched.see(&sim, long), []);
+    assert_eq!(monitor.see(&sim, long), []);
 }
 
 #[test]
@@ -184,9 +184,9 @@ fn a_failure_that_takes_longer_than_the_maximum_backoff_still_counts() {
         for _ in 0..1200 {
             memory.observe(&sim.settings, ROUND, &under_way);
         }
-        let there = sim.collections.get_mut(&"d".into()).unwrap();
-        there.transfers.clear();
-        there
+        let collection = sim.collections.get_mut(&"d".into()).unwrap();
+        collection.transfers.clear();
+        collection
             .shards
             .get_mut(&ShardId(0))
             .unwrap()
@@ -202,28 +202,28 @@ fn an_unavailable_shard_raises_an_alarm_after_the_grace_period() {
     sim.collection("lone", 1, &[vec![PeerId(3)]]);
     sim.peers.get_mut(&PeerId(3)).unwrap().task = Task::Slow;
     (0..60).for_each(|_| drop(sim.tick()));
-    let mut watched = Watched::new();
-    let patience = sim.settings.patience.as_secs();
-    assert_eq!(watched.see(&sim, patience), []);
+    let mut monitor = Monitor::new();
+    let grace_period = sim.settings.patience.as_secs();
+    assert_eq!(monitor.see(&sim, grace_period), []);
     let lone = ShardRef {
         collection: "lone".into(),
         shard: ShardId(0),
     };
-    assert_eq!(watched.see(&sim, 1), [Concern::Dark(lone.clone())]);
+    assert_eq!(monitor.see(&sim, 1), [Concern::Dark(lone.clone())]);
     // A recorded loss raises its alarm immediately and replaces the alarm for the unavailable shard.
     sim.losses.insert(lone.clone());
-    assert_eq!(watched.see(&sim, 1), [Concern::Lost(lone)]);
+    assert_eq!(monitor.see(&sim, 1), [Concern::Lost(lone)]);
 }
 
 #[test]
 fn six_consecutive_failures_raise_an_alarm() {
     let mut sim = three();
-    let there = sim.collections.get_mut(&shard().collection).unwrap();
-    let copies = there.shards.get_mut(&shard().shard).unwrap();
+    let collection = sim.collections.get_mut(&shard().collection).unwrap();
+    let copies = collection.shards.get_mut(&shard().shard).unwrap();
     copies.remove(&PeerId(3));
-    let mut watched = Watched::new();
+    let mut monitor = Monitor::new();
     for failures in 1..=6 {
-        watched.see(&sim, 600);
+        monitor.see(&sim, 600);
         let view = sim.view(PeerId(1));
         for from in [PeerId(1), PeerId(2)] {
             let action = RepairAction::Replicate {
@@ -231,17 +231,17 @@ fn six_consecutive_failures_raise_an_alarm() {
                 from,
                 to: PeerId(3),
             };
-            watched.memory.fail(&sim.settings, &action);
+            monitor.memory.fail(&sim.settings, &action);
         }
-        let plan = plan_repairs(&sim.settings, &watched.memory, &view);
-        let Watched { concerns, memory } = &mut watched;
+        let plan = plan_repairs(&sim.settings, &monitor.memory, &view);
+        let Monitor { concerns, memory } = &mut monitor;
         concerns.observe(&sim.settings, ROUND, &view, memory, &[&plan]);
-        let heard = watched.concerns.alarms(&sim.settings);
+        let raised = monitor.concerns.alarms(&sim.settings);
         let fails = Concern::Fails(ConcernSubject::Shard(shard()));
         assert_eq!(
-            heard.contains(&fails),
+            raised.contains(&fails),
             failures >= 6,
-            "{failures}: {heard:?}"
+            "{failures}: {raised:?}"
         );
     }
 }

@@ -37,11 +37,11 @@ fn good() -> ClusterView {
         peer.details.revision = Some("app:2".to_owned());
         peer.details.ready = true;
     }
-    said(&mut view, TWO).revision = Some("app:1".to_owned());
+    details(&mut view, TWO).revision = Some("app:1".to_owned());
     view
 }
 
-fn said(view: &mut ClusterView, peer: PeerId) -> &mut planner::records::NodeDetails {
+fn details(view: &mut ClusterView, peer: PeerId) -> &mut planner::records::NodeDetails {
     &mut view.peers.get_mut(&peer).unwrap().details
 }
 
@@ -54,7 +54,7 @@ fn leaving(peer: PeerId, why: DrainReason) -> DrainOrder {
     }
 }
 
-fn evacuate(view: &ClusterView) -> Result<(), Refusal> {
+fn drain_peer_two(view: &ClusterView) -> Result<(), Refusal> {
     may(
         view,
         RepairAction::Drain(leaving(TWO, DrainReason::Revision)),
@@ -76,10 +76,10 @@ fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
         (|v| unhold(v, 1, ONE), Refusal::NotWhole(shard(1))),
         (|v| hold(v, 1, ONE, false), Refusal::NotWhole(shard(1))),
         // A task that is shutting down does not count, and neither do its replicas.
-        (|v| said(v, ONE).ending = true, Refusal::NoReason),
+        (|v| details(v, ONE).ending = true, Refusal::NoReason),
         (
             |v| {
-                said(v, ONE).ending = true;
+                details(v, ONE).ending = true;
                 v.wanted_tasks = Some(3);
             },
             Refusal::NotWhole(shard(0)),
@@ -95,9 +95,9 @@ fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
         ),
         // The target revision or desired count is unknown, or gives no reason to drain this task.
         (|v| v.service.wanted_revision = None, Refusal::NoReason),
-        (|v| said(v, TWO).revision = None, Refusal::NoReason),
+        (|v| details(v, TWO).revision = None, Refusal::NoReason),
         (
-            |v| said(v, TWO).revision = Some("app:2".to_owned()),
+            |v| details(v, TWO).revision = Some("app:2".to_owned()),
             Refusal::NoReason,
         ),
         (|v| v.wanted_tasks = None, Refusal::NoReason),
@@ -118,7 +118,7 @@ fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
             Refusal::Voters,
         ),
     ];
-    check(&good(), evacuate, changes);
+    check(&good(), drain_peer_two, changes);
 }
 
 fn full_disks(view: &mut ClusterView) {
@@ -135,9 +135,9 @@ fn a_replica_on_an_unresponsive_peer_does_not_block_a_drain_once_replaced() {
     hold(&mut view, 0, FIVE, true);
     live(&mut view, FIVE, unsure());
     view.wanted_tasks = Some(4);
-    assert_eq!(evacuate(&view), Ok(()));
+    assert_eq!(drain_peer_two(&view), Ok(()));
     unhold(&mut view, 0, ONE);
-    assert_eq!(evacuate(&view), Err(Refusal::NotWhole(shard(0))));
+    assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
 }
 
 /// If ECS has no capacity for a new task, an old one is drained first, unless that would leave only one replica or
@@ -164,7 +164,7 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
         vec![
             (|v| v.service.full = false, Refusal::NoReason),
             (
-                |v| said(v, TWO).revision = Some("app:2".to_owned()),
+                |v| details(v, TWO).revision = Some("app:2".to_owned()),
                 Refusal::NoReason,
             ),
             // Only two of four replicas would remain.
@@ -174,7 +174,7 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
     );
     // A rejected protection request also shows a blocked deployment, but promises no replacement, so three must remain.
     view.service.full = false;
-    said(&mut view, TWO).protection = Some(Protection::Blocked);
+    details(&mut view, TWO).protection = Some(Protection::Blocked);
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
     collection(&mut view).factor = 2;
     assert_eq!(blocked(&view), Ok(()));
@@ -191,7 +191,7 @@ fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
 fn protected() -> ClusterView {
     let mut view = good();
     for peer in [ONE, TWO, FOUR, FIVE] {
-        said(&mut view, peer).protection = Some(Protection::Held);
+        details(&mut view, peer).protection = Some(Protection::Held);
     }
     view.peers.remove(&THREE);
     view.wanted_tasks = Some(3);
@@ -201,22 +201,22 @@ fn protected() -> ClusterView {
 #[test]
 fn draining_a_protected_task_requires_protected_replicas() {
     let both = |view: &mut ClusterView, protection| {
-        said(view, FOUR).protection = protection;
-        said(view, FIVE).protection = protection;
+        details(view, FOUR).protection = protection;
+        details(view, FIVE).protection = protection;
     };
     let mut view = protected();
-    assert_eq!(evacuate(&view), Ok(()));
+    assert_eq!(drain_peer_two(&view), Ok(()));
     // ECS protects at most the desired count of tasks. An unprotected task may therefore take one replica of a shard,
     // as long as all other replicas are on protected tasks.
     for protection in [None, Some(Protection::Off), Some(Protection::Blocked)] {
         both(&mut view, protection);
-        assert_eq!(evacuate(&view), Ok(()));
+        assert_eq!(drain_peer_two(&view), Ok(()));
     }
-    said(&mut view, ONE).protection = Some(Protection::Blocked);
-    assert_eq!(evacuate(&view), Err(Refusal::Unprotected));
+    details(&mut view, ONE).protection = Some(Protection::Blocked);
+    assert_eq!(drain_peer_two(&view), Err(Refusal::Unprotected));
     // If the source is unprotected too, any target is allowed.
-    said(&mut view, TWO).protection = Some(Protection::Refused);
-    assert_eq!(evacuate(&view), Ok(()));
+    details(&mut view, TWO).protection = Some(Protection::Refused);
+    assert_eq!(drain_peer_two(&view), Ok(()));
 }
 
 #[test]
@@ -238,13 +238,13 @@ fn a_move_off_a_protected_task_follows_the_same_rule_as_its_drain() {
         shift,
         vec![(
             |v| {
-                said(v, FOUR).protection = Some(Protection::Blocked);
-                said(v, ONE).protection = Some(Protection::Refused);
+                details(v, FOUR).protection = Some(Protection::Blocked);
+                details(v, ONE).protection = Some(Protection::Refused);
             },
             Refusal::Unprotected,
         )],
     );
-    said(&mut view, FOUR).protection = Some(Protection::Blocked);
+    details(&mut view, FOUR).protection = Some(Protection::Blocked);
     assert_eq!(shift(&view), Ok(()));
 }
 
@@ -297,7 +297,7 @@ fn ecs_may_stop_a_task_once_it_has_no_replicas() {
 #[test]
 fn a_surplus_must_persist_before_a_task_is_drained() {
     let mut view = good();
-    said(&mut view, TWO).revision = Some("app:2".to_owned());
+    details(&mut view, TWO).revision = Some("app:2".to_owned());
     view.service.complete = true;
     let settings = ControllerSettings::default();
     let mut memory = ControllerMemory::default();
@@ -397,8 +397,8 @@ fn other_tasks_are_drained_oldest_first_after_ecs_keeps_a_drained_one() {
 #[test]
 fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     let mut view = protected();
-    said(&mut view, TWO).revision = Some("app:2".to_owned());
-    said(&mut view, FIVE).ready = false;
+    details(&mut view, TWO).revision = Some("app:2".to_owned());
+    details(&mut view, FIVE).ready = false;
     let serve = |view: &ClusterView| {
         let (kind, task) = (GrantKind::Serve, task(FIVE));
         may(view, RepairAction::Grant(Grant { kind, task }))
@@ -419,7 +419,7 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
                 Refusal::StoppedFirst(task(FIVE)),
             ),
             (
-                |v| said(v, FIVE).protection = Some(Protection::Blocked),
+                |v| details(v, FIVE).protection = Some(Protection::Blocked),
                 Refusal::StoppedFirst(task(FIVE)),
             ),
             (
@@ -433,11 +433,11 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     );
     // During a deployment ECS stops an old task instead, and without task protection readiness alone paces it.
     view.service.orders.leaving = None;
-    said(&mut view, TWO).revision = Some("app:1".to_owned());
+    details(&mut view, TWO).revision = Some("app:1".to_owned());
     assert_eq!(serve(&view), Ok(()));
-    said(&mut view, TWO).revision = Some("app:2".to_owned());
+    details(&mut view, TWO).revision = Some("app:2".to_owned());
     for peer in [ONE, TWO, FOUR, FIVE] {
-        said(&mut view, peer).protection = Some(Protection::Refused);
+        details(&mut view, peer).protection = Some(Protection::Refused);
     }
     assert_eq!(serve(&view), Ok(()));
 }
@@ -447,15 +447,15 @@ fn an_extra_task_becomes_ready_only_after_another_is_drained() {
 fn a_last_replica_moves_only_to_a_protected_task() {
     let mut view = protected();
     for peer in [FOUR, FIVE] {
-        said(&mut view, peer).protection = Some(Protection::Blocked);
+        details(&mut view, peer).protection = Some(Protection::Blocked);
     }
-    assert_eq!(evacuate(&view), Ok(()));
+    assert_eq!(drain_peer_two(&view), Ok(()));
     for id in [0, 1] {
         unhold(&mut view, id, ONE);
     }
     collection(&mut view).factor = 1;
     // Peer 1 is protected and empty, so peer 2 may be drained, but its replica may not move to peer 4.
-    assert_eq!(evacuate(&view), Ok(()));
+    assert_eq!(drain_peer_two(&view), Ok(()));
     view.peers.get_mut(&TWO).unwrap().leaving = true;
     let shift = |view: &ClusterView, to: PeerId| {
         let (shard, from) = (shard(0), TWO);
@@ -476,14 +476,14 @@ fn a_last_replica_moves_only_to_a_protected_task() {
 
 #[test]
 fn a_drained_task_that_receives_replicas_is_protected_again() {
-    let mut let_go = leaving(FOUR, DrainReason::Surplus);
-    let_go.released = true;
+    let mut drained_order = leaving(FOUR, DrainReason::Surplus);
+    drained_order.released = true;
     let mut view = good();
-    view.service.orders.leaving = Some(let_go);
+    view.service.orders.leaving = Some(drained_order);
     view.service.complete = true;
     view.peers.get_mut(&FOUR).unwrap().leaving = true;
     hold(&mut view, 0, FOUR, true);
-    said(&mut view, TWO).revision = Some("app:2".to_owned());
+    details(&mut view, TWO).revision = Some("app:2".to_owned());
     let again = || RepairAction::CallBack(leaving(FOUR, DrainReason::Surplus));
     let planned = plan_repairs(
         &ControllerSettings::default(),
@@ -524,7 +524,7 @@ fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
         may(&view, drop.clone()),
         Err(Refusal::StillWanted(shard(0)))
     );
-    said(&mut view, TWO).ending = true;
+    details(&mut view, TWO).ending = true;
     assert_eq!(may(&view, drop), Ok(()));
 }
 
@@ -537,7 +537,7 @@ fn a_single_tasks_replacement_becomes_ready_only_after_the_old_task_is_drained()
     for id in [0, 1] {
         unhold(&mut view, id, ONE);
     }
-    said(&mut view, FIVE).ready = false;
+    details(&mut view, FIVE).ready = false;
     let serve = |view: &ClusterView| {
         let (kind, task) = (GrantKind::Serve, task(FIVE));
         may(view, RepairAction::Grant(Grant { kind, task }))

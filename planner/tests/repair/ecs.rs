@@ -13,13 +13,13 @@ const STOP: Duration = Duration::from_secs(30);
 
 impl Sim {
     /// Updates task protection, and stops the drained task.
-    pub fn ecs_turns(&mut self) {
+    pub fn step_ecs(&mut self) {
         self.protect();
-        let released = self.orders.leaving.clone().filter(|there| there.released);
+        let released = self.orders.leaving.clone().filter(|entry| entry.released);
         if let Some(leaving) = released
-            && let Some(there) = self.peers.get(&leaving.peer)
-            && there.task == Task::Up
-            && !there.ending
+            && let Some(entry) = self.peers.get(&leaving.peer)
+            && entry.task == Task::Up
+            && !entry.ending
             && !self.protected.contains(&leaving.peer)
         {
             self.stop(leaving.peer);
@@ -29,27 +29,27 @@ impl Sim {
     /// Sends SIGTERM to the peer's task.
     pub fn stop(&mut self, peer: PeerId) {
         let stops_at = self.now + STOP;
-        let there = self.peers.get_mut(&peer).unwrap();
-        (there.ending, there.stops_at) = (true, stops_at);
+        let entry = self.peers.get_mut(&peer).unwrap();
+        (entry.ending, entry.stops_at) = (true, stops_at);
         self.log(format!("ECS stops task {}", task_of(peer)));
     }
 
     fn protect(&mut self) {
-        let dead = |there: &SimPeer| there.task == Task::Dead;
+        let dead = |entry: &SimPeer| entry.task == Task::Dead;
         self.protected
-            .retain(|peer| self.peers.get(peer).is_some_and(|there| !dead(there)));
+            .retain(|peer| self.peers.get(peer).is_some_and(|entry| !dead(entry)));
         if !self.protects {
             return;
         }
-        if let Some(leaving) = self.orders.leaving.as_ref().filter(|there| there.released) {
+        if let Some(leaving) = self.orders.leaving.as_ref().filter(|entry| entry.released) {
             self.protected.remove(&leaving.peer);
         }
-        let let_go = self.orders.leaving.iter().find(|there| there.released);
-        let let_go = let_go.map(|there| there.peer);
+        let drained = self.orders.leaving.iter().find(|entry| entry.released);
+        let drained = drained.map(|entry| entry.peer);
         let asking: Vec<PeerId> = self
             .peers
             .iter()
-            .filter(|(id, there)| there.task == Task::Up && Some(**id) != let_go)
+            .filter(|(id, entry)| entry.task == Task::Up && Some(**id) != drained)
             .map(|(id, _)| *id)
             .collect();
         for peer in asking {
@@ -78,13 +78,13 @@ impl Sim {
 
     /// The running peers whose revision is not the target revision.
     pub fn old(&self) -> impl Iterator<Item = PeerId> {
-        let old = |there: &SimPeer| {
+        let old = |entry: &SimPeer| {
             let wanted = self.wanted_revision.as_ref();
-            there.task != Task::Dead && wanted.is_some_and(|wanted| there.revision != *wanted)
+            entry.task != Task::Dead && wanted.is_some_and(|wanted| entry.revision != *wanted)
         };
         self.peers
             .iter()
-            .filter(move |(_, there)| old(there))
+            .filter(move |(_, entry)| old(entry))
             .map(|(id, _)| *id)
     }
 

@@ -17,8 +17,8 @@ use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
 
 use super::guards::{
-    FOUR, ONE, THREE, TWO, check, collection, dark, good, hold, live, may, remembered, resharding,
-    shard, transfer, under_way, unhold, unread, unsaid, unsure,
+    FOUR, ONE, THREE, TWO, check, collection, dark, factor_not_reported, good, hold, live, may,
+    remembered, resharding, shard, transfer, under_way, unhold, unread, unsure,
 };
 
 /// Four healthy peers. `c/0` has three Active replicas instead of two, one of which the controller created, and two
@@ -48,8 +48,8 @@ fn compare(view: &mut ClusterView, all: &[&ComparedCopies]) {
 }
 
 fn lacks(view: &mut ClusterView, peer: PeerId, lack: MissingData) {
-    let there = collection(view).shards.get_mut(&ShardId(0)).unwrap();
-    there.copies.get_mut(&peer).unwrap().lacks = Some(lack);
+    let replica_set = collection(view).shards.get_mut(&ShardId(0)).unwrap();
+    replica_set.copies.get_mut(&peer).unwrap().lacks = Some(lack);
 }
 
 fn drop_from(peer: PeerId) -> RepairAction {
@@ -81,7 +81,7 @@ fn an_extra_replica_is_dropped_only_from_a_healthy_shard_in_a_stable_cluster() {
                 |v| lacks(v, ONE, MissingData::Writes),
                 Refusal::NotCompared(shard(0)),
             ),
-            (remembered, unsaid()),
+            (remembered, factor_not_reported()),
             (|v| live(v, ONE, unsure()), Refusal::Unsettled(ONE)),
             (
                 |v| {

@@ -97,10 +97,10 @@ pub fn collection(view: &mut ClusterView) -> &mut Collection {
     let Observed::Known(all) = &mut view.collections else {
         panic!("known");
     };
-    let Some(Observed::Known(there)) = all.get_mut(&CollectionName::from("c")) else {
+    let Some(Observed::Known(found)) = all.get_mut(&CollectionName::from("c")) else {
         panic!("known");
     };
-    there
+    found
 }
 
 pub fn hold(view: &mut ClusterView, id: u32, peer: PeerId, active: bool) {
@@ -171,9 +171,12 @@ pub fn check(
     for (change, refusal) in gate.into_iter().chain(changes) {
         let mut view = good.clone();
         change(&mut view);
-        let said = refusal.to_string();
-        assert_eq!(may(&view), Err(refusal), "{said}");
-        assert!(!said.is_empty() && !said.ends_with('.'), "{said:?}");
+        let message = refusal.to_string();
+        assert_eq!(may(&view), Err(refusal), "{message}");
+        assert!(
+            !message.is_empty() && !message.ends_with('.'),
+            "{message:?}"
+        );
     }
 }
 
@@ -202,7 +205,7 @@ pub fn remembered(view: &mut ClusterView) {
     view.service.remembered.insert("c".into());
 }
 
-pub fn unsaid() -> Refusal {
+pub fn factor_not_reported() -> Refusal {
     let why = "Qdrant did not report its replication factor";
     Refusal::Unread(Some("c".into()), why.to_owned())
 }
@@ -378,8 +381,8 @@ fn a_dead_peer_with_the_only_complete_replica_is_waited_for() {
     live(&mut view, THREE, dead(moment));
     assert_eq!(may(&view, drop.clone()), Ok(()));
     // All other replicas are known to be missing data that the dead one may have.
-    let there = collection(&mut view).shards.get_mut(&ShardId(0)).unwrap();
-    for (_, copy) in there.copies.iter_mut().filter(|(peer, _)| **peer != THREE) {
+    let found = collection(&mut view).shards.get_mut(&ShardId(0)).unwrap();
+    for (_, copy) in found.copies.iter_mut().filter(|(peer, _)| **peer != THREE) {
         copy.lacks = Some(MissingData::Points);
     }
     let left = ControllerSettings::default().lost_copy_timeout - moment;
@@ -473,7 +476,7 @@ fn a_draining_peer_keeps_replicas_that_are_still_needed() {
             (|v| hold(v, 0, TWO, false), Refusal::StillWanted(shard(0))),
             // An unreachable peer does not lower the required replica count.
             (|v| live(v, TWO, unsure()), Refusal::StillWanted(shard(0))),
-            (remembered, unsaid()),
+            (remembered, factor_not_reported()),
             (
                 |v| v.peers.get_mut(&FOUR).unwrap().leaving = false,
                 Refusal::Answers(FOUR),
@@ -650,7 +653,7 @@ fn a_replication_factor_is_never_lowered() {
         },
         vec![
             (|v| collection(v).factor = 3, Refusal::FactorReached),
-            (remembered, unsaid()),
+            (remembered, factor_not_reported()),
             (resharding, Refusal::Resharding("c".into())),
             (unlistable, unlisted()),
         ],

@@ -126,10 +126,10 @@ fn shards(
     let Observed::Known(all) = collections else {
         panic!("the collections are known");
     };
-    all.values_mut().flat_map(|there| {
-        let Observed::Known(there) = there else {
+    all.values_mut().flat_map(|entry| {
+        let Observed::Known(entry) = entry else {
             panic!("each collection is known");
         };
-        there.shards.values_mut()
+        entry.shards.values_mut()
     })
 }

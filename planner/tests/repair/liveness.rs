@@ -29,19 +29,19 @@ fn unknown<T>() -> Observed<T> {
 
 /// The tracker and the peer's liveness after repeating the same observation for `rounds` intervals.
 fn after(rounds: u32, seen: &PeerObservation) -> (LivenessTracker, Liveness) {
-    let mut sight = LivenessTracker::default();
+    let mut tracker = LivenessTracker::default();
     for _ in 0..=rounds {
-        sight.observe(
+        tracker.observe(
             &ControllerSettings::default(),
             Some(ROUND),
             &[(PEER, seen.clone())].into(),
         );
     }
-    let liveness = sight.liveness(PEER);
-    (sight, liveness)
+    let liveness = tracker.liveness(PEER);
+    (tracker, liveness)
 }
 
-fn doubt(liveness: &Liveness) -> &UnsureReason {
+fn unsure_reason(liveness: &Liveness) -> &UnsureReason {
     match liveness {
         Liveness::Unsure { why, .. } => why,
         other => panic!("{other:?}"),
@@ -50,7 +50,7 @@ fn doubt(liveness: &Liveness) -> &UnsureReason {
 
 #[test]
 fn a_peer_is_dead_after_the_timeout_and_a_second_signal() {
-    assert_eq!(doubt(&after(3, &dead()).1), &UnsureReason::TooSoon);
+    assert_eq!(unsure_reason(&after(3, &dead()).1), &UnsureReason::TooSoon);
     let (_, liveness) = after(4, &dead());
     let witnesses = [DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into();
     let lasted = Duration::ZERO;
@@ -67,7 +67,10 @@ fn any_one_second_signal_is_enough_and_one_is_required() {
         address_taken: unknown(),
         ..dead()
     };
-    assert_eq!(doubt(&after(100, &none).1), &UnsureReason::NoWitness);
+    assert_eq!(
+        unsure_reason(&after(100, &none).1),
+        &UnsureReason::NoWitness
+    );
     for (seen, witness) in [
         (
             PeerObservation {
@@ -113,7 +116,7 @@ fn inconclusive_signals_do_not_confirm_a_failure() {
         only(DnsListing::Listed, Observed::Known(None)),
     ] {
         assert_eq!(
-            doubt(&after(100, &seen).1),
+            unsure_reason(&after(100, &seen).1),
             &UnsureReason::NoWitness,
             "{seen:?}"
         );
@@ -126,21 +129,21 @@ fn a_second_signal_counts_only_in_the_current_iteration() {
         heartbeat: unknown(),
         ..dead()
     };
-    let (mut sight, liveness) = after(10, &absent);
+    let (mut tracker, liveness) = after(10, &absent);
     assert!(matches!(liveness, Liveness::Dead { .. }));
     let silent = PeerObservation {
         dns: unknown(),
         ..absent.clone()
     };
     let mut see = |seen: &PeerObservation| {
-        sight.observe(
+        tracker.observe(
             &ControllerSettings::default(),
             Some(ROUND),
             &[(PEER, seen.clone())].into(),
         );
-        sight.liveness(PEER)
+        tracker.liveness(PEER)
     };
-    assert_eq!(doubt(&see(&silent)), &UnsureReason::NoWitness);
+    assert_eq!(unsure_reason(&see(&silent)), &UnsureReason::NoWitness);
     // The time since the peer was confirmed dead restarts, because it decides when a last replica is declared lost.
     assert!(matches!(see(&absent), Liveness::Dead { lasted, .. } if lasted.is_zero()));
 }
@@ -152,7 +155,7 @@ fn one_sign_of_life_outweighs_all_failure_signals() {
         ..dead()
     };
     assert_eq!(
-        doubt(&after(100, &heard).1),
+        unsure_reason(&after(100, &heard).1),
         &UnsureReason::HeardBy(PeerId(2))
     );
     let hung = PeerObservation {
@@ -165,62 +168,68 @@ fn one_sign_of_life_outweighs_all_failure_signals() {
         ..dead()
     };
     let why = UnsureReason::CouldNotAsk("401".to_owned());
-    assert_eq!(doubt(&after(100, &unclear).1), &why);
+    assert_eq!(unsure_reason(&after(100, &unclear).1), &why);
 
-    let mut sight = LivenessTracker::default();
+    let mut tracker = LivenessTracker::default();
     for heartbeat in 0..100 {
         let seen = PeerObservation {
             heartbeat: Observed::Known(Some(heartbeat)),
             ..dead()
         };
-        sight.observe(
+        tracker.observe(
             &ControllerSettings::default(),
             Some(ROUND),
             &[(PEER, seen)].into(),
         );
     }
-    assert_eq!(doubt(&sight.liveness(PEER)), &UnsureReason::HeartbeatMoves);
+    assert_eq!(
+        unsure_reason(&tracker.liveness(PEER)),
+        &UnsureReason::HeartbeatMoves
+    );
 }
 
 #[test]
 fn timers_restart_after_this_task_was_suspended() {
-    let (mut sight, liveness) = after(100, &dead());
+    let (mut tracker, liveness) = after(100, &dead());
     assert!(matches!(liveness, Liveness::Dead { .. }));
-    sight.observe(
+    tracker.observe(
         &ControllerSettings::default(),
         None,
         &[(PEER, dead())].into(),
     );
-    assert_eq!(doubt(&sight.liveness(PEER)), &UnsureReason::TooSoon);
+    assert_eq!(
+        unsure_reason(&tracker.liveness(PEER)),
+        &UnsureReason::TooSoon
+    );
 }
 
 #[test]
 fn one_response_resets_the_timeout() {
-    let (mut sight, _) = after(100, &dead());
+    let (mut tracker, _) = after(100, &dead());
     let alive = PeerObservation {
         qdrant: PeerAnswer::Answers,
         ..dead()
     };
     let mut see = |seen: PeerObservation| {
-        sight.observe(
+        tracker.observe(
             &ControllerSettings::default(),
             Some(ROUND),
             &[(PEER, seen)].into(),
         );
-        sight.liveness(PEER)
+        tracker.liveness(PEER)
     };
     assert_eq!(see(alive), Liveness::Alive);
-    assert_eq!(doubt(&see(dead())), &UnsureReason::TooSoon);
+    assert_eq!(unsure_reason(&see(dead())), &UnsureReason::TooSoon);
 }
 
 #[test]
 fn a_new_peer_is_unsure_until_the_full_timeout_expires() {
     assert_eq!(
-        doubt(&LivenessTracker::default().liveness(PEER)),
+        unsure_reason(&LivenessTracker::default().liveness(PEER)),
         &UnsureReason::TooSoon
     );
     // A newly seen peer gets the full timeout, so that a process that has just started removes no peer.
-    assert_eq!(doubt(&after(0, &dead()).1), &UnsureReason::TooSoon);
+    assert_eq!(unsure_reason(&after(0, &dead()).1), &UnsureReason::TooSoon);
 }
 
 #[test]
@@ -250,10 +259,10 @@ fn the_next_iteration_is_due_when_the_dead_timeout_expires() {
 
 /// An unrelated host responds at the address of a dead peer.
 fn taken_over() -> PeerObservation {
-    let stranger = PeerAnswer::Unreadable("it refuses our API key".to_owned());
+    let other_host = PeerAnswer::Unreadable("it refuses our API key".to_owned());
     PeerObservation {
-        qdrant: stranger.clone(),
-        pid1: stranger,
+        qdrant: other_host.clone(),
+        pid1: other_host,
         address_taken: unknown(),
         ..dead()
     }
@@ -265,7 +274,7 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
     let long = rounds(ControllerSettings::default().lost_copy_timeout);
     let seen = taken_over();
     assert!(matches!(
-        doubt(&after(long - 1, &seen).1),
+        unsure_reason(&after(long - 1, &seen).1),
         UnsureReason::Unreadable(_)
     ));
     let (_, liveness) = after(long, &seen);
@@ -293,7 +302,7 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
     ] {
         let (_, liveness) = after(long * 3, &itself);
         assert!(
-            matches!(doubt(&liveness), UnsureReason::Unreadable(_)),
+            matches!(unsure_reason(&liveness), UnsureReason::Unreadable(_)),
             "{itself:?}"
         );
     }
@@ -302,7 +311,7 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
         ..seen
     };
     assert_eq!(
-        doubt(&after(long * 3, &heard).1),
+        unsure_reason(&after(long * 3, &heard).1),
         &UnsureReason::HeardBy(PeerId(2))
     );
 }
@@ -311,10 +320,10 @@ fn another_host_at_a_dead_peers_address_does_not_keep_it_alive_forever() {
 fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     let settings = ControllerSettings::default();
     let long = settings.lost_copy_timeout;
-    let mut sight = LivenessTracker::default();
+    let mut tracker = LivenessTracker::default();
     let mut see = |seen: PeerObservation, step: Duration| {
-        sight.observe(&settings, Some(step), &[(PEER, seen)].into());
-        sight.liveness(PEER)
+        tracker.observe(&settings, Some(step), &[(PEER, seen)].into());
+        tracker.liveness(PEER)
     };
     for _ in 0..3 {
         see(taken_over(), Duration::ZERO);
@@ -326,7 +335,7 @@ fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     };
     see(alive, ROUND);
     assert!(matches!(
-        doubt(&see(taken_over(), ROUND)),
+        unsure_reason(&see(taken_over(), ROUND)),
         UnsureReason::Unreadable(_)
     ));
     // A probe that fails because of a local error resets the timer too.
@@ -336,7 +345,7 @@ fn a_response_from_the_peer_resets_the_unexpected_response_timer() {
     };
     see(failed, long);
     assert!(matches!(
-        doubt(&see(taken_over(), ROUND)),
+        unsure_reason(&see(taken_over(), ROUND)),
         UnsureReason::Unreadable(_)
     ));
 }

@@ -98,7 +98,7 @@ fn each_failure_doubles_the_backoff_and_a_success_resets_it() {
     memory.begin(&ControllerSettings::default(), replicate());
     sim.request(&replicate()).unwrap();
     observe(&sim, &mut memory, 1);
-    (0..10).for_each(|_| sim.world_turns());
+    (0..10).for_each(|_| sim.step_qdrant());
     observe(&sim, &mut memory, 1);
     memory.fail(&settings, &replicate());
     assert_eq!(memory.resting(&replicate()).unwrap().count, 1);

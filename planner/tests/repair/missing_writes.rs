@@ -21,8 +21,8 @@ use planner::repair::plan_repairs;
 use planner::repair::settings::ControllerSettings;
 
 use crate::guards::{
-    Change, FOUR, LONG, ONE, THREE, TWO, check, collection, dead, good, hold, live, may,
-    remembered, shard, transfer, under_way, unhold, unsaid, unsure,
+    Change, FOUR, LONG, ONE, THREE, TWO, check, collection, dead, factor_not_reported, good, hold,
+    live, may, remembered, shard, transfer, under_way, unhold, unsure,
 };
 
 /// The ticks of writers 7 and 8 on peers 1, 2, …
@@ -156,8 +156,8 @@ fn a_stale_overwrite_is_found_while_others_write() {
             Some(DivergenceState::Diverged)
         ]
     );
-    let (_, said) = divergence.of(DivergenceState::Diverged).next().unwrap();
-    assert_eq!(said.to_string(), "writes are missing on peer 3");
+    let (_, difference) = divergence.of(DivergenceState::Diverged).next().unwrap();
+    assert_eq!(difference.to_string(), "writes are missing on peer 3");
     // The replica is rebuilt while writes continue.
     assert_eq!(
         look(&mut divergence, &[[5, 9]; 3]),
@@ -234,7 +234,7 @@ fn an_incomplete_replica_is_rebuilt_only_while_all_others_are_healthy() {
             |v| v.peers.get_mut(&FOUR).unwrap().details.ending = true,
             complete(),
         ),
-        (remembered, unsaid()),
+        (remembered, factor_not_reported()),
         (|v| v.age = LONG, Refusal::Stale(LONG)),
         (|v| live(v, ONE, unsure()), Refusal::Source(ONE)),
         (

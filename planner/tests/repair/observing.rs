@@ -29,64 +29,64 @@ fn outsider(zone: Option<Zone>, revision: &str) -> WaitingTask {
 }
 
 impl Sim {
-    pub fn sightings(&self) -> BTreeMap<PeerId, PeerObservation> {
+    pub fn observations(&self) -> BTreeMap<PeerId, PeerObservation> {
         let peers = self.peers.iter();
         peers
-            .map(|(peer, there)| (*peer, self.sighting(*peer, there)))
+            .map(|(peer, entry)| (*peer, self.observation(*peer, entry)))
             .collect()
     }
 
-    fn sighting(&self, peer: PeerId, there: &SimPeer) -> PeerObservation {
+    fn observation(&self, peer: PeerId, entry: &SimPeer) -> PeerObservation {
         let taken = self.peers.iter().any(|(other, task)| {
-            *other != peer && task.address == there.address && other.0 > peer.0
+            *other != peer && task.address == entry.address && other.0 > peer.0
         });
-        let answer = |answers: bool| match (&there.unclear, answers && !taken) {
+        let answer = |answers: bool| match (&entry.unclear, answers && !taken) {
             (Some(why), _) => PeerAnswer::Unclear(why.clone()),
             (None, true) => PeerAnswer::Answers,
             (None, false) => PeerAnswer::Silent,
         };
-        let running = !matches!(there.task, Task::Dead);
+        let running = !matches!(entry.task, Task::Dead);
         let listed = |p: &SimPeer| p.task != Task::Dead || self.now < p.silent_since + self.dns_lag;
         let answers = self.peers.values().filter(|p| listed(p)).count();
         PeerObservation {
-            qdrant: answer(there.task == Task::Up),
-            pid1: answer(matches!(there.task, Task::Up | Task::Hung)),
+            qdrant: answer(entry.task == Task::Up),
+            pid1: answer(matches!(entry.task, Task::Up | Task::Hung)),
             heartbeat: match self.store {
-                true => Observed::Known(Some(there.heartbeat)),
+                true => Observed::Known(Some(entry.heartbeat)),
                 false => Observed::Unknown("the store does not answer".to_owned()),
             },
             dns: match self.dns {
-                true if listed(there) && (running || !taken) => Observed::Known(DnsListing::Listed),
+                true if listed(entry) && (running || !taken) => Observed::Known(DnsListing::Listed),
                 true => Observed::Known(DnsListing::Absent {
                     complete: answers < 8,
                 }),
                 false => Observed::Unknown("DNS does not answer".to_owned()),
             },
             address_taken: Observed::Known(taken),
-            heard_by: there.heard_by,
+            heard_by: entry.heard_by,
         }
     }
 
     /// The cluster view of the controller that runs on this peer's task.
     pub fn view(&self, us: PeerId) -> ClusterView {
-        let peers = self.peers.iter().map(|(peer, there)| {
+        let peers = self.peers.iter().map(|(peer, entry)| {
             let seen = Peer {
-                liveness: self.seen_life(*peer),
-                zone: there.zone.clone(),
-                voter: there.voter,
-                uri: format!("http://10.0.0.{}:6335/", there.address),
-                leaving: there.leaving,
-                disk: there.disk,
+                liveness: self.observed_liveness(*peer),
+                zone: entry.zone.clone(),
+                voter: entry.voter,
+                uri: format!("http://10.0.0.{}:6335/", entry.address),
+                leaving: entry.leaving,
+                disk: entry.disk,
                 task: Some(task_of(*peer)),
                 details: NodeDetails {
-                    ending: there.ending,
-                    lingers: there.ending.then_some(false),
-                    ready: there.ready,
+                    ending: entry.ending,
+                    lingers: entry.ending.then_some(false),
+                    ready: entry.ready,
                     recovery: RecoveryStatus {
-                        cannot_run: there.cannot_run.then(|| "exit 101".to_owned()),
+                        cannot_run: entry.cannot_run.then(|| "exit 101".to_owned()),
                         ..RecoveryStatus::default()
                     },
-                    revision: Some(there.revision.clone()),
+                    revision: Some(entry.revision.clone()),
                     created: Some(peer.0),
                     protection: self.protection(*peer),
                     ..NodeDetails::default()
@@ -96,10 +96,10 @@ impl Sim {
         });
         let omitted = self.sabotage == Sabotage::UnreadOmitted;
         let collections = self.collections.iter();
-        let collections = collections.filter(|(_, there)| there.readable || !omitted);
-        let collections = collections.map(|(name, there)| {
-            let seen = match there.readable {
-                true => Observed::Known(self.seen(there)),
+        let collections = collections.filter(|(_, entry)| entry.readable || !omitted);
+        let collections = collections.map(|(name, entry)| {
+            let seen = match entry.readable {
+                true => Observed::Known(self.seen(entry)),
                 false => Observed::Unknown("timed out".to_owned()),
             };
             (name.clone(), seen)
@@ -125,8 +125,8 @@ impl Sim {
                     .collect(),
                 survivors: self.survivors.clone(),
                 extra: self.extra.clone(),
-                small: (self.collections.iter().filter(|(_, there)| there.small))
-                    .map(|(name, there)| (name.clone(), there.shards.keys().copied().collect()))
+                small: (self.collections.iter().filter(|(_, entry)| entry.small))
+                    .map(|(name, entry)| (name.clone(), entry.shards.keys().copied().collect()))
                     .collect(),
                 unlisted: self
                     .unlisted
@@ -138,9 +138,9 @@ impl Sim {
         }
     }
 
-    fn seen_life(&self, peer: PeerId) -> Liveness {
-        match self.sight.liveness(peer) {
-            Liveness::Dead { witnesses, .. } if self.sabotage == Sabotage::Impatient => {
+    fn observed_liveness(&self, peer: PeerId) -> Liveness {
+        match self.tracker.liveness(peer) {
+            Liveness::Dead { witnesses, .. } if self.sabotage == Sabotage::DeadForADay => {
                 Liveness::Dead {
                     witnesses,
                     lasted: Duration::from_secs(24 * 60 * 60),
@@ -150,15 +150,15 @@ impl Sim {
         }
     }
 
-    fn seen(&self, there: &SimCollection) -> Collection {
-        let shards = there.shards.iter().map(|(id, copies)| {
+    fn seen(&self, collection: &SimCollection) -> Collection {
+        let shards = collection.shards.iter().map(|(id, copies)| {
             let copies = copies.iter().map(|(peer, copy)| {
                 let seen = Copy {
                     state: match self.sabotage {
-                        Sabotage::Rosy => CopyState::Active,
+                        Sabotage::AllActive => CopyState::Active,
                         _ => CopyState::parse(copy.state),
                     },
-                    bytes: there.bytes,
+                    bytes: collection.bytes,
                     unwell: match copy.is_active() {
                         true => Duration::ZERO,
                         false => self.now.saturating_sub(copy.since),
@@ -174,7 +174,7 @@ impl Sim {
             (ShardId(id.0), shard)
         });
         let hidden = self.sabotage == Sabotage::TransfersHidden;
-        let transfers = there.transfers.iter().filter(|_| !hidden);
+        let transfers = collection.transfers.iter().filter(|_| !hidden);
         let transfers = transfers.map(|transfer| Transfer {
             shard: transfer.shard,
             from: transfer.from,
@@ -184,8 +184,8 @@ impl Sim {
             stalled: self.now.saturating_sub(transfer.moved),
         });
         Collection {
-            factor: there.factor,
-            resharding: there.resharding,
+            factor: collection.factor,
+            resharding: collection.resharding,
             shards: shards.collect(),
             transfers: transfers.collect(),
         }

@@ -55,7 +55,11 @@ pub fn within_limits(sim: &Sim, action: &RepairAction) -> Result<(), Obstacle> {
             .collect();
         let small = sim.collections[&shard.collection].small && others.iter().all(|small| *small);
         if !others.is_empty() && (!small || others.len() >= 16) {
-            return Err(format!("{action}: peer {peer} is in {} other transfers", others.len()).into());
+            return Err(format!(
+                "{action}: peer {peer} is in {} other transfers",
+                others.len()
+            )
+            .into());
         }
     }
     Ok(())
@@ -88,8 +92,8 @@ pub type Copies = BTreeMap<(String, u32), Vec<PeerId>>;
 /// The Active replicas that physically still exist.
 pub fn copies(sim: &Sim) -> Copies {
     let mut copies = Copies::new();
-    for (name, there) in &sim.collections {
-        for (shard, holders) in &there.shards {
+    for (name, collection) in &sim.collections {
+        for (shard, holders) in &collection.shards {
             let exists = |peer: &PeerId| sim.peers.get(peer).is_some_and(|p| p.task != Task::Dead);
             let held = holders
                 .iter()
@@ -116,7 +120,7 @@ pub fn nothing_lost(before: &Copies, after: &Copies, sim: &Sim) -> Result<(), Ob
                 .is_some_and(|p| p.task == Task::Up && !p.leaving && !p.ending)
         };
         let factor = sim.collections.get(&shard.0.as_str().into());
-        let wanted = factor.map_or(0, |there| there.factor as usize);
+        let wanted = factor.map_or(0, |collection| collection.factor as usize);
         if is.iter().filter(works).count() < was.iter().filter(works).count().min(wanted) {
             return Err(format!("{shard:?} has fewer replicas than before the action").into());
         }
@@ -127,12 +131,12 @@ pub fn nothing_lost(before: &Copies, after: &Copies, sim: &Sim) -> Result<(), Ob
 /// Checked after convergence: all Raft members are healthy voters, every shard that was not lost is fully replicated,
 /// and replicas are as evenly spread as possible across zones and, per collection, within each zone.
 pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
-    if let Some((peer, there)) = sim
+    if let Some((peer, entry)) = sim
         .peers
         .iter()
         .find(|(_, p)| p.task != Task::Up || !p.voter)
     {
-        return Err(format!("peer {peer} is still a Raft member and {:?}", there.task).into());
+        return Err(format!("peer {peer} is still a Raft member and {:?}", entry.task).into());
     }
     let ready = sim.peers.values().filter(|p| p.ready).count();
     let enough = |count: usize| sim.wanted_tasks.is_some_and(|wanted| count > wanted);
@@ -152,9 +156,9 @@ pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
     let stays: Vec<PeerId> = stays.map(|(peer, _)| *peer).collect();
     // Rebalancing waits while a surplus task is due to be drained, which may need an operator.
     let too_many = sim.complete && enough(stays.len());
-    for (name, there) in &sim.collections {
+    for (name, entry) in &sim.collections {
         let mut spread: BTreeMap<PeerId, u32> = stays.iter().map(|p| (*p, 0)).collect();
-        for (shard, holders) in &there.shards {
+        for (shard, holders) in &entry.shards {
             for peer in holders.keys() {
                 if let Some(here) = spread.get_mut(peer) {
                     *here += 1;
@@ -171,7 +175,7 @@ pub fn at_rest(sim: &Sim) -> Result<(), Obstacle> {
                 }
                 return Err(format!("{name}/{} is lost but not recorded as lost", shard.0).into());
             }
-            let wanted = (there.factor as usize).min(stays.len());
+            let wanted = (entry.factor as usize).min(stays.len());
             let active = holders.values().filter(|copy| copy.is_active()).count();
             if active < wanted || active < holders.len() {
                 return Err(format!("{name}/{} has {active} of {wanted} replicas", shard.0).into());
@@ -231,9 +235,10 @@ fn zones_even<'a>(
     let known = used.iter().filter(|(zone, _)| zone.is_some());
     let most = known.map(|(_, used)| *used).max();
     match most > fewest.map(|fewest| fewest + 1) && fewest.is_some() {
-        true => {
-            Err(format!("{shard} is unevenly spread: replicas per zone {used:?}, peers per zone {room:?}").into())
-        }
+        true => Err(format!(
+            "{shard} is unevenly spread: replicas per zone {used:?}, peers per zone {room:?}"
+        )
+        .into()),
         false => Ok(()),
     }
 }

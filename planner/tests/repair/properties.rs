@@ -56,12 +56,12 @@ fn compare(extra: &mut ExtraCopies, view: &ClusterView) {
 fn carry_out(view: &mut ClusterView, action: &RepairAction) {
     match action {
         RepairAction::AbortTransfer { shard, from, to } => {
-            let there = collection(view, &shard.collection);
-            let mut transfers = there.transfers.iter();
+            let entry = collection(view, &shard.collection);
+            let mut transfers = entry.transfers.iter();
             let is = |t: &Transfer| t.shard == shard.shard && t.from == *from && t.to == *to;
             let index = transfers.position(is).unwrap();
-            let transfer = there.transfers.remove(index);
-            let copies = &mut there.shards.get_mut(&shard.shard).unwrap().copies;
+            let transfer = entry.transfers.remove(index);
+            let copies = &mut entry.shards.get_mut(&shard.shard).unwrap().copies;
             match transfer.sync {
                 true => drop(copies.insert(*to, copy(false, Some(1), Duration::ZERO))),
                 false => drop(copies.remove(to)),
@@ -73,8 +73,8 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             transfers.find(is).unwrap().files = false;
         }
         RepairAction::DropReplica { shard, peer } => {
-            let there = collection(view, &shard.collection);
-            let shard = there.shards.get_mut(&shard.shard).unwrap();
+            let entry = collection(view, &shard.collection);
+            let shard = entry.shards.get_mut(&shard.shard).unwrap();
             shard.copies.remove(peer).expect("a replica to drop");
         }
         RepairAction::Grant(grant) => {
@@ -124,11 +124,11 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let Observed::Known(all) = &mut view.collections else {
                 panic!("known");
             };
-            for there in all.values_mut() {
-                let Observed::Known(there) = there else {
+            for entry in all.values_mut() {
+                let Observed::Known(entry) = entry else {
                     panic!("known");
                 };
-                for shard in there.shards.values_mut() {
+                for shard in entry.shards.values_mut() {
                     let held = shard.copies.remove(peer);
                     let force = matches!(action, RepairAction::RemoveLostPeer { .. });
                     assert!(held.is_none() || force, "Qdrant would refuse");
@@ -140,19 +140,19 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let Observed::Known(all) = &mut view.collections else {
                 panic!("known");
             };
-            for there in all.values_mut() {
-                let Observed::Known(there) = there else {
+            for entry in all.values_mut() {
+                let Observed::Known(entry) = entry else {
                     panic!("known");
                 };
-                for shard in there.shards.values_mut() {
+                for shard in entry.shards.values_mut() {
                     shard.copies.remove(peer);
                 }
             }
         }
         RepairAction::Replicate { shard, from, to }
         | RepairAction::MoveReplica { shard, from, to } => {
-            let there = collection(view, &shard.collection);
-            let shard = there.shards.get_mut(&shard.shard).unwrap();
+            let entry = collection(view, &shard.collection);
+            let shard = entry.shards.get_mut(&shard.shard).unwrap();
             // A new replica has the size of its source, and is missing the same data.
             let (bytes, lacks) = (shard.copies[from].bytes, shard.copies[from].lacks);
             let made = Copy {
@@ -177,10 +177,10 @@ fn collection<'a>(view: &'a mut ClusterView, name: &CollectionName) -> &'a mut C
     let Observed::Known(all) = &mut view.collections else {
         panic!("known");
     };
-    let Some(Observed::Known(there)) = all.get_mut(name) else {
+    let Some(Observed::Known(entry)) = all.get_mut(name) else {
         panic!("known");
     };
-    there
+    entry
 }
 
 fn copy(active: bool, bytes: Option<u64>, unwell: Duration) -> Copy {
@@ -345,12 +345,12 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
     );
     (view, extra).prop_map(|(mut view, extra)| {
         // Record up to `extra` of each over-replicated shard's replicas as created by the controller.
-        let all = view.known().flat_map(|(name, there)| {
+        let all = view.known().flat_map(|(name, entry)| {
             let shard = move |shard: &ShardId| ShardRef {
                 collection: name.clone(),
                 shard: *shard,
             };
-            there.shards.keys().map(shard)
+            entry.shards.keys().map(shard)
         });
         let mut copies = all
             .filter_map(|shard| Some((shard, ExtraCopyCount::of(extra?))))
@@ -362,13 +362,13 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
 }
 
 fn outsider(number: u32) -> (TaskId, WaitingTask) {
-    let there = WaitingTask {
+    let entry = WaitingTask {
         state: NodeState::Empty,
         zone: Some("b".into()),
         peer_id: None,
         details: NodeDetails::default(),
     };
-    (TaskId(format!("outside-{number}")), there)
+    (TaskId(format!("outside-{number}")), entry)
 }
 
 fn healthy_peer() -> impl Strategy<Value = Peer> {
@@ -420,13 +420,13 @@ proptest! {
                 | RepairAction::RemoveLearner { peer }
                 | RepairAction::RemoveLostPeer { peer } => prop_assert!(view.dead(peer)),
                 RepairAction::DropReplica { shard, peer } => {
-                    let there = &view.peers[&peer];
+                    let entry = &view.peers[&peer];
                     let extra = view.service.extra.contains_key(&shard);
-                    prop_assert!(view.dead(peer) || there.leaving || there.ends() || extra);
+                    prop_assert!(view.dead(peer) || entry.leaving || entry.ends() || extra);
                 }
                 RepairAction::RemoveStoppingPeer { peer } => {
-                    let there = &view.peers[&peer];
-                    prop_assert!(there.leaving || there.ends());
+                    let entry = &view.peers[&peer];
+                    prop_assert!(entry.leaving || entry.ends());
                 }
                 RepairAction::ForgetUnlisted { peer } => prop_assert!(!view.peers.contains_key(&peer)),
                 _ => {}
@@ -438,24 +438,24 @@ proptest! {
     fn replicas_end_up_spread_across_zones(mut view in view(healthy_peer())) {
         // Keep only readable, idle collections whose shards all have healthy replicas.
         let Observed::Known(all) = &mut view.collections else { panic!("known") };
-        all.retain(|_, collection| collection.known().is_some_and(|there| !there.resharding));
-        for there in all.values_mut() {
-            let Observed::Known(there) = there else { panic!("known") };
-            there.transfers.clear();
-            for shard in there.shards.values_mut() {
+        all.retain(|_, collection| collection.known().is_some_and(|entry| !entry.resharding));
+        for entry in all.values_mut() {
+            let Observed::Known(entry) = entry else { panic!("known") };
+            entry.transfers.clear();
+            for shard in entry.shards.values_mut() {
                 shard.copies.retain(|peer, _| view.peers.contains_key(peer));
-                shard.copies.values_mut().for_each(|there| *there = copy(true, Some(7), LONG));
+                shard.copies.values_mut().for_each(|entry| *entry = copy(true, Some(7), LONG));
             }
-            there.shards.retain(|_, shard| !shard.copies.is_empty());
+            entry.shards.retain(|_, shard| !shard.copies.is_empty());
         }
         run_to_rest(&mut view);
         let zones: BTreeSet<_> = view.peers.values().map(|peer| &peer.zone).collect();
-        for (name, there) in view.known() {
-            for (id, shard) in &there.shards {
+        for (name, entry) in view.known() {
+            for (id, shard) in &entry.shards {
                 let used: BTreeSet<_> = shard.copies.keys().map(|p| &view.peers[p].zone).collect();
                 let wanted = shard.copies.len().min(zones.len());
                 prop_assert_eq!(used.len(), wanted, "{}/{}", name, id.0);
-                prop_assert!(shard.copies.len() >= (there.factor as usize).min(view.peers.len()));
+                prop_assert!(shard.copies.len() >= (entry.factor as usize).min(view.peers.len()));
             }
         }
     }
@@ -482,7 +482,7 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
             .map(|peer| (PeerId(*peer), copy(true, Some(7), LONG)))
             .collect(),
     });
-    let there = Collection {
+    let entry = Collection {
         factor,
         resharding: false,
         shards: (0..).map(ShardId).zip(shards).collect(),
@@ -495,7 +495,7 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
         // No replacement task is expected.
         wanted_tasks: Some(0),
         peers: peers.collect(),
-        collections: Observed::Known([("c".into(), Observed::Known(there))].into()),
+        collections: Observed::Known([("c".into(), Observed::Known(entry))].into()),
         age: Duration::ZERO,
         losses: BTreeSet::new(),
         service: Default::default(),
@@ -523,8 +523,8 @@ fn six_peers_in_three_zones_converge_to_one_replica_each() {
             let began = [first.clone(), second];
             let mut view = even_view(&["a", "b", "c"], 6, &began, 3);
             most = most.max(run_to_rest(&mut view));
-            let there = view.collection(&"c".into()).unwrap();
-            let holders: Vec<PeerId> = there
+            let entry = view.collection(&"c".into()).unwrap();
+            let holders: Vec<PeerId> = entry
                 .shards
                 .values()
                 .flat_map(|s| s.copies.keys().copied())
@@ -535,7 +535,7 @@ fn six_peers_in_three_zones_converge_to_one_replica_each() {
                 6,
                 "{began:?}"
             );
-            for shard in there.shards.values() {
+            for shard in entry.shards.values() {
                 let zones: BTreeSet<_> = shard.copies.keys().map(|p| &view.peers[p].zone).collect();
                 assert_eq!(zones.len(), 3, "{began:?}");
             }
@@ -555,9 +555,9 @@ fn other_cluster_shapes_converge_to_a_balanced_state() {
                 let began = [vec![heap], vec![heap], vec![heap]];
                 let mut view = even_view(zones, peers, &began, 3);
                 run_to_rest(&mut view);
-                let there = view.collection(&"c".into()).unwrap();
+                let entry = view.collection(&"c".into()).unwrap();
                 let copies = 3.min(peers);
-                for shard in there.shards.values() {
+                for shard in entry.shards.values() {
                     assert_eq!(shard.copies.len(), copies, "{peers} peers, {zones:?}");
                     let used: BTreeSet<_> = shard
                         .copies
@@ -569,7 +569,7 @@ fn other_cluster_shapes_converge_to_a_balanced_state() {
                 }
                 let mut load: BTreeMap<PeerId, usize> =
                     view.peers.keys().map(|peer| (*peer, 0)).collect();
-                for peer in there.shards.values().flat_map(|s| s.copies.keys()) {
+                for peer in entry.shards.values().flat_map(|s| s.copies.keys()) {
                     *load.get_mut(peer).unwrap() += 1;
                 }
                 let (most, fewest) = (load.values().max(), load.values().min());

@@ -13,8 +13,8 @@ use crate::sim::{Sim, SimCopy, SimTransfer, Task};
 impl Sim {
     /// Whether this peer takes part in Raft and in transfers.
     pub fn raft_works(&self, peer: PeerId) -> bool {
-        let there = self.peers.get(&peer);
-        there.is_some_and(|there| matches!(there.task, Task::Up | Task::Slow))
+        let member = self.peers.get(&peer);
+        member.is_some_and(|member| matches!(member.task, Task::Up | Task::Slow))
     }
 
     /// Whether Raft has a leader and a working majority of voters.
@@ -28,7 +28,7 @@ impl Sim {
     }
 
     /// Advances everything that happens without the controller.
-    pub fn world_turns(&mut self) {
+    pub fn step_qdrant(&mut self) {
         self.elect();
         let now = self.now;
         let commits = self.commits();
@@ -42,7 +42,7 @@ impl Sim {
         }
         let names: Vec<CollectionName> = self.collections.keys().cloned().collect();
         for name in names {
-            self.transfers_go_on(&name, commits);
+            self.advance_transfers(&name, commits);
             if commits {
                 self.writes_find_dead(&name);
                 self.dead_copies_recover(&name);
@@ -80,7 +80,7 @@ impl Sim {
         }
     }
 
-    fn transfers_go_on(&mut self, name: &CollectionName, commits: bool) {
+    fn advance_transfers(&mut self, name: &CollectionName, commits: bool) {
         let (now, round) = (self.now, self.round);
         let transfers = std::mem::take(&mut self.collections.get_mut(name).unwrap().transfers);
         let mut kept = Vec::new();
@@ -107,8 +107,8 @@ impl Sim {
                 _ => kept.push(transfer),
             }
         }
-        let there = self.collections.get_mut(name).unwrap();
-        there.transfers.append(&mut kept);
+        let entry = self.collections.get_mut(name).unwrap();
+        entry.transfers.append(&mut kept);
     }
 
     fn finish(&mut self, name: &CollectionName, transfer: &SimTransfer) {
@@ -251,15 +251,15 @@ impl Sim {
             | RepairAction::LetEcsStop(leaving)
             | RepairAction::CallBack(leaving) => {
                 self.orders.leaving = Some(leaving.clone());
-                if let Some(there) = self.peers.get_mut(&leaving.peer) {
-                    there.leaving = true;
+                if let Some(entry) = self.peers.get_mut(&leaving.peer) {
+                    entry.leaving = true;
                 }
                 Ok(())
             }
             RepairAction::EndDrain(leaving) => {
                 self.orders.leaving = None;
-                if let Some(there) = self.peers.get_mut(&leaving.peer) {
-                    there.leaving = false;
+                if let Some(entry) = self.peers.get_mut(&leaving.peer) {
+                    entry.leaving = false;
                 }
                 Ok(())
             }
@@ -272,19 +272,19 @@ impl Sim {
                 Ok(())
             }
             RepairAction::AbortTransfer { shard, from, to } => {
-                let there = self.collections.get_mut(&shard.collection).unwrap();
-                let mut transfers = there.transfers.iter();
+                let entry = self.collections.get_mut(&shard.collection).unwrap();
+                let mut transfers = entry.transfers.iter();
                 let is = |t: &SimTransfer| t.shard == shard.shard && t.from == *from && t.to == *to;
                 let index = transfers.position(is).ok_or("404: no such transfer")?;
-                let transfer = there.transfers.remove(index);
+                let transfer = entry.transfers.remove(index);
                 self.abort(&shard.collection, &transfer);
                 Ok(())
             }
             // The model has only one transfer method, so the transfer just starts over.
             RepairAction::RestartTransfer { shard, from, to } => {
                 let left = self.transfer_time;
-                let there = self.collections.get_mut(&shard.collection).unwrap();
-                let mut transfers = there.transfers.iter_mut();
+                let entry = self.collections.get_mut(&shard.collection).unwrap();
+                let mut transfers = entry.transfers.iter_mut();
                 let is =
                     |t: &&mut SimTransfer| t.shard == shard.shard && t.from == *from && t.to == *to;
                 transfers.find(is).ok_or("404: no such transfer")?.left = left;
@@ -326,8 +326,8 @@ impl Sim {
         to: PeerId,
         sync: bool,
     ) -> Result<(), Obstacle> {
-        let there = &self.collections[&shard.collection];
-        let source = there.shards[&shard.shard].get(&from);
+        let entry = &self.collections[&shard.collection];
+        let source = entry.shards[&shard.shard].get(&from);
         if !source.is_some_and(SimCopy::is_active) {
             return Err(format!("400: shard is not active on peer {from}").into());
         }
@@ -335,7 +335,7 @@ impl Sim {
             return Err(format!("400: peer {to} does not exist").into());
         }
         let ends = [from, to];
-        let mut same = there.transfers.iter().filter(|t| t.shard == shard.shard);
+        let mut same = entry.transfers.iter().filter(|t| t.shard == shard.shard);
         if same.any(|t| ends.contains(&t.from) || ends.contains(&t.to)) {
             return Err("400: the shard is already involved in a transfer".into());
         }

@@ -126,11 +126,11 @@ fn quarantine_is_granted_on_request_and_revoked_when_no_longer_needed() {
 #[test]
 fn a_fault_that_affects_all_replicas_permits_no_quarantine() {
     let mut view = looping();
-    for (peer, there) in &mut view.peers {
+    for (peer, member) in &mut view.peers {
         if *peer != ONE {
-            there.liveness = Liveness::Hung { lasted: LONG };
-            there.task = Some(TaskId(format!("t{peer}")));
-            there.details.recovery.cannot_run = Some("exit 101".to_owned());
+            member.liveness = Liveness::Hung { lasted: LONG };
+            member.task = Some(TaskId(format!("t{peer}")));
+            member.details.recovery.cannot_run = Some("exit 101".to_owned());
         }
     }
     unhold(&mut view, 0, ONE);

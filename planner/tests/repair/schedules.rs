@@ -20,9 +20,9 @@ use crate::show;
 use crate::sim::{Sabotage, Sim, Task};
 
 /// The number of iterations with fault injection.
-const STORM: u32 = 60;
+const FAULT_ITERATIONS: u32 = 60;
 /// The number of fault-free iterations within which the cluster must converge.
-const CALM: u32 = 600;
+const RECOVERY_ITERATIONS: u32 = 600;
 
 #[test]
 fn seeded_schedules() {
@@ -41,8 +41,8 @@ fn injected_observation_bugs_are_detected() {
     for sabotage in [
         Sabotage::TransfersHidden,
         Sabotage::UnreadOmitted,
-        Sabotage::Impatient,
-        Sabotage::Rosy,
+        Sabotage::DeadForADay,
+        Sabotage::AllActive,
     ] {
         let found = run(100_000, sabotage).expect_err(&format!("{sabotage:?} was not detected"));
         let found = found.to_string();
@@ -122,16 +122,16 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
         // Enable protection only after the formation: no task is drained before it, so surplus tasks stay unprotected.
         sim.protects = rng.random_ratio(1, 2);
     }
-    let calm = rng.random_range(2..20);
-    for _ in 0..STORM {
-        if rng.random_ratio(1, calm) {
+    let fault_interval = rng.random_range(2..20);
+    for _ in 0..FAULT_ITERATIONS {
+        if rng.random_ratio(1, fault_interval) {
             fault(&mut sim, &mut rng, zones, size);
         }
         deploy(&mut sim, &mut rng, zones, more);
         step(&mut sim)?;
     }
-    clear_up(&mut sim, &mut rng, zones, size);
-    for _ in 0..CALM {
+    clear_faults(&mut sim, &mut rng, zones, size);
+    for _ in 0..RECOVERY_ITERATIONS {
         deploy(&mut sim, &mut rng, zones, more);
         step(&mut sim)?;
         // The deployment continues until no old task is left, unless one holds the remains of a lost shard, which
@@ -140,18 +140,18 @@ fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<u64> {
         let old = sim.old().any(|peer| !keeps(&peer)) && !sim.old().any(|peer| keeps(&peer));
         let rolling = sim.complete && sim.wanted_tasks.is_some() && old;
         if resting(&sim) && !rolling {
-            promises::at_rest(&sim).map_err(|why| told(&sim, why))?;
+            promises::at_rest(&sim).map_err(|why| failure_report(&sim, why))?;
             return Ok(sim.now.as_secs() / 5);
         }
     }
-    Err(told(&sim, "the cluster did not converge"))
+    Err(failure_report(&sim, "the cluster did not converge"))
 }
 
 /// Whether this peer holds a replica of a shard that is recorded as lost.
 fn remains(sim: &Sim, peer: PeerId) -> bool {
     sim.losses.iter().any(|lost| {
-        let there = sim.collections.get(&lost.collection);
-        let shard = there.and_then(|there| there.shards.get(&lost.shard));
+        let collection = sim.collections.get(&lost.collection);
+        let shard = collection.and_then(|collection| collection.shards.get(&lost.shard));
         shard.is_some_and(|holders| holders.contains_key(&peer))
     })
 }
@@ -175,8 +175,8 @@ fn step(sim: &mut Sim) -> anyhow::Result<()> {
         if !may_stop(sim, peer) {
             // Quorum loss is out of scope here, so give the task more time to hand over, and cancel the stop if it
             // cannot.
-            let there = sim.peers.get_mut(&peer).unwrap();
-            there.ending = sim.now < there.stops_at + Duration::from_secs(60);
+            let member = sim.peers.get_mut(&peer).unwrap();
+            member.ending = sim.now < member.stops_at + Duration::from_secs(60);
             continue;
         }
         sim.set_task(peer, Task::Dead);
@@ -195,10 +195,10 @@ fn step(sim: &mut Sim) -> anyhow::Result<()> {
         sim.set_task(peer, Task::Up);
     }
     sim.tick();
-    promises::hold(sim).map_err(|why| told(sim, why))
+    promises::hold(sim).map_err(|why| failure_report(sim, why))
 }
 
-fn told(sim: &Sim, why: impl Display) -> anyhow::Error {
+fn failure_report(sim: &Sim, why: impl Display) -> anyhow::Error {
     let plan = sim.last.as_ref().map(show::plan).unwrap_or_default();
     anyhow!(
         "{why}\n{}\n{}{plan}",
@@ -252,18 +252,18 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
             let name = format!("c{}", sim.now.as_secs());
             let (shards, copies) = (rng.random_range(1..=4), rng.random_range(1..=3));
             sim.place(&name, shards, copies, rng.random_range(0..9));
-            let there = sim.collections.get_mut(&name.as_str().into());
-            there.unwrap().small = rng.random_ratio(1, 2);
+            let target = sim.collections.get_mut(&name.as_str().into());
+            target.unwrap().small = rng.random_ratio(1, 2);
             sim.log(format!("collection {name}: {shards} shards x {copies}"));
         }
         14 => {
             let names: Vec<_> = sim.collections.keys().cloned().collect();
             if let Some(name) = names.choose(rng) {
-                let there = sim.collections.get_mut(name).unwrap();
+                let target = sim.collections.get_mut(name).unwrap();
                 match rng.random_range(0..4) {
-                    0 => there.readable = !there.readable,
-                    1 => there.resharding = !there.resharding,
-                    2 => there.factor = rng.random_range(1..=4),
+                    0 => target.readable = !target.readable,
+                    1 => target.resharding = !target.resharding,
+                    2 => target.factor = rng.random_range(1..=4),
                     _ => drop(sim.collections.remove(name)),
                 }
             }
@@ -279,10 +279,10 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
             };
         }
         19 => {
-            let there = sim.peers.get_mut(&peer).unwrap();
+            let target = sim.peers.get_mut(&peer).unwrap();
             match rng.random_range(0..3) {
-                0 => there.unclear = there.unclear.is_none().then(|| "garbled".to_owned()),
-                1 => there.heard_by = there.heard_by.is_none().then_some(PeerId(99)),
+                0 => target.unclear = target.unclear.is_none().then(|| "garbled".to_owned()),
+                1 => target.heard_by = target.heard_by.is_none().then_some(PeerId(99)),
                 _ => {
                     // Roll out a new revision, or roll back to the previous one.
                     let next = if sim.revision == "app:1" {
@@ -298,9 +298,9 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
         }
         20 if may_stop(sim, peer) && sim.peers[&peer].task == Task::Up => {
             let stops_at = sim.now + Duration::from_secs(rng.random_range(0..90));
-            let there = sim.peers.get_mut(&peer).unwrap();
-            if !there.ending {
-                (there.ending, there.stops_at) = (true, stops_at);
+            let target = sim.peers.get_mut(&peer).unwrap();
+            if !target.ending {
+                (target.ending, target.stops_at) = (true, stops_at);
                 sim.log(format!("task {peer} receives SIGTERM"));
             }
         }
@@ -309,7 +309,7 @@ fn fault(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
             let dead = sim.peers.iter().filter(|(_, p)| p.task == Task::Dead);
             let dead: Vec<PeerId> = dead.map(|(id, _)| *id).collect();
             if sim.leader.is_some_and(|leader| !dead.contains(&leader)) {
-                sim.go_on_without(&dead);
+                sim.recover_quorum_without(&dead);
                 sim.log(format!("a quorum recovery excludes {dead:?}"));
             }
         }
@@ -338,17 +338,17 @@ fn may_stop(sim: &Sim, peer: PeerId) -> bool {
 }
 
 /// Clears all faults and replaces the dead tasks.
-fn clear_up(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
+fn clear_faults(sim: &mut Sim, rng: &mut SmallRng, zones: u32, size: usize) {
     sim.log("all faults are cleared");
     (sim.store, sim.dns, sim.paused, sim.refuse) = (true, true, None, 0);
-    for there in sim.collections.values_mut() {
-        (there.readable, there.resharding) = (true, false);
+    for entry in sim.collections.values_mut() {
+        (entry.readable, entry.resharding) = (true, false);
     }
     let peers: Vec<PeerId> = sim.peers.keys().copied().collect();
     for peer in peers {
         disturb(sim, peer, Task::Up);
-        let there = sim.peers.get_mut(&peer).unwrap();
-        (there.unclear, there.heard_by) = (None, None);
+        let entry = sim.peers.get_mut(&peer).unwrap();
+        (entry.unclear, entry.heard_by) = (None, None);
     }
     let stays = |sim: &Sim| {
         sim.peers

@@ -27,11 +27,11 @@ pub fn run(script: &str) -> String {
             continue;
         }
         writeln!(text, "> {line}").unwrap();
-        let said = command(&mut sim, line).unwrap_or_else(|why| panic!("{line}: {why}"));
+        let output = command(&mut sim, line).unwrap_or_else(|why| panic!("{line}: {why}"));
         for event in sim.log.drain(..) {
             writeln!(text, "  {event}").unwrap();
         }
-        text.push_str(&said);
+        text.push_str(&output);
     }
     text
 }
@@ -64,7 +64,7 @@ fn command(sim: &mut Sim, line: &str) -> anyhow::Result<String> {
             let ids = without.strip_prefix("without=").context("without=?")?;
             let ids: anyhow::Result<Vec<PeerId>> =
                 ids.split(',').map(|id| number(id).map(PeerId)).collect();
-            sim.go_on_without(&ids?);
+            sim.recover_quorum_without(&ids?);
         }
         ["expect", id] => drop(sim.survivors.insert(PeerId(number(id)?))),
         ["peer", what, id, ..] => peer(sim, what, PeerId(number(id)?), &options)?,
@@ -124,23 +124,23 @@ fn peer(
         "freeze" => Some(Task::Frozen),
         _ => None,
     };
-    let there = sim.peers.get_mut(&peer).context("no such peer")?;
+    let member = sim.peers.get_mut(&peer).context("no such peer")?;
     match (task, what) {
         (Some(task), _) => sim.set_task(peer, task),
-        (None, "leave") => there.leaving = true,
+        (None, "leave") => member.leaving = true,
         (None, "loop") => {
-            there.cannot_run = true;
+            member.cannot_run = true;
             sim.set_task(peer, Task::Hung);
         }
         (None, "runs") => {
-            there.cannot_run = false;
+            member.cannot_run = false;
             sim.set_task(peer, Task::Up);
         }
-        (None, "stop") => there.ending = true,
+        (None, "stop") => member.ending = true,
         (None, "disk") => {
             let value = |name| number(options.get(name).context("free=? reserve=?")?);
             let (free, reserve) = (value("free")?, value("reserve")?);
-            there.disk = Some(Disk { free, reserve });
+            member.disk = Some(Disk { free, reserve });
         }
         (None, _) => bail!("unknown peer command"),
     }
@@ -148,16 +148,16 @@ fn peer(
 }
 
 fn collection(sim: &mut Sim, name: &str, what: &str) -> anyhow::Result<()> {
-    let there = sim
+    let entry = sim
         .collections
         .get_mut(&name.into())
         .context("no such collection")?;
     match what {
-        "unreadable" => there.readable = false,
-        "readable" => there.readable = true,
-        "small" => there.small = true,
-        "resharding" => there.resharding = true,
-        "settled" => there.resharding = false,
+        "unreadable" => entry.readable = false,
+        "readable" => entry.readable = true,
+        "small" => entry.small = true,
+        "resharding" => entry.resharding = true,
+        "settled" => entry.resharding = false,
         _ => bail!("unknown state"),
     }
     Ok(())

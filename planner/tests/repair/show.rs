@@ -10,22 +10,22 @@ use crate::sim::{Sim, Task};
 /// One line for each peer, with its zone, state and replicas.
 pub fn cluster(sim: &Sim) -> String {
     let mut text = String::new();
-    for (peer, there) in &sim.peers {
-        let zone = there.zone.as_ref().map_or("?", |zone| zone.0.as_str());
-        let task = match there.task {
+    for (peer, entry) in &sim.peers {
+        let zone = entry.zone.as_ref().map_or("?", |zone| zone.0.as_str());
+        let task = match entry.task {
             Task::Up => "up",
             Task::Hung => "hung",
             Task::Slow => "slow",
             Task::Frozen => "frozen",
             Task::Dead => "dead",
         };
-        let serves = sim.complete && there.ready;
+        let serves = sim.complete && entry.ready;
         let mut line = format!("      peer {peer:<2} zone {zone}  {task}");
         for (marked, mark) in [
             (sim.leader == Some(*peer), " leader"),
-            (!there.voter, " learner"),
-            (there.leaving, " leaving"),
-            (there.ending, " ending"),
+            (!entry.voter, " learner"),
+            (entry.leaving, " leaving"),
+            (entry.ending, " ending"),
             (serves, " ready"),
         ] {
             line.push_str(if marked { mark } else { "" });
@@ -45,8 +45,8 @@ pub fn cluster(sim: &Sim) -> String {
             writeln!(text, "{line:<33} {}", copies.join(" ")).unwrap();
         }
     }
-    for (name, there) in &sim.collections {
-        for transfer in &there.transfers {
+    for (name, entry) in &sim.collections {
+        for transfer in &entry.transfers {
             let kind = if transfer.sync { "copy" } else { "move" };
             let (shard, from, to) = (transfer.shard.0, transfer.from, transfer.to);
             writeln!(
@@ -61,8 +61,8 @@ pub fn cluster(sim: &Sim) -> String {
 
 fn held(sim: &Sim, peer: PeerId) -> Vec<String> {
     let mut held = Vec::new();
-    for (name, there) in &sim.collections {
-        for (shard, copies) in &there.shards {
+    for (name, entry) in &sim.collections {
+        for (shard, copies) in &entry.shards {
             if let Some(copy) = copies.get(&peer) {
                 held.push(match copy.is_active() {
                     true => format!("{name}/{}", shard.0),
@@ -93,7 +93,12 @@ pub fn plan(plan: &RepairPlan) -> String {
         r.alive, r.hung, r.unsure, r.dead
     )
     .unwrap();
-    write!(text, "      shards: {} of {} fully replicated", r.complete, r.shards).unwrap();
+    write!(
+        text,
+        "      shards: {} of {} fully replicated",
+        r.complete, r.shards
+    )
+    .unwrap();
     for (count, what) in [
         (r.single, "with one healthy replica"),
         (r.crowded, "unevenly spread across zones"),

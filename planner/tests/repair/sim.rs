@@ -29,9 +29,9 @@ pub enum Sabotage {
     /// An unreadable collection is treated as nonexistent.
     UnreadOmitted,
     /// Every dead peer appears to have been dead for a day.
-    Impatient,
+    DeadForADay,
     /// Every replica appears Active.
-    Rosy,
+    AllActive,
 }
 
 /// The true state of a task.
@@ -144,7 +144,7 @@ pub struct Sim {
     pub leader: Option<PeerId>,
     pub electing: Duration,
     pub next_peer: u64,
-    pub sight: LivenessTracker,
+    pub tracker: LivenessTracker,
     pub memory: ControllerMemory,
     /// The timestamped event log.
     pub log: Vec<String>,
@@ -186,7 +186,7 @@ impl Sim {
             leader: None,
             electing: Duration::ZERO,
             next_peer: 1,
-            sight: LivenessTracker::default(),
+            tracker: LivenessTracker::default(),
             memory: ControllerMemory::default(),
             log: Vec::new(),
             last: None,
@@ -239,7 +239,7 @@ impl Sim {
     }
 
     /// Lets tasks read the controller's orders and use their permissions.
-    pub fn tasks_turn(&mut self) {
+    pub fn step_tasks(&mut self) {
         let Some(grant) = self.orders.grant.clone().filter(|_| self.commits()) else {
             return;
         };
@@ -264,13 +264,13 @@ impl Sim {
 
     /// Restarts the task with an empty disk, leaving its old peer dead. Checks that this loses no data.
     fn quarantine(&mut self, task: &TaskId) {
-        let asks = |(id, there): &(&PeerId, &SimPeer)| {
-            task_of(**id) == *task && there.cannot_run && there.task == Task::Hung
+        let asks = |(id, entry): &(&PeerId, &SimPeer)| {
+            task_of(**id) == *task && entry.cannot_run && entry.task == Task::Hung
         };
-        let Some((peer, there)) = self.peers.iter().find(asks) else {
+        let Some((peer, entry)) = self.peers.iter().find(asks) else {
             return;
         };
-        let (peer, zone) = (*peer, there.zone.clone());
+        let (peer, zone) = (*peer, entry.zone.clone());
         let lives = |copies: &BTreeMap<PeerId, SimCopy>| {
             let mut others = copies
                 .iter()
@@ -280,7 +280,7 @@ impl Sim {
         let mut shards = self
             .collections
             .values()
-            .flat_map(|there| there.shards.values());
+            .flat_map(|entry| entry.shards.values());
         if shards.any(|copies| copies.contains_key(&peer) && !lives(copies)) {
             let what = format!("peer {peer} quarantined a shard's last replica");
             self.broken.get_or_insert(what);
@@ -292,9 +292,9 @@ impl Sim {
 
     pub fn set_task(&mut self, peer: PeerId, task: Task) {
         let now = self.now;
-        if let Some(there) = self.peers.get_mut(&peer) {
-            there.task = task;
-            there.silent_since = now;
+        if let Some(entry) = self.peers.get_mut(&peer) {
+            entry.task = task;
+            entry.silent_since = now;
         }
         if self.leader == Some(peer) && !self.raft_works(peer) {
             self.leader = None;
@@ -304,7 +304,7 @@ impl Sim {
 
     /// Simulates a quorum recovery (`--reinit`) that excludes these peers. They leave Raft, but Qdrant still lists
     /// their replicas.
-    pub fn go_on_without(&mut self, peers: &[PeerId]) {
+    pub fn recover_quorum_without(&mut self, peers: &[PeerId]) {
         for peer in peers {
             self.peers.remove(peer);
             self.unlisted.insert(*peer, self.now);
@@ -337,11 +337,11 @@ impl Sim {
     /// Adds the shards of a new shard key. Their ids continue after the highest remaining one, starting from 1.
     pub fn add_key(&mut self, name: &str, shards: &[Vec<PeerId>]) {
         let since = self.now;
-        let there = self.collections.get_mut(&name.into()).unwrap();
-        let last = there.shards.keys().last().map_or(0, |id| id.0);
+        let collection = self.collections.get_mut(&name.into()).unwrap();
+        let last = collection.shards.keys().last().map_or(0, |id| id.0);
         for (id, holders) in (last + 1..).zip(shards) {
             let copy = |peer: &PeerId| (*peer, SimCopy::new("Active", since));
-            there
+            collection
                 .shards
                 .insert(ShardId(id), holders.iter().map(copy).collect());
         }
@@ -349,9 +349,11 @@ impl Sim {
 
     /// Deletes a shard key, along with its only shard and that shard's transfers.
     pub fn drop_key(&mut self, name: &str, shard: ShardId) {
-        let there = self.collections.get_mut(&name.into()).unwrap();
-        there.shards.remove(&shard).unwrap();
-        there.transfers.retain(|transfer| transfer.shard != shard);
+        let collection = self.collections.get_mut(&name.into()).unwrap();
+        collection.shards.remove(&shard).unwrap();
+        collection
+            .transfers
+            .retain(|transfer| transfer.shard != shard);
     }
 
     /// Places a collection as Qdrant does: round-robin over all peers, ignoring zones and liveness (docs/qdrant.md).
@@ -376,16 +378,17 @@ impl Sim {
     /// Advances the simulation by one iteration and returns the controller's plan.
     pub fn tick(&mut self) -> Option<RepairPlan> {
         self.now += self.round;
-        self.world_turns();
-        self.ecs_turns();
-        self.tasks_turn();
-        self.controller_turns()
+        self.step_qdrant();
+        self.step_ecs();
+        self.step_tasks();
+        self.step_controller()
     }
 
     /// The leader's controller observes, decides and acts.
-    fn controller_turns(&mut self) -> Option<RepairPlan> {
-        let seen = self.sightings();
-        self.sight.observe(&self.settings, Some(self.round), &seen);
+    fn step_controller(&mut self) -> Option<RepairPlan> {
+        let seen = self.observations();
+        self.tracker
+            .observe(&self.settings, Some(self.round), &seen);
         let us = self.leader?;
         let mut view = self.view(us);
         // In this model every comparison finds the replicas identical.
@@ -403,7 +406,11 @@ impl Sim {
         let mut after = view.clone();
         for planned in &plan.actions {
             let may = guard::may_act(&self.settings, &after, &planned.action);
-            assert_eq!(may, Ok(()), "the plan contains a forbidden action: {planned}");
+            assert_eq!(
+                may,
+                Ok(()),
+                "the plan contains a forbidden action: {planned}"
+            );
             after.assume(&planned.action);
             self.log(format!("{planned}"));
             match self.act(&planned.action) {

@@ -20,30 +20,33 @@ fn every_script_matches_its_golden_output() {
         scripts.len(),
         folder.display()
     );
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for path in scripts {
-        let told = script::run(&fs::read_to_string(&path).unwrap());
+        let actual = script::run(&fs::read_to_string(&path).unwrap());
         let golden = path.with_extension("out");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            fs::write(&golden, &told).unwrap();
+            fs::write(&golden, &actual).unwrap();
         }
         let expected = fs::read_to_string(&golden).unwrap_or_default();
-        if told != expected {
-            let at = told.lines().zip(expected.lines()).position(|(a, b)| a != b);
-            let at = at.unwrap_or(told.lines().count().min(expected.lines().count()));
+        if actual != expected {
+            let at = actual
+                .lines()
+                .zip(expected.lines())
+                .position(|(a, b)| a != b);
+            let at = at.unwrap_or(actual.lines().count().min(expected.lines().count()));
             let line = |text: &str| text.lines().nth(at).unwrap_or("(end)").to_owned();
-            wrong.push(format!(
+            mismatches.push(format!(
                 "{} line {}:\n  expected {}\n  actual   {}",
                 golden.display(),
                 at + 1,
                 line(&expected),
-                line(&told)
+                line(&actual)
             ));
         }
     }
     assert!(
-        wrong.is_empty(),
+        mismatches.is_empty(),
         "{}\nUPDATE_GOLDEN=1 rewrites them",
-        wrong.join("\n")
+        mismatches.join("\n")
     );
 }

@@ -96,14 +96,14 @@ fn short(shards: &[(u32, &[PeerId])]) -> ClusterView {
     live(&mut view, THREE, Liveness::Alive);
     let sixth = view.peers[&TWO].clone();
     view.peers.insert(SIX, sixth);
-    let there = collection(&mut view);
-    there.factor = 3;
+    let entry = collection(&mut view);
+    entry.factor = 3;
     let shards = shards.iter().map(|(id, holders)| {
         let copies = holders.iter().map(|peer| (*peer, copy(true)));
         let (key, copies) = (None, copies.collect());
         (ShardId(*id), Shard { key, copies })
     });
-    there.shards = shards.collect();
+    entry.shards = shards.collect();
     view
 }
 

@@ -40,11 +40,15 @@ fn a_hung_task_may_be_unready_only_if_its_shards_are_safe_elsewhere() {
         ("only one other replica", |v| unhold(v, 0, ONE)),
         ("too few other replicas", |v| collection(v).factor = 4),
         ("another replica's task is stopping", |v| ends(v, ONE)),
-        ("another replica's peer is unreachable", |v| live(v, ONE, unsure())),
+        ("another replica's peer is unreachable", |v| {
+            live(v, ONE, unsure())
+        }),
         ("no majority without it", |v| live(v, FOUR, unsure())),
         ("a collection is unreadable", unread),
         ("resharding", resharding),
-        ("Raft is not committing", |v| v.commits = Observed::Known(false)),
+        ("Raft is not committing", |v| {
+            v.commits = Observed::Known(false)
+        }),
     ];
     for (what, change) in changes {
         let mut view = hung();
@@ -60,5 +64,9 @@ fn only_one_hung_task_is_chosen_at_a_time() {
     live(&mut view, FOUR, Liveness::Hung { lasted: LONG });
     view.peers.get_mut(&FOUR).unwrap().task = Some("four".into());
     assert_eq!(hung_task(&settings, &view), Some((TWO, "two".into())));
-    assert_eq!(may_be_unready(&settings, &view), None, "only one of three voters is alive");
+    assert_eq!(
+        may_be_unready(&settings, &view),
+        None,
+        "only one of three voters is alive"
+    );
 }

@@ -12,7 +12,8 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use crate::few::Few;
 
 pub const REPLICAS_AGREE: &str = "all Active replicas hold the same value";
-pub const LATER_WRITE_STAYS: &str = "a write that starts after another was acknowledged is never overwritten by it";
+pub const LATER_WRITE_STAYS: &str =
+    "a write that starts after another was acknowledged is never overwritten by it";
 const REBUILT: &str = "both writes are acknowledged after the last Raft entry";
 
 const NODES: usize = 3;

@@ -29,14 +29,14 @@ fn history(setting: &Setting, seed: u64) -> anyhow::Result<World> {
     let mut taken = Vec::new();
     let mut possible = Vec::new();
     // Vary the fault rate, so that some histories have many failures and others many finished transfers.
-    let calm = rng.random_range(2..30);
+    let fault_interval = rng.random_range(2..30);
     for _ in 0..LENGTH {
         possible.clear();
         world.steps(setting, &mut possible);
         let Some(step) = possible.choose(&mut rng) else {
             break;
         };
-        if is_rare(*step) && !rng.random_ratio(1, calm) {
+        if is_rare(*step) && !rng.random_ratio(1, fault_interval) {
             continue;
         }
         let Some(next) = world.after(setting, *step) else {
@@ -44,7 +44,7 @@ fn history(setting: &Setting, seed: u64) -> anyhow::Result<World> {
         };
         taken.push(*step);
         world = next;
-        if !world.keeps_its_word() {
+        if !world.acknowledged_write_is_present() {
             bail!("an acknowledged write is missing after {taken:#?}");
         }
     }

@@ -13,7 +13,7 @@ use crate::world::{World, Write};
 const CAUGHT_UP_EVERY: u64 = 16;
 
 pub const NOTHING_MISSING: &str = "no acknowledged write is missing";
-pub const NOBODY_BLAMED: &str = "a replica that refuses a write is not treated as failed";
+pub const REFUSAL_IS_NOT_FAILURE: &str = "a replica that refuses a write is not treated as failed";
 const ACKNOWLEDGED: &str = "a write is acknowledged after a finished transfer";
 
 impl Model for Setting {
@@ -34,8 +34,12 @@ impl Model for Setting {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(NOTHING_MISSING, |_, world: &World| world.keeps_its_word()),
-            Property::always(NOBODY_BLAMED, |_, world: &World| world.blamed.is_empty()),
+            Property::always(NOTHING_MISSING, |_, world: &World| {
+                world.acknowledged_write_is_present()
+            }),
+            Property::always(REFUSAL_IS_NOT_FAILURE, |_, world: &World| {
+                world.blamed.is_empty()
+            }),
             Property::always(
                 "a write is acknowledged once all nodes have caught up",
                 |setting: &Setting, world: &World| {

@@ -18,7 +18,7 @@ pub enum Step {
     GiveUpCopy(usize),
     ReceiveCopy(usize),
     SendQueue(usize),
-    SayFinished(usize),
+    ReportFinished(usize),
     /// The coordinator reads its replica list at this applied index and sends the write.
     Send {
         applied: usize,
@@ -48,7 +48,7 @@ impl World {
                 Step::SendCopy(node),
                 Step::GiveUpCopy(node),
                 Step::SendQueue(node),
-                Step::SayFinished(node),
+                Step::ReportFinished(node),
                 Step::ReceiveWrite(node),
                 Step::ReceiveWriteWithoutForward(node),
             ]);
@@ -152,7 +152,7 @@ impl World {
             Step::GiveUpCopy(node) => transfers::give_up_copy(self, setting, node)?,
             Step::ReceiveCopy(copy) => transfers::receive_copy(self, setting, copy),
             Step::SendQueue(node) => transfers::send_queue(self, setting, node)?,
-            Step::SayFinished(node) => transfers::say_finished(self, node)?,
+            Step::ReportFinished(node) => transfers::report_finished(self, node)?,
             Step::Send { applied, skipped } => self.send(applied, skipped)?,
             Step::ReceiveWrite(node) => self.receive_write(setting, node, true)?,
             Step::ReceiveWriteWithoutForward(node) => self.receive_write(setting, node, false)?,
@@ -272,34 +272,34 @@ impl World {
     /// Once all nodes have applied the whole log, a write must be acknowledged without any new Raft entry, so even
     /// without a quorum and during transfers.
     pub fn acknowledges_when_caught_up(&self, setting: &Setting) -> bool {
-        let mut calm = self.clone();
-        while !calm.copies.is_empty() {
-            transfers::receive_copy(&mut calm, setting, 0);
+        let mut caught_up = self.clone();
+        while !caught_up.copies.is_empty() {
+            transfers::receive_copy(&mut caught_up, setting, 0);
         }
         for node in 0..setting.nodes {
-            while calm.nodes[node].applied < calm.history.len() {
-                calm.apply(node, calm.nodes[node].applied + 1);
+            while caught_up.nodes[node].applied < caught_up.history.len() {
+                caught_up.apply(node, caught_up.nodes[node].applied + 1);
             }
             // The one case that needs Raft: the transfer of a restarted source must be aborted first.
-            let orphaned = calm.nodes[node]
+            let orphaned = caught_up.nodes[node]
                 .driver
                 .filter(|driver| driver.stage == Stage::Orphaned);
             if orphaned.is_some() {
                 return true;
             }
         }
-        calm.write = Write::None;
-        let applied = calm.history.len();
-        if calm.send(applied, Few::NONE).is_none() {
+        caught_up.write = Write::None;
+        let applied = caught_up.history.len();
+        if caught_up.send(applied, Few::NONE).is_none() {
             return false;
         }
         for node in 0..setting.nodes {
-            let replica = calm.history.newest().replicas[node];
-            let taken = calm.receive_write(setting, node, true).is_some();
+            let replica = caught_up.history.newest().replicas[node];
+            let taken = caught_up.receive_write(setting, node, true).is_some();
             if replica == Replica::Active && !taken {
                 return false;
             }
         }
-        calm.acknowledge(setting, applied).is_some()
+        caught_up.acknowledge(setting, applied).is_some()
     }
 }

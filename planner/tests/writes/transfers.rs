@@ -114,7 +114,7 @@ pub fn send_queue(world: &mut World, setting: &Setting, node: usize) -> Option<(
     if world.known(target).replicas[target] != Replica::Partial {
         return None;
     }
-    let sender = match world.says(setting, node) {
+    let sender = match world.sender_for(setting, node) {
         Sender::Applied(applied) | Sender::Queue(applied) => Sender::Queue(applied),
         Sender::Old => Sender::Old,
     };
@@ -138,7 +138,7 @@ pub fn send_queue(world: &mut World, setting: &Setting, node: usize) -> Option<(
 }
 
 /// Reports the transfer as finished. The source itself must have seen the target become Partial.
-pub fn say_finished(world: &mut World, node: usize) -> Option<()> {
+pub fn report_finished(world: &mut World, node: usize) -> Option<()> {
     let driver = driver_at(world, node, Stage::Forwarding)?;
     let start = driver.running.start;
     let target = driver.running.transfer.to;

@@ -129,7 +129,7 @@ impl World {
     }
 
     /// The main invariant: an acknowledged write is on every replica that is Active in Raft.
-    pub fn keeps_its_word(&self) -> bool {
+    pub fn acknowledged_write_is_present(&self) -> bool {
         let holders = Few::of((0..NODES).filter(|node| self.nodes[*node].has_write));
         self.write != Write::Acknowledged
             || self.history.newest().active().minus(holders).is_empty()
@@ -159,7 +159,7 @@ impl World {
     }
 
     /// How this node identifies itself when it sends an update.
-    pub fn says(&self, setting: &Setting, node: usize) -> Sender {
+    pub fn sender_for(&self, setting: &Setting, node: usize) -> Sender {
         match setting.old_holders.has(node) {
             true => Sender::Old,
             false => Sender::Applied(self.nodes[node].applied),
@@ -201,7 +201,7 @@ impl World {
             Stage::Forwarding => {
                 self.nodes[node].has_write = true;
                 let source = match setting.keeps(Rule::ForwardsAreFenced) {
-                    true => self.says(setting, node),
+                    true => self.sender_for(setting, node),
                     false => Sender::Old,
                 };
                 let target = driver.running.transfer.to;

@@ -8,33 +8,33 @@ use crate::repair::liveness::Liveness;
 
 /// Whether the shard has an Active replica on a live peer that is not shutting down and that ECS has not been
 /// allowed to stop.
-pub(crate) fn lives(view: &ClusterView, shard: &Shard) -> bool {
+pub(crate) fn has_healthy_replica(view: &ClusterView, shard: &Shard) -> bool {
     let leaving = view.service.orders.leaving.as_ref();
     let released = leaving
-        .filter(|there| there.released)
-        .map(|there| there.peer);
+        .filter(|order| order.released)
+        .map(|order| order.peer);
     let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
     active
         .filter(|(peer, _)| Some(**peer) != released)
         .filter_map(|(peer, _)| view.peers.get(peer))
-        .any(|there| there.liveness == Liveness::Alive && !there.details.ending)
+        .any(|member| member.liveness == Liveness::Alive && !member.details.ending)
 }
 
 /// Whether a live peer that satisfies the predicate has an Active replica that can replace the one on `without`.
-pub(crate) fn lives_on(
+pub(crate) fn has_replacement_on(
     view: &ClusterView,
     shard: &Shard,
     without: PeerId,
     holds: impl Fn(&Peer) -> bool,
 ) -> bool {
-    let active = replacing(shard, without);
+    let active = replacement_peers(shard, without);
     let mut holders = active.filter_map(|peer| view.peers.get(&peer));
-    holders.any(|there| there.liveness == Liveness::Alive && holds(there))
+    holders.any(|member| member.liveness == Liveness::Alive && holds(member))
 }
 
 /// The other Active replicas that can replace the one on `without`. A replica that is missing data only qualifies
 /// if the one on `without` is missing data too.
-pub(crate) fn replacing(shard: &Shard, without: PeerId) -> impl Iterator<Item = PeerId> {
+pub(crate) fn replacement_peers(shard: &Shard, without: PeerId) -> impl Iterator<Item = PeerId> {
     let lacks = |copy: &Copy| copy.lacks.is_some();
     let itself = shard.copies.get(&without).is_some_and(lacks);
     let others = shard
@@ -55,7 +55,10 @@ pub(super) fn readable<'a>(
         Some(collection) => Ok(collection),
         None => Err(match view.unknown() {
             Some((None, why)) => Refusal::Unread(None, why.to_owned()),
-            _ => Refusal::Unread(Some(name.clone()), "no data in the current cluster view".to_owned()),
+            _ => Refusal::Unread(
+                Some(name.clone()),
+                "no data in the current cluster view".to_owned(),
+            ),
         }),
     }
 }
@@ -67,7 +70,7 @@ pub(super) fn known_shard<'a>(
     collection.shards.get(&shard.shard).ok_or(Refusal::NotThere)
 }
 
-pub(crate) fn under_way(name: &CollectionName, transfer: &Transfer) -> Refusal {
+pub(crate) fn transfer_refusal(name: &CollectionName, transfer: &Transfer) -> Refusal {
     Refusal::Transfer {
         shard: ShardRef {
             collection: name.clone(),

@@ -7,7 +7,8 @@ use crate::repair::cluster_view::{
 };
 use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::{
-    known_shard, lives, lives_on, not_dead, readable, replacing, under_way,
+    has_healthy_replica, has_replacement_on, known_shard, not_dead, readable, replacement_peers,
+    transfer_refusal,
 };
 use crate::repair::guard::drain::safe;
 use crate::repair::guard::peers::expected;
@@ -15,9 +16,9 @@ use crate::repair::liveness::Liveness;
 use crate::repair::missing_writes::MissingData;
 use crate::repair::placement::has_room_for;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, crowd, kept_copies, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas, min_remaining_replicas};
 use crate::repair::transfer_limits::may_transfer;
-use crate::repair::transfer_method::is_too_new;
+use crate::repair::transfer_method::is_snapshot_to_older_version;
 
 /// A transfer may only be aborted if it cannot finish or is no longer useful.
 pub(super) fn may_abort(
@@ -28,7 +29,7 @@ pub(super) fn may_abort(
     to: PeerId,
 ) -> Result<(), Refusal> {
     let transfer = known_transfer(view, shard, from, to)?;
-    match doomed(settings, view, &shard.collection, transfer) {
+    match should_abort(settings, view, &shard.collection, transfer) {
         true => Ok(()),
         false => Err(Refusal::Healthy),
     }
@@ -41,7 +42,7 @@ pub(super) fn may_restart(
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
-    match is_too_new(view, known_transfer(view, shard, from, to)?) {
+    match is_snapshot_to_older_version(view, known_transfer(view, shard, from, to)?) {
         true => Ok(()),
         false => Err(Refusal::Healthy),
     }
@@ -59,7 +60,7 @@ fn known_transfer<'a>(
 }
 
 /// Whether a transfer should be aborted: its source or target is gone, its target is shutting down, or it stalled.
-pub(crate) fn doomed(
+pub(crate) fn should_abort(
     settings: &ControllerSettings,
     view: &ClusterView,
     name: &CollectionName,
@@ -69,18 +70,18 @@ pub(crate) fn doomed(
         collection: name.clone(),
         shard: transfer.shard,
     };
-    in_vain(view, &shard, transfer)
+    is_pointless(view, &shard, transfer)
         || away(settings, view, transfer.from)
         || away(settings, view, transfer.to)
         || transfer.stalled >= settings.stall_timeout
 }
 
 /// Whether the target is shutting down and an eligible peer has the shard, so the new replica would just be dropped.
-fn in_vain(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
+fn is_pointless(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
     let ends = view.peers.get(&transfer.to).is_some_and(Peer::ends);
     ends && view
         .shard(shard)
-        .is_some_and(|there| lives_on(view, there, transfer.to, Peer::stays))
+        .is_some_and(|replica_set| has_replacement_on(view, replica_set, transfer.to, Peer::stays))
 }
 
 /// Whether the peer is dead, or is no longer a Raft member and not expected to rejoin.
@@ -100,41 +101,45 @@ pub(super) fn may_drop(
     peer: PeerId,
 ) -> Result<(), Refusal> {
     let collection = readable(view, &shard.collection)?;
-    let there = known_shard(collection, shard)?;
-    if !there.copies.contains_key(&peer) {
+    let replica_set = known_shard(collection, shard)?;
+    if !replica_set.copies.contains_key(&peer) {
         return Err(Refusal::NotThere);
     }
     no_transfer(collection, shard, peer)?;
     let listed = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
     match &listed.liveness {
-        Liveness::Dead { .. } if !lives(view, there) => Err(Refusal::LastCopy(shard.clone())),
+        Liveness::Dead { .. } if !has_healthy_replica(view, replica_set) => {
+            Err(Refusal::LastCopy(shard.clone()))
+        }
         Liveness::Dead { lasted, .. } => {
             // If all remaining replicas are missing data, wait in case the only complete one comes back.
             let left = settings.lost_copy_timeout.saturating_sub(*lasted);
-            let active = there.copies.get(&peer).is_some_and(Copy::is_active);
+            let active = replica_set.copies.get(&peer).is_some_and(Copy::is_active);
             match active
                 && !left.is_zero()
-                && !lives_on(view, there, peer, |other| !other.details.ending)
+                && !has_replacement_on(view, replica_set, peer, |other| !other.details.ending)
             {
                 true => Err(Refusal::TooSoon { left }),
                 false => Ok(()),
             }
         }
         Liveness::Alive if listed.details.ending => {
-            match lives_on(view, there, peer, Peer::stays) {
+            match has_replacement_on(view, replica_set, peer, Peer::stays) {
                 true => Ok(()),
                 false => Err(Refusal::LastCopy(shard.clone())),
             }
         }
         Liveness::Alive if listed.leaving => {
-            let rest = replacing(there, peer).filter(|p| stays(view, *p)).count();
-            match rest >= kept_copies(told_factor(view, &shard.collection)?, view) {
+            let rest = replacement_peers(replica_set, peer)
+                .filter(|p| stays(view, *p))
+                .count();
+            match rest >= min_remaining_replicas(reported_factor(view, &shard.collection)?, view) {
                 true => Ok(()),
                 false => Err(Refusal::StillWanted(shard.clone())),
             }
         }
         Liveness::Alive => match view.service.extra.get(shard) {
-            Some(extra) => may_drop_extra(view, shard, there, extra),
+            Some(extra) => may_drop_extra(view, shard, replica_set, extra),
             None => Err(Refusal::Answers(peer)),
         },
         _ => Err(not_dead(view, peer)),
@@ -147,26 +152,26 @@ pub(super) fn may_drop(
 fn may_drop_extra(
     view: &ClusterView,
     shard: &ShardRef,
-    there: &Shard,
+    replica_set: &Shard,
     extra: &ExtraCopyCount,
 ) -> Result<(), Refusal> {
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
-    nothing_under_way(view)?;
+    no_transfer_anywhere(view)?;
     if let Some((other, _)) = view.peers.iter().find(|(_, other)| !other.stays()) {
         return Err(Refusal::Unsettled(*other));
     }
     let complete = |(holder, copy): (&PeerId, &Copy)| copy.is_active() && stays(view, *holder);
-    if !there.copies.iter().all(complete) {
+    if !replica_set.copies.iter().all(complete) {
         return Err(Refusal::NotWhole(shard.clone()));
     }
     // Check the marks too: a replica stays marked for missed writes even after later writes hide the gap.
-    if !extra.agree(there) || there.copies.values().any(|copy| copy.lacks.is_some()) {
+    if !extra.agree(replica_set) || replica_set.copies.values().any(|copy| copy.lacks.is_some()) {
         return Err(Refusal::NotCompared(shard.clone()));
     }
-    let wanted = wanted_copies(told_factor(view, &shard.collection)?, view.peers.len());
-    match there.copies.len() > wanted.max(1) {
+    let wanted = desired_replicas(reported_factor(view, &shard.collection)?, view.peers.len());
+    match replica_set.copies.len() > wanted.max(1) {
         true => Ok(()),
         false => Err(Refusal::StillWanted(shard.clone())),
     }
@@ -174,7 +179,7 @@ fn may_drop_extra(
 
 /// The replication factor as Qdrant reports it now. A cached value is not safe for removing a replica, because the
 /// factor may have been raised since.
-fn told_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Refusal> {
+fn reported_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Refusal> {
     match view.service.remembered.contains(name) {
         true => Err(Refusal::Unread(
             Some(name.clone()),
@@ -193,12 +198,12 @@ pub(super) fn may_replicate(
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
-    let there = transferable(view, shard, from, to)?;
+    let replica_set = transferable(view, shard, from, to)?;
     may_transfer(view, shard, from, to)?;
-    if let Some(copy) = there.copies.get(&to) {
+    if let Some(copy) = replica_set.copies.get(&to) {
         // The transfer overwrites the existing replica.
         if copy.is_active() {
-            return may_remake(settings, view, shard, there, (from, to));
+            return may_rebuild(settings, view, shard, replica_set, (from, to));
         }
         let left = settings.resync_timeout.saturating_sub(copy.unwell);
         if !left.is_zero() {
@@ -209,16 +214,16 @@ pub(super) fn may_replicate(
 }
 
 /// An Active replica may only be rebuilt if it is proven to be missing data and the source is complete. The shard
-/// has one replica fewer during the rebuild, so it must be fully replicated, with all replicas Active on eligible peers.
-fn may_remake(
+/// has one replica fewer during the rebuild, so all desired replicas must be Active on eligible peers.
+fn may_rebuild(
     settings: &ControllerSettings,
     view: &ClusterView,
     shard: &ShardRef,
-    there: &Shard,
+    replica_set: &Shard,
     (from, to): (PeerId, PeerId),
 ) -> Result<(), Refusal> {
-    nothing_under_way(view)?;
-    let lacks = |peer| there.copies.get(&peer).and_then(|copy| copy.lacks);
+    no_transfer_anywhere(view)?;
+    let lacks = |peer| replica_set.copies.get(&peer).and_then(|copy| copy.lacks);
     if !lacks(to).is_some_and(MissingData::is_proven) {
         return Err(Refusal::Target(to));
     }
@@ -228,10 +233,10 @@ fn may_remake(
     if view.age > settings.fresh {
         return Err(Refusal::Stale(view.age));
     }
-    let seats = view.peers.values().filter(|peer| peer.stays()).count();
-    let wanted = wanted_copies(told_factor(view, &shard.collection)?, seats);
+    let eligible = view.peers.values().filter(|peer| peer.stays()).count();
+    let wanted = desired_replicas(reported_factor(view, &shard.collection)?, eligible);
     let intact = |(peer, copy): (&PeerId, &Copy)| copy.is_active() && stays(view, *peer);
-    match there.copies.len() >= wanted && there.copies.iter().all(intact) {
+    match replica_set.copies.len() >= wanted && replica_set.copies.iter().all(intact) {
         true => Ok(()),
         false => Err(Refusal::NotWhole(shard.clone())),
     }
@@ -249,22 +254,22 @@ pub(super) fn may_move(
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
-    nothing_under_way(view)?;
-    let there = transferable(view, shard, from, to)?;
-    if there.copies.contains_key(&to) {
+    no_transfer_anywhere(view)?;
+    let replica_set = transferable(view, shard, from, to)?;
+    if replica_set.copies.contains_key(&to) {
         return Err(Refusal::Target(to));
     }
     // The source is already shutting down, so task protection no longer matters.
     if view.peers.get(&from).is_some_and(Peer::ends) {
         return Ok(());
     }
-    if !safe(view, from, to, there) {
+    if !safe(view, from, to, replica_set) {
         return Err(Refusal::Unprotected);
     }
     if view.peers.get(&from).is_some_and(|peer| peer.leaving) {
         return Ok(());
     }
-    if !ShardHealth::of(view, there).is_complete() {
+    if !ShardHealth::of(view, replica_set).is_complete() {
         return Err(Refusal::NotWhole(shard.clone()));
     }
     let zone = |peer| view.peers.get(&peer).and_then(|p| p.zone.as_ref());
@@ -274,7 +279,7 @@ pub(super) fn may_move(
     if zone(from).is_none() || zone(to).is_none() {
         return Err(Refusal::Crowds(None));
     }
-    let crowd = crowd(view, there, None);
+    let crowd = crowd(view, replica_set, None);
     let of = |peer| crowd.get(&zone(peer)).copied().unwrap_or(0);
     match of(from) > of(to) {
         true => Ok(()),
@@ -288,7 +293,7 @@ pub(super) fn may_raise_factor(
     name: &CollectionName,
     factor: u32,
 ) -> Result<(), Refusal> {
-    if told_factor(view, name)? >= factor {
+    if reported_factor(view, name)? >= factor {
         return Err(Refusal::FactorReached);
     }
     // A user may be recovering a snapshot on an unreachable peer. New replicas would then stay empty.
@@ -307,27 +312,29 @@ fn transferable<'a>(
     to: PeerId,
 ) -> Result<&'a Shard, Refusal> {
     let collection = readable(view, &shard.collection)?;
-    let there = known_shard(collection, shard)?;
-    let source = there.copies.get(&from);
+    let replica_set = known_shard(collection, shard)?;
+    let source = replica_set.copies.get(&from);
     if !view.alive(from) || !source.is_some_and(|copy| copy.is_active()) {
         return Err(Refusal::Source(from));
     }
-    if there.is_outdone(view, from) {
+    if replica_set.has_better_replica(view, from) {
         return Err(Refusal::Outdone(from));
     }
     if !stays(view, to) || from == to {
         return Err(Refusal::Target(to));
     }
     let disk = view.peers.get(&to).and_then(|peer| peer.disk);
-    match has_room_for(disk, there) {
-        true => Ok(there),
+    match has_room_for(disk, replica_set) {
+        true => Ok(replica_set),
         false => Err(Refusal::NoRoom(to)),
     }
 }
 
-fn nothing_under_way(view: &ClusterView) -> Result<(), Refusal> {
+fn no_transfer_anywhere(view: &ClusterView) -> Result<(), Refusal> {
     let first = view.transfers().next();
-    first.map_or(Ok(()), |(name, transfer)| Err(under_way(name, transfer)))
+    first.map_or(Ok(()), |(name, transfer)| {
+        Err(transfer_refusal(name, transfer))
+    })
 }
 
 /// The peer must not take part in a transfer of another shard either: an unpatched Qdrant that replays
@@ -335,7 +342,7 @@ fn nothing_under_way(view: &ClusterView) -> Result<(), Refusal> {
 fn no_transfer(collection: &Collection, shard: &ShardRef, peer: PeerId) -> Result<(), Refusal> {
     let affected = |t: &&Transfer| t.shard == shard.shard || t.from == peer || t.to == peer;
     let transfer = collection.transfers.iter().find(affected);
-    transfer.map_or(Ok(()), |t| Err(under_way(&shard.collection, t)))
+    transfer.map_or(Ok(()), |t| Err(transfer_refusal(&shard.collection, t)))
 }
 
 fn stays(view: &ClusterView, peer: PeerId) -> bool {

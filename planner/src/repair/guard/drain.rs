@@ -7,13 +7,13 @@ use crate::records::{DrainOrder, DrainReason, Protection};
 use crate::repair::action::Purpose;
 use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::guard::Refusal;
-use crate::repair::guard::checks::under_way;
+use crate::repair::guard::checks::transfer_refusal;
 use crate::repair::guard::orders::readable;
-use crate::repair::guard::peers::{holdings, holds_nothing};
+use crate::repair::guard::peers::{has_no_replicas, shards_on};
 use crate::repair::liveness::Liveness;
 use crate::repair::placement::has_room_for;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, kept_copies, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, desired_replicas, min_remaining_replicas};
 
 pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     readable(view)?;
@@ -21,11 +21,11 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
         return Err(Refusal::OtherLeaves(other.task.clone()));
     }
     let peer = leaving.peer;
-    let there = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
-    if !there.stays() || there.task.as_ref() != Some(&leaving.task) {
+    let member = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
+    if !member.stays() || member.task.as_ref() != Some(&leaving.task) {
         return Err(Refusal::Target(peer));
     }
-    reason(view, leaving, there)?;
+    reason(view, leaving, member)?;
     let all = view.peers.iter().filter(|(id, p)| **id != peer && p.voter);
     let alive = all
         .clone()
@@ -37,13 +37,13 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
-    let seats = view.peers.values().filter(|p| p.stays()).count();
+    let eligible = view.peers.values().filter(|p| p.stays()).count();
     for (name, collection) in view.known() {
         if collection.resharding {
             return Err(Refusal::Resharding(name.clone()));
         }
         if let Some(transfer) = collection.transfers.first() {
-            return Err(under_way(name, transfer));
+            return Err(transfer_refusal(name, transfer));
         }
         for (id, shard) in &collection.shards {
             let short = ShardRef {
@@ -57,12 +57,13 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
             // draining of all other tasks.
             let health = ShardHealth::of(view, shard);
             let staying = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::stays);
-            let living = health.living.iter().filter(staying).count();
-            if living < wanted_copies(collection.factor, seats) {
+            let healthy = health.healthy.iter().filter(staying).count();
+            if healthy < desired_replicas(collection.factor, eligible) {
                 return Err(Refusal::NotWhole(short));
             }
-            let kept = kept_copies(collection.factor, view).min(seats.saturating_sub(1));
-            if shard.copies.contains_key(&peer) && living <= kept {
+            let kept =
+                min_remaining_replicas(collection.factor, view).min(eligible.saturating_sub(1));
+            if shard.copies.contains_key(&peer) && healthy <= kept {
                 target(view, peer, shard)?;
             }
         }
@@ -104,13 +105,13 @@ pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) 
 }
 
 /// Checks that the reason for the drain still applies. No task is drained while the revisions are unknown.
-fn reason(view: &ClusterView, leaving: &DrainOrder, there: &Peer) -> Result<(), Refusal> {
-    let outdated = view.service.is_outdated(&there.details);
+fn reason(view: &ClusterView, leaving: &DrainOrder, member: &Peer) -> Result<(), Refusal> {
+    let outdated = view.service.is_outdated(&member.details);
     let outdated = outdated.ok_or(Refusal::NoReason)?;
     let holds = match leaving.why {
         DrainReason::Revision => outdated,
         DrainReason::Surplus => !outdated,
-        DrainReason::Blocked => blocks(view, there),
+        DrainReason::Blocked => blocks(view, member),
     };
     match holds && enough_stay(view, leaving) {
         true => Ok(()),
@@ -141,13 +142,13 @@ fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
             // so no replica may be sacrificed.
             let fewer = usize::from(view.service.full);
             let copies = largest_factor(view).saturating_sub(fewer);
-            others >= copies.max(FEWEST)
+            others >= copies.max(MIN_REMAINING_TASKS)
         }
     }
 }
 
 /// The minimum number of tasks that must remain when one stops before its replacement has started.
-const FEWEST: usize = 2;
+const MIN_REMAINING_TASKS: usize = 2;
 
 /// The number of other voters that are not dead, draining or shutting down.
 fn others(view: &ClusterView, but: PeerId) -> usize {
@@ -158,20 +159,20 @@ fn others(view: &ClusterView, but: PeerId) -> usize {
 
 /// The highest replication factor of any collection.
 fn largest_factor(view: &ClusterView) -> usize {
-    let factors = view.known().map(|(_, there)| there.factor);
+    let factors = view.known().map(|(_, collection)| collection.factor);
     factors
         .max()
         .map_or(0, |most| usize::try_from(most).unwrap_or(usize::MAX))
 }
 
 /// The reason to cancel the current drain order, if there is one.
-pub(crate) fn baseless(
+pub(crate) fn obsolete_drain(
     settings: &ControllerSettings,
     view: &ClusterView,
     leaving: &DrainOrder,
 ) -> Option<Purpose> {
-    let there = view.peers.get(&leaving.peer)?;
-    match there.liveness {
+    let member = view.peers.get(&leaving.peer)?;
+    match member.liveness {
         Liveness::Dead { .. } => return Some(Purpose::PeerDead),
         // The task cannot be drained now, and its order blocks the draining of other tasks.
         Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }
@@ -181,7 +182,7 @@ pub(crate) fn baseless(
         }
         _ => {}
     }
-    let current = view.service.is_outdated(&there.details) == Some(false);
+    let current = view.service.is_outdated(&member.details) == Some(false);
     let reverted = current && leaving.why == DrainReason::Revision;
     // An unknown desired count does not cancel a drain that started while the count was known.
     let unknown = view.limit().is_none() && leaving.why != DrainReason::Blocked;
@@ -192,15 +193,15 @@ pub(crate) fn baseless(
 /// ECS may only stop the task if every collection was read and the task holds no replicas.
 pub(super) fn may_let_ecs_stop(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     may_end_drain(view, leaving)?;
-    holds_nothing(view, leaving.peer)
+    has_no_replicas(view, leaving.peer)
 }
 
 /// Task protection is only re-enabled for a drained task that has received new replicas.
 pub(super) fn may_call_back(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     may_end_drain(view, leaving)?;
-    let let_go = view.service.orders.leaving.as_ref();
-    match let_go.is_some_and(|there| there.released)
-        && holdings(view, leaving.peer).next().is_some()
+    let current = view.service.orders.leaving.as_ref();
+    match current.is_some_and(|order| order.released)
+        && shards_on(view, leaving.peer).next().is_some()
     {
         true => Ok(()),
         false => Err(Refusal::NotThere),
@@ -211,7 +212,7 @@ pub(super) fn may_call_back(view: &ClusterView, leaving: &DrainOrder) -> Result<
 pub(super) fn may_end_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     readable(view)?;
     match &view.service.orders.leaving {
-        Some(there) if there.task == leaving.task => Ok(()),
+        Some(order) if order.task == leaving.task => Ok(()),
         _ => Err(Refusal::NotLeaving(leaving.peer)),
     }
 }

@@ -13,11 +13,11 @@ mod rewrite;
 pub use refusal::Refusal;
 pub use rewrite::may_rewrite;
 
-pub(crate) use checks::{lives, replacing, under_way};
-pub(crate) use copies::{away, doomed};
-pub(crate) use drain::{baseless, blocks};
+pub(crate) use checks::{has_healthy_replica, replacement_peers, transfer_refusal};
+pub(crate) use copies::{away, should_abort};
+pub(crate) use drain::{blocks, obsolete_drain};
 pub(crate) use orders::{asks_for_quarantine, joins, may_quarantine, settled};
-pub(crate) use peers::{holdings, is_lost_for_good};
+pub(crate) use peers::{is_permanently_lost, shards_on};
 
 use crate::observed::Observed;
 use crate::repair::action::RepairAction;

@@ -8,8 +8,8 @@ use crate::ids::{PeerId, TaskId};
 use crate::records::{Grant, GrantKind, NodeState};
 use crate::repair::cluster_view::{ClusterView, Peer, WaitingTask};
 use crate::repair::guard::Refusal;
-use crate::repair::guard::checks::lives_on;
-use crate::repair::guard::peers::{holdings, undisturbed};
+use crate::repair::guard::checks::has_replacement_on;
+use crate::repair::guard::peers::{no_conflicting_operation, shards_on};
 use crate::repair::liveness::Liveness;
 
 pub(super) fn may_grant(view: &ClusterView, grant: &Grant) -> Result<(), Refusal> {
@@ -60,20 +60,20 @@ fn may_join(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
 /// task to quarantine its data must have left Raft.
 pub(crate) fn may_quarantine(view: &ClusterView, task: &TaskId) -> Result<(), Refusal> {
     let mut peers = view.peers.iter();
-    let there =
+    let found =
         peers.find(|(_, peer)| asks_for_quarantine(peer) && peer.task.as_ref() == Some(task));
-    let (peer, _) = there.ok_or_else(|| Refusal::NotWaiting(task.clone()))?;
-    undisturbed(view, *peer)?;
+    let (peer, _) = found.ok_or_else(|| Refusal::NotWaiting(task.clone()))?;
+    no_conflicting_operation(view, *peer)?;
     // One quarantine at a time: an unreachable or dead peer may be the previous one, so it must leave Raft first.
     let away =
         |liveness: &Liveness| matches!(liveness, Liveness::Dead { .. } | Liveness::Unsure { .. });
     let mut others = view.peers.iter().filter(|(other, _)| *other != peer);
-    if let Some((other, _)) = others.find(|(_, there)| away(&there.liveness)) {
+    if let Some((other, _)) = others.find(|(_, member)| away(&member.liveness)) {
         return Err(Refusal::StillListed(*other));
     }
-    for shard in holdings(view, *peer) {
+    for shard in shards_on(view, *peer) {
         let copies = view.shard(&shard).ok_or(Refusal::NotThere)?;
-        if !lives_on(view, copies, *peer, Peer::stays) {
+        if !has_replacement_on(view, copies, *peer, Peer::stays) {
             return Err(Refusal::LastCopy(shard));
         }
     }
@@ -94,7 +94,7 @@ pub(crate) fn joins(task: &WaitingTask) -> bool {
 
 /// The number of peers that hold data or are ready, and the total number of Raft members.
 pub(crate) fn settled(view: &ClusterView) -> (usize, usize) {
-    let shards = view.known().flat_map(|(_, there)| there.shards.values());
+    let shards = view.known().flat_map(|(_, c)| c.shards.values());
     let active = shards.flat_map(|shard| shard.copies.iter().filter(|(_, copy)| copy.is_active()));
     let holders: BTreeSet<PeerId> = active.map(|(peer, _)| *peer).collect();
     let peers = view.peers.iter();
@@ -131,10 +131,10 @@ fn only_one_holds(view: &ClusterView, newcomer: &TaskId) -> Option<(PeerId, usiz
         return None;
     }
     let us = view.peer_of(newcomer).map(|(id, _)| id)?;
-    let ours = holdings(view, us).count();
+    let ours = shards_on(view, us).count();
     let mut others = view.peers.iter().filter(|(id, _)| **id != us);
     others.find_map(|(id, peer)| {
-        let held = holdings(view, *id).count();
+        let held = shards_on(view, *id).count();
         let before_us = (held, Reverse(*id)) > (ours, Reverse(us));
         (held > 0 && (peer.details.ready || before_us)).then_some((*id, held))
     })
@@ -157,6 +157,6 @@ fn stopped_first(view: &ClusterView, peer: &Peer) -> bool {
             .orders
             .leaving
             .as_ref()
-            .is_some_and(|there| there.released);
+            .is_some_and(|order| order.released);
     protects && !old && !safe
 }

@@ -7,7 +7,9 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::Refusal;
-use crate::repair::guard::checks::{known_shard, lives, not_dead, readable, under_way};
+use crate::repair::guard::checks::{
+    has_healthy_replica, known_shard, not_dead, readable, transfer_refusal,
+};
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 
@@ -17,7 +19,7 @@ pub(super) fn may_remove(view: &ClusterView, peer: PeerId) -> Result<(), Refusal
     if !dead(view, peer)?.voter {
         return Err(Refusal::WrongRole(peer));
     }
-    holds_nothing(view, peer)?;
+    has_no_replicas(view, peer)?;
     enough_voters(view, peer)
 }
 
@@ -26,23 +28,23 @@ pub(super) fn may_remove_learner(view: &ClusterView, peer: PeerId) -> Result<(),
     if dead(view, peer)?.voter {
         return Err(Refusal::WrongRole(peer));
     }
-    holds_nothing(view, peer)
+    has_no_replicas(view, peer)
 }
 
 /// A live peer that is shutting down may be removed once it holds no replicas and has finished serving clients. An
 /// eligible peer must remain, and the remaining voters must have a quorum.
 pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
-    let there = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
-    if !there.details.ending {
+    let member = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
+    if !member.details.ending {
         return Err(Refusal::NotEnding(peer));
     }
-    if there.details.lingers == Some(true) {
+    if member.details.lingers == Some(true) {
         return Err(Refusal::Lingers(peer));
     }
-    if there.liveness != Liveness::Alive {
+    if member.liveness != Liveness::Alive {
         return Err(not_dead(view, peer));
     }
-    holds_nothing(view, peer)?;
+    has_no_replicas(view, peer)?;
     enough_voters(view, peer)?;
     let voters = || view.peers.iter().filter(|(id, p)| **id != peer && p.voter);
     let alive = voters()
@@ -67,7 +69,7 @@ pub(super) fn may_record_loss(
     }
     shards
         .iter()
-        .try_for_each(|shard| is_lost_for_good(settings, view, shard, peer))
+        .try_for_each(|shard| is_permanently_lost(settings, view, shard, peer))
 }
 
 /// A dead peer may be removed together with its replicas if each shard is still permanently lost and is recorded as
@@ -78,10 +80,10 @@ pub(super) fn may_remove_lost(
     peer: PeerId,
 ) -> Result<(), Refusal> {
     dead(view, peer)?;
-    undisturbed(view, peer)?;
+    no_conflicting_operation(view, peer)?;
     enough_voters(view, peer)?;
-    for shard in holdings(view, peer) {
-        is_lost_for_good(settings, view, &shard, peer)?;
+    for shard in shards_on(view, peer) {
+        is_permanently_lost(settings, view, &shard, peer)?;
         if !view.losses.contains(&shard) {
             return Err(Refusal::NotRecorded(shard));
         }
@@ -103,18 +105,18 @@ pub(super) fn may_forget_unlisted(
     if !left.is_zero() {
         return Err(Refusal::TooSoon { left });
     }
-    undisturbed(view, peer)?;
-    let mut held = holdings(view, peer).peekable();
+    no_conflicting_operation(view, peer)?;
+    let mut held = shards_on(view, peer).peekable();
     if held.peek().is_none() {
         return Err(Refusal::NotThere);
     }
     held.try_for_each(|shard| {
-        let there = view.shard(&shard).ok_or(Refusal::NotThere)?;
+        let replica_set = view.shard(&shard).ok_or(Refusal::NotThere)?;
         // Even an incomplete replica is enough: a peer that is no longer expected can never rejoin with its data.
-        if lives(view, there) {
+        if has_healthy_replica(view, replica_set) {
             return Ok(());
         }
-        is_lost_for_good(settings, view, &shard, peer)?;
+        is_permanently_lost(settings, view, &shard, peer)?;
         match view.losses.contains(&shard) {
             true => Ok(()),
             false => Err(Refusal::NotRecorded(shard)),
@@ -130,27 +132,30 @@ pub(crate) fn expected(
     peer: PeerId,
 ) -> Duration {
     let lasted = view.service.unlisted.get(&peer).copied();
-    let patience = match view.service.survivors.contains(&peer) {
+    let timeout = match view.service.survivors.contains(&peer) {
         true => settings.lost_copy_timeout,
         false => settings.unlisted_timeout,
     };
-    patience.saturating_sub(lasted.unwrap_or_default())
+    timeout.saturating_sub(lasted.unwrap_or_default())
 }
 
 /// Checks that a shard is permanently lost: `peer`, whose replica may be in any state, and every peer with an Active
 /// replica have been dead for `lost_copy_timeout`. A former Raft member can only return under a new peer id, but its
 /// disk may still hold the data, so the same timeout applies.
-pub(crate) fn is_lost_for_good(
+pub(crate) fn is_permanently_lost(
     settings: &ControllerSettings,
     view: &ClusterView,
     shard: &ShardRef,
     peer: PeerId,
 ) -> Result<(), Refusal> {
-    let there = known_shard(readable(view, &shard.collection)?, shard)?;
-    if !there.copies.contains_key(&peer) {
+    let replica_set = known_shard(readable(view, &shard.collection)?, shard)?;
+    if !replica_set.copies.contains_key(&peer) {
         return Err(Refusal::NotThere);
     }
-    let active = there.copies.iter().filter(|(_, copy)| copy.is_active());
+    let active = replica_set
+        .copies
+        .iter()
+        .filter(|(_, copy)| copy.is_active());
     for holder in active.map(|(holder, _)| *holder).chain([peer]) {
         match view.liveness(holder) {
             Some(Liveness::Dead { lasted, .. }) => {
@@ -178,14 +183,14 @@ pub(crate) fn is_lost_for_good(
 /// The peer, if it is a Raft member and dead.
 fn dead(view: &ClusterView, peer: PeerId) -> Result<&Peer, Refusal> {
     match view.peers.get(&peer) {
-        Some(there) if peer != view.us && there.liveness.is_dead() => Ok(there),
+        Some(member) if peer != view.us && member.liveness.is_dead() => Ok(member),
         _ => Err(not_dead(view, peer)),
     }
 }
 
-pub(super) fn holds_nothing(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
-    undisturbed(view, peer)?;
-    match holdings(view, peer).count() {
+pub(super) fn has_no_replicas(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
+    no_conflicting_operation(view, peer)?;
+    match shards_on(view, peer).count() {
         0 => Ok(()),
         copies => Err(Refusal::Holds(peer, copies)),
     }
@@ -193,7 +198,7 @@ pub(super) fn holds_nothing(view: &ClusterView, peer: PeerId) -> Result<(), Refu
 
 /// Checks that every collection was read, none is being resharded (a peer removal aborts resharding), and no transfer
 /// involves this peer.
-pub(super) fn undisturbed(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
+pub(super) fn no_conflicting_operation(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
@@ -203,14 +208,14 @@ pub(super) fn undisturbed(view: &ClusterView, peer: PeerId) -> Result<(), Refusa
         }
         let mut transfers = collection.transfers.iter();
         if let Some(transfer) = transfers.find(|t| t.from == peer || t.to == peer) {
-            return Err(under_way(name, transfer));
+            return Err(transfer_refusal(name, transfer));
         }
     }
     Ok(())
 }
 
 /// The shards for which Qdrant lists a replica on this peer.
-pub(crate) fn holdings(view: &ClusterView, peer: PeerId) -> impl Iterator<Item = ShardRef> {
+pub(crate) fn shards_on(view: &ClusterView, peer: PeerId) -> impl Iterator<Item = ShardRef> {
     view.known().flat_map(move |(name, collection)| {
         let held = collection.shards.iter();
         let held = held.filter(move |(_, shard)| shard.copies.contains_key(&peer));

@@ -133,13 +133,11 @@ impl fmt::Display for Refusal {
         match self {
             Self::Paused { owner, reason } => write!(f, "paused by {owner}: {reason}"),
             Self::NotCommitting => f.write_str("Raft is not committing entries"),
-            Self::CommitUnknown(why) => write!(f, "cannot tell whether Raft is committing entries: {why}"),
+            Self::CommitUnknown(why) => {
+                write!(f, "cannot tell whether Raft is committing entries: {why}")
+            }
             Self::Stale(age) => {
-                write!(
-                    f,
-                    "the peer status is stale ({} ms old)",
-                    age.as_millis()
-                )
+                write!(f, "the peer status is stale ({} ms old)", age.as_millis())
             }
             Self::Unread(Some(name), why) => {
                 write!(f, "collection {name} could not be read: {why}")
@@ -165,44 +163,75 @@ impl fmt::Display for Refusal {
                 )
             }
             Self::CopyMayReturn(shard, peer) => {
-                write!(f, "the replica of {shard} on peer {peer} may still come back")
+                write!(
+                    f,
+                    "the replica of {shard} on peer {peer} may still come back"
+                )
             }
             Self::StillWanted(shard) => write!(f, "shard {shard} would be under-replicated"),
             Self::NotCompared(shard) => {
-                write!(f, "the replicas of {shard} have not been verified as identical")
+                write!(
+                    f,
+                    "the replicas of {shard} have not been verified as identical"
+                )
             }
             Self::Holds(peer, copies) => write!(f, "peer {peer} still holds {copies} replicas"),
-            Self::Unsettled(peer) => write!(f, "peer {peer} is unavailable or about to leave the cluster"),
+            Self::Unsettled(peer) => write!(
+                f,
+                "peer {peer} is unavailable or about to leave the cluster"
+            ),
             Self::TooSoon { left } => write!(f, "the waiting period ends in {} s", left.as_secs()),
             Self::NotRecorded(shard) => write!(f, "the loss of {shard} has not been recorded yet"),
             Self::Voters => f.write_str("too few live Raft voters would remain"),
-            Self::WrongRole(peer) => write!(f, "the Raft role of peer {peer} (voter or learner) does not match the action"),
+            Self::WrongRole(peer) => write!(
+                f,
+                "the Raft role of peer {peer} (voter or learner) does not match the action"
+            ),
             Self::NotLeaving(peer) => write!(f, "peer {peer} is not being drained"),
             Self::NotEnding(peer) => write!(f, "peer {peer} is not shutting down"),
             Self::Lingers(peer) => {
-                write!(f, "peer {peer} is still serving clients that have cached its address")
+                write!(
+                    f,
+                    "peer {peer} is still serving clients that have cached its address"
+                )
             }
             Self::Source(peer) => write!(f, "peer {peer} has no Active replica to transfer from"),
             Self::Outdone(peer) => {
-                write!(f, "the replica on peer {peer} is missing data that another replica has")
+                write!(
+                    f,
+                    "the replica on peer {peer} is missing data that another replica has"
+                )
             }
             Self::Target(peer) => write!(f, "peer {peer} is not an eligible target"),
             Self::NoRoom(peer) => write!(f, "not enough free disk space on peer {peer}"),
             Self::NotWhole(shard) => write!(f, "shard {shard} has missing or unhealthy replicas"),
-            Self::Crowds(Some(zone)) => write!(f, "zone {zone} already has enough replicas of the shard"),
+            Self::Crowds(Some(zone)) => {
+                write!(f, "zone {zone} already has enough replicas of the shard")
+            }
             Self::Crowds(None) => f.write_str("the zone of the source or target peer is unknown"),
             Self::Healthy => f.write_str("the transfer is healthy and making progress"),
             Self::OrdersUnread(why) => write!(f, "the controller's orders cannot be read: {why}"),
             Self::GrantOut(grant) => {
-                write!(f, "task {} has permission to {}; other tasks wait their turn", grant.task.0, grant.kind)
+                write!(
+                    f,
+                    "task {} has permission to {}; other tasks wait their turn",
+                    grant.task.0, grant.kind
+                )
             }
             Self::OtherLeaves(task) => write!(f, "task {} is being drained", task.0),
             Self::NoReason => f.write_str("there is no reason to drain the task"),
-            Self::Unprotected => f.write_str("no peer that could take the replica has ECS task protection"),
+            Self::Unprotected => {
+                f.write_str("no peer that could take the replica has ECS task protection")
+            }
             Self::NotGranted => f.write_str("that permission is not currently granted"),
-            Self::NotWaiting(task) => write!(f, "task {} is not waiting for that permission", task.0),
+            Self::NotWaiting(task) => {
+                write!(f, "task {} is not waiting for that permission", task.0)
+            }
             Self::StillListed(peer) => {
-                write!(f, "peer {peer} is unreachable and has not been removed from Raft yet")
+                write!(
+                    f,
+                    "peer {peer} is unreachable and has not been removed from Raft yet"
+                )
             }
             Self::Dataless { settled, listed } => write!(
                 f,
@@ -214,9 +243,14 @@ impl fmt::Display for Refusal {
                 task.0
             ),
             Self::EnoughReady { ready, wanted } => {
-                write!(f, "{ready} tasks are already ready and the desired count is {wanted}")
+                write!(
+                    f,
+                    "{ready} tasks are already ready and the desired count is {wanted}"
+                )
             }
-            Self::FactorReached => f.write_str("the replication factor is already at least that high"),
+            Self::FactorReached => {
+                f.write_str("the replication factor is already at least that high")
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The precondition for overwriting single points of an Active replica.
 
-use super::checks::{known_shard, readable, under_way};
+use super::checks::{known_shard, readable, transfer_refusal};
 use super::{Refusal, changes_allowed};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
@@ -25,7 +25,7 @@ pub fn may_rewrite(
     let collection = readable(view, &shard.collection)?;
     let replicas = &known_shard(collection, shard)?.copies;
     if let Some(transfer) = collection.transfers.iter().find(|t| t.shard == shard.shard) {
-        return Err(under_way(&shard.collection, transfer));
+        return Err(transfer_refusal(&shard.collection, transfer));
     }
     let intact = |(peer, replica): (&PeerId, &Copy)| {
         replica.is_active()

@@ -3,21 +3,21 @@
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Peer;
-use crate::repair::guard::{away, doomed};
+use crate::repair::guard::{away, should_abort};
 use crate::repair::plan_builder::PlanBuilder;
 
 /// Qdrant aborts a transfer to a dead target after a few retries, but never one from a dead source (docs/qdrant.md).
-pub(crate) fn abort_stuck_transfers(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn abort_stuck_transfers(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     let mut chosen = false;
     for (name, collection) in view.known() {
         for transfer in &collection.transfers {
-            if !doomed(round.settings, view, name, transfer) {
+            if !should_abort(builder.settings, view, name, transfer) {
                 continue;
             }
             let purpose = match transfer {
-                t if away(round.settings, view, t.from) => Purpose::SourceDead,
-                t if away(round.settings, view, t.to) => Purpose::TargetDead,
+                t if away(builder.settings, view, t.from) => Purpose::SourceDead,
+                t if away(builder.settings, view, t.to) => Purpose::TargetDead,
                 t if view.peers.get(&t.to).is_some_and(Peer::ends) => Purpose::TargetEnds,
                 t => Purpose::Stalled(t.stalled),
             };
@@ -29,7 +29,7 @@ pub(crate) fn abort_stuck_transfers(round: &mut PlanBuilder<'_>) -> bool {
                 from: transfer.from,
                 to: transfer.to,
             };
-            chosen |= round.has_room() && round.offer(action, purpose);
+            chosen |= builder.has_room() && builder.offer(action, purpose);
         }
     }
     chosen

@@ -9,31 +9,31 @@ use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::ClusterView;
 use crate::repair::guard::{asks_for_quarantine, joins, may_quarantine, settled};
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::shard_health::short_shard;
+use crate::repair::shard_health::first_under_replicated;
 use crate::repair::waiting::Waiting;
 
 /// Clears the outstanding permission once it is no longer needed.
-pub(crate) fn withdraw_permission(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn withdraw_permission(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     if let Some(why) = &view.service.orders_unread {
-        round.wait(Waiting::OrdersUnread(why.clone()));
+        builder.wait(Waiting::OrdersUnread(why.clone()));
         return false;
     }
     let Some(grant) = &view.service.orders.grant else {
         return false;
     };
-    match over(round, grant) {
-        Some(purpose) => round.offer(RepairAction::Withdraw(grant.clone()), purpose),
+    match reason_to_revoke(builder, grant) {
+        Some(purpose) => builder.offer(RepairAction::Withdraw(grant.clone()), purpose),
         None => {
-            round.wait(Waiting::Granted(grant.clone()));
+            builder.wait(Waiting::Granted(grant.clone()));
             false
         }
     }
 }
 
 /// The reason why this permission is no longer needed, if any.
-fn over(round: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
-    let (view, settings) = (round.view, round.settings);
+fn reason_to_revoke(builder: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
+    let (view, settings) = (builder.view, builder.settings);
     let peer = view.peer_of(&grant.task).map(|(_, peer)| peer);
     let outside = view.service.outside.get(&grant.task);
     let (used, fits) = match grant.kind {
@@ -51,7 +51,7 @@ fn over(round: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
             (outside.is_some(), may)
         }
     };
-    let (age, unseen) = round.memory.grant();
+    let (age, unseen) = builder.memory.grant();
     match (used, fits) {
         (true, _) => Some(Purpose::Used),
         (false, false) => Some(Purpose::OutOfPlace),
@@ -63,8 +63,8 @@ fn over(round: &PlanBuilder<'_>, grant: &Grant) -> Option<Purpose> {
 
 /// Allows one waiting task to join, preferring the zone with the fewest peers. During the initial cluster formation,
 /// tasks join without permission.
-pub(crate) fn admit_next_task(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn admit_next_task(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     if !may_grant(view) {
         return false;
     }
@@ -80,13 +80,13 @@ pub(crate) fn admit_next_task(round: &mut PlanBuilder<'_>) -> bool {
     let (settled, listed) = settled(view);
     waiting.into_iter().any(|(_, task)| {
         let purpose = Purpose::Carried { settled, listed };
-        round.offer(give(GrantKind::Join, task), purpose)
+        builder.offer(give(GrantKind::Join, task), purpose)
     })
 }
 
 /// Allows one task whose Qdrant cannot run to quarantine its data.
-pub(crate) fn permit_quarantine(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn permit_quarantine(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     if view.service.orders_unread.is_some() || view.service.orders.grant.is_some() {
         return false;
     }
@@ -101,15 +101,15 @@ pub(crate) fn permit_quarantine(round: &mut PlanBuilder<'_>) -> bool {
         .collect();
     asking.into_iter().any(|(task, why)| {
         let purpose = Purpose::CannotRun(why);
-        round.offer(give(GrantKind::Quarantine, &task), purpose)
+        builder.offer(give(GrantKind::Quarantine, &task), purpose)
     })
 }
 
 /// Allows one member to report ready to the load balancer, preferring those that hold replicas. It waits while shards
 /// are under-replicated, because ECS may stop an old task for each new ready one. If no repair makes progress, the
 /// wait ends after `lost_copy_timeout`.
-pub(crate) fn permit_next_ready_task(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn permit_next_ready_task(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     if !may_grant(view) {
         return false;
     }
@@ -117,7 +117,11 @@ pub(crate) fn permit_next_ready_task(round: &mut PlanBuilder<'_>) -> bool {
     let waiting = waiting.filter(|(_, peer)| peer.stays() && !peer.details.ready);
     let mut waiting: Vec<(bool, &TaskId)> = waiting
         .filter_map(|(id, peer)| {
-            let copies = round.facts.seats.get(id).map_or(0, |seat| seat.copies);
+            let copies = builder
+                .facts
+                .eligible
+                .get(id)
+                .map_or(0, |candidate| candidate.copies);
             Some((copies == 0, peer.task.as_ref()?))
         })
         .collect();
@@ -126,14 +130,14 @@ pub(crate) fn permit_next_ready_task(round: &mut PlanBuilder<'_>) -> bool {
     }
     waiting.sort();
     let ready = view.ready_tasks();
-    let purpose = match short_shard(view, &round.facts) {
+    let purpose = match first_under_replicated(view, &builder.facts) {
         None => Purpose::Complete { ready },
-        Some(_) if round.copies_rest => Purpose::CompleteAsPossible { ready },
+        Some(_) if builder.repairs_disabled => Purpose::CompleteAsPossible { ready },
         Some(what) => {
-            let patience = round.settings.lost_copy_timeout;
-            let left = patience.saturating_sub(round.memory.wedged());
+            let timeout = builder.settings.lost_copy_timeout;
+            let left = timeout.saturating_sub(builder.memory.repair_stalled());
             if !left.is_zero() {
-                round.wait(Waiting::ReadyWaits { what, left });
+                builder.wait(Waiting::ReadyWaits { what, left });
                 return false;
             }
             Purpose::CompleteAsPossible { ready }
@@ -141,7 +145,7 @@ pub(crate) fn permit_next_ready_task(round: &mut PlanBuilder<'_>) -> bool {
     };
     waiting
         .into_iter()
-        .any(|(_, task)| round.offer(give(GrantKind::Serve, task), purpose.clone()))
+        .any(|(_, task)| builder.offer(give(GrantKind::Serve, task), purpose.clone()))
 }
 
 /// Whether the initial formation has finished and no permission is outstanding.

@@ -14,16 +14,16 @@ use crate::repair::cluster_view::{Collection, Copy, Shard};
 use crate::repair::facts::{ClusterCounts, PeerLoad};
 use crate::repair::placement::has_room_for;
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::shard_health::{ShardHealth, crowd, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
 use crate::repair::waiting::Waiting;
 
 /// Does nothing while any collection is unreadable, because the counts would be wrong.
-pub(crate) fn balance_load(round: &mut PlanBuilder<'_>) -> bool {
-    if round.view.unknown().is_some() || round.somebody_goes() {
+pub(crate) fn balance_load(builder: &mut PlanBuilder<'_>) -> bool {
+    if builder.view.unknown().is_some() || builder.drain_pending() {
         return false;
     }
     let rules = [Rule::Collection, Rule::Count, Rule::Bytes];
-    rules.into_iter().any(|rule| even_by(round, rule))
+    rules.into_iter().any(|rule| even_by(builder, rule))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,33 +46,33 @@ struct Offer<'a> {
 /// The eligible peers of each zone, least loaded first.
 type Order<'a> = BTreeMap<Option<&'a Zone>, Vec<PeerLoad<'a>>>;
 
-fn even_by(round: &mut PlanBuilder<'_>, rule: Rule) -> bool {
-    if rule == Rule::Bytes && !round.facts.sized {
+fn even_by(builder: &mut PlanBuilder<'_>, rule: Rule) -> bool {
+    if rule == Rule::Bytes && !builder.facts.sized {
         return false;
     }
     let mut offers = Vec::new();
-    let overall = order(&round.facts, rule, None);
-    for (name, collection) in round.view.known().filter(|(_, c)| !c.resharding) {
+    let overall = order(&builder.facts, rule, None);
+    for (name, collection) in builder.view.known().filter(|(_, c)| !c.resharding) {
         if rule != Rule::Collection {
-            offers_of(round, rule, name, collection, &overall, &mut offers);
+            offers_of(builder, rule, name, collection, &overall, &mut offers);
             continue;
         }
-        let spread = round.facts.spread.get(name);
+        let spread = builder.facts.spread.get(name);
         if spread.and_then(|spread| spread.values().max()) > Some(&1) {
-            let order = order(&round.facts, rule, Some(name));
-            offers_of(round, rule, name, collection, &order, &mut offers);
+            let order = order(&builder.facts, rule, Some(name));
+            offers_of(builder, rule, name, collection, &order, &mut offers);
         }
         // Each collection is balanced independently, so the first unbalanced one is enough.
         if !offers.is_empty() {
             break;
         }
     }
-    if offers.is_empty() || !round.no_transfer_runs() {
+    if offers.is_empty() || !builder.no_transfer_running() {
         return false;
     }
-    if let Some(left) = round.replacement_due() {
+    if let Some(left) = builder.replacement_due() {
         // Rebalancing now would move the same replicas a second time once the replacement task joins.
-        round.wait(Waiting::BalanceLater { left });
+        builder.wait(Waiting::BalanceLater { left });
         return false;
     }
     // Largest gain first. The sort is stable, so ties are broken by name and id.
@@ -86,24 +86,24 @@ fn even_by(round: &mut PlanBuilder<'_>, rule: Rule) -> bool {
             from: offer.from,
             to: offer.to,
         };
-        round.offer(action, offer.purpose)
+        builder.offer(action, offer.purpose)
     })
 }
 
 fn order<'a>(facts: &ClusterCounts<'a>, rule: Rule, name: Option<&CollectionName>) -> Order<'a> {
     let mut order = Order::new();
-    for seat in facts.seats.values() {
-        order.entry(seat.zone).or_default().push(*seat);
+    for candidate in facts.eligible.values() {
+        order.entry(candidate.zone).or_default().push(*candidate);
     }
-    for seats in order.values_mut() {
-        seats.sort_by_cached_key(|seat| {
-            let here = name.map_or(0, |name| facts.of_collection(name, seat.peer));
-            let (copies, bytes) = (u64::from(seat.copies), seat.bytes);
+    for eligible in order.values_mut() {
+        eligible.sort_by_cached_key(|candidate| {
+            let in_collection = name.map_or(0, |name| facts.of_collection(name, candidate.peer));
+            let (copies, bytes) = (u64::from(candidate.copies), candidate.bytes);
             let load = match rule {
                 Rule::Collection | Rule::Count => (copies, bytes),
                 Rule::Bytes => (bytes, copies),
             };
-            (here, load, seat.peer)
+            (in_collection, load, candidate.peer)
         });
     }
     order
@@ -111,32 +111,32 @@ fn order<'a>(facts: &ClusterCounts<'a>, rule: Rule, name: Option<&CollectionName
 
 /// Collects the best move of each of the collection's replicas into each zone that it may move to.
 fn offers_of<'a>(
-    round: &PlanBuilder<'a>,
+    builder: &PlanBuilder<'a>,
     rule: Rule,
     name: &'a CollectionName,
     collection: &'a Collection,
     order: &Order<'_>,
     offers: &mut Vec<Offer<'a>>,
 ) {
-    let wanted = wanted_copies(collection.factor, round.facts.seats.len());
+    let wanted = desired_replicas(collection.factor, builder.facts.eligible.len());
     for (id, shard) in &collection.shards {
-        let health = ShardHealth::of(round.view, shard);
-        if !health.is_complete() || health.living.len() < wanted {
+        let health = ShardHealth::of(builder.view, shard);
+        if !health.is_complete() || health.healthy.len() < wanted {
             continue;
         }
-        let crowd = crowd(round.view, shard, None);
+        let crowd = crowd(builder.view, shard, None);
         let of = |zone: &Option<&Zone>| crowd.get(zone).copied().unwrap_or(0);
         for (peer, copy) in &shard.copies {
-            let Some(from) = round.facts.seats.get(peer) else {
+            let Some(from) = builder.facts.eligible.get(peer) else {
                 continue;
             };
-            for (zone, seats) in order {
+            for (zone, eligible) in order {
                 let known = zone.is_some() && from.zone.is_some();
                 if *zone != from.zone && !(known && of(&from.zone) > of(zone)) {
                     continue;
                 }
                 if let Some((to, gain, purpose)) =
-                    target(round, rule, name, shard, copy, from, seats)
+                    target(builder, rule, name, shard, copy, from, eligible)
                 {
                     offers.push(Offer {
                         gain,
@@ -154,23 +154,23 @@ fn offers_of<'a>(
 
 /// The least loaded peer that this replica may move to, if the move improves the balance.
 fn target(
-    round: &PlanBuilder<'_>,
+    builder: &PlanBuilder<'_>,
     rule: Rule,
     name: &CollectionName,
     shard: &Shard,
     copy: &Copy,
     from: &PeerLoad<'_>,
-    seats: &[PeerLoad<'_>],
+    eligible: &[PeerLoad<'_>],
 ) -> Option<(PeerId, u64, Purpose)> {
-    let facts = &round.facts;
-    let here = facts.of_collection(name, from.peer);
-    for to in seats {
-        let there = facts.of_collection(name, to.peer);
+    let facts = &builder.facts;
+    let on_source = facts.of_collection(name, from.peer);
+    for to in eligible {
+        let on_target = facts.of_collection(name, to.peer);
         // The peers are sorted by load: if this one is too loaded, so are all that follow.
         let enough = match rule {
-            Rule::Collection => there + 2 <= here,
+            Rule::Collection => on_target + 2 <= on_source,
             Rule::Count => to.copies + 2 <= from.copies,
-            Rule::Bytes => bytes_apart(round, from, to),
+            Rule::Bytes => bytes_apart(builder, from, to),
         };
         if !enough {
             return None;
@@ -179,11 +179,11 @@ fn target(
             continue;
         }
         let bytes = copy.bytes.unwrap_or(0);
-        let keeps_collection = there < here;
+        let keeps_collection = on_target < on_source;
         let (gain, purpose) = match rule {
             Rule::Collection => (
-                u64::from(here - there),
-                Purpose::EvenCollection(here, there),
+                u64::from(on_source - on_target),
+                Purpose::EvenCollection(on_source, on_target),
             ),
             Rule::Count if keeps_collection => (
                 u64::from(from.copies - to.copies),
@@ -208,8 +208,8 @@ fn target(
 }
 
 /// Whether the size difference exceeds both the relative and the absolute threshold.
-fn bytes_apart(round: &PlanBuilder<'_>, from: &PeerLoad<'_>, to: &PeerLoad<'_>) -> bool {
-    let share = to.bytes.saturating_mul(round.settings.balance_percent) / 100;
+fn bytes_apart(builder: &PlanBuilder<'_>, from: &PeerLoad<'_>, to: &PeerLoad<'_>) -> bool {
+    let share = to.bytes.saturating_mul(builder.settings.balance_percent) / 100;
     from.bytes >= share
-        && from.bytes.saturating_sub(to.bytes) >= round.settings.balance_bytes.max(1)
+        && from.bytes.saturating_sub(to.bytes) >= builder.settings.balance_bytes.max(1)
 }

@@ -9,35 +9,35 @@ use crate::names::Zone;
 use crate::records::{DrainOrder, DrainReason};
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::guard::{baseless, blocks};
+use crate::repair::guard::{blocks, obsolete_drain};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::waiting::Waiting;
 
 /// Clears the current drain order if it is no longer needed, its task is gone, or ECS has not stopped the task in time.
-pub(crate) fn follow_drain_order(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn follow_drain_order(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     if view.service.orders_unread.is_some() {
         return false;
     }
     let Some(leaving) = view.service.orders.leaving.clone() else {
         return false;
     };
-    let there = view.peers.contains_key(&leaving.peer);
-    let seen = there || view.service.outside.contains_key(&leaving.task);
-    let (age, unseen) = round.memory.leaving();
-    let baseless = baseless(round.settings, view, &leaving);
-    let end = baseless.or(match leaving.released {
-        _ if !seen && unseen >= round.settings.sight_timeout => Some(Purpose::OutOfSight(unseen)),
-        true if age >= round.settings.release_timeout => Some(Purpose::NotEnded(age)),
+    let is_member = view.peers.contains_key(&leaving.peer);
+    let seen = is_member || view.service.outside.contains_key(&leaving.task);
+    let (age, unseen) = builder.memory.leaving();
+    let obsolete_drain = obsolete_drain(builder.settings, view, &leaving);
+    let end = obsolete_drain.or(match leaving.released {
+        _ if !seen && unseen >= builder.settings.sight_timeout => Some(Purpose::OutOfSight(unseen)),
+        true if age >= builder.settings.release_timeout => Some(Purpose::NotEnded(age)),
         _ => None,
     });
-    end.is_some_and(|purpose| round.offer(RepairAction::EndDrain(leaving), purpose))
+    end.is_some_and(|purpose| builder.offer(RepairAction::EndDrain(leaving), purpose))
 }
 
 /// Drains one task that is outdated, surplus or blocking a deployment, from the zone with the most peers. The
 /// controller's own task comes last, followed only by tasks that ECS did not stop after an earlier drain.
-pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     let service = &view.service;
     if service.wanted_revision.is_none() {
         return false;
@@ -61,15 +61,15 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
     } else if too_many {
         // The desired count is polled from ECS every few seconds, so just after a scale-out a new task briefly looks
         // like a surplus one.
-        let left = (round.settings.surplus_delay).saturating_sub(round.memory.surplus());
+        let left = (builder.settings.surplus_delay).saturating_sub(builder.memory.surplus());
         if !left.is_zero() {
-            round.wait(Waiting::Surplus { left });
+            builder.wait(Waiting::Surplus { left });
             return false;
         }
         (DrainReason::Surplus, staying)
-    } else if successor_comes(view) {
+    } else if replacement_pending(view) {
         if staying.iter().any(|(_, p)| blocks(view, p)) {
-            round.wait(Waiting::Successor);
+            builder.wait(Waiting::Successor);
         }
         return false;
     } else {
@@ -78,10 +78,10 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
             .filter(|(_, p)| blocks(view, p) && (old(p) || !any_old))
             .collect();
         // A task's protection status is only as recent as its last request to ECS.
-        let left = (round.settings.surplus_delay).saturating_sub(round.memory.blocked());
+        let left = (builder.settings.surplus_delay).saturating_sub(builder.memory.blocked());
         if !service.full && !left.is_zero() {
             if !blocked.is_empty() {
-                round.wait(Waiting::Blocked { left });
+                builder.wait(Waiting::Blocked { left });
             }
             return false;
         }
@@ -93,7 +93,7 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
     }
     // On scale-in ECS stops any task, so drain the youngest, which holds the least data. If ECS started an extra task
     // by itself (Fargate task retirement) or did not stop a drained one, it wants to replace an old task instead.
-    let kept = round.memory.kept_by_ecs();
+    let kept = builder.memory.not_stopped_by_ecs();
     let replaces = !kept.is_empty() || view.peers.values().any(|p| p.stays() && !p.details.ready);
     let oldest_first = why == DrainReason::Surplus && replaces;
     let mut candidates: Vec<_> = candidates
@@ -124,13 +124,13 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
             why,
             released: false,
         };
-        round.offer(RepairAction::Drain(leaving), Purpose::ToGo(why))
+        builder.offer(RepairAction::Drain(leaving), Purpose::ToGo(why))
     })
 }
 
 /// Whether a replacement task is still missing, joining or not ready. Tasks that block a deployment are drained one
 /// at a time, so the next one waits for that.
-fn successor_comes(view: &ClusterView) -> bool {
+fn replacement_pending(view: &ClusterView) -> bool {
     let mut outside = view.service.outside.values();
     let newer = outside.any(|task| view.service.is_outdated(&task.details) == Some(false));
     let peers = || view.peers.values().filter(|peer| peer.stays());

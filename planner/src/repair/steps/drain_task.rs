@@ -7,32 +7,32 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::records::DrainOrder;
 use crate::repair::action::{Purpose, RepairAction};
-use crate::repair::guard::{Refusal, replacing};
+use crate::repair::guard::{Refusal, replacement_peers};
 use crate::repair::liveness::Liveness;
 use crate::repair::placement::places;
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::shard_health::{ShardHealth, kept_copies, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, desired_replicas, min_remaining_replicas};
 use crate::repair::waiting::Waiting;
 
 /// Moves the draining task's replicas to other peers one at a time, then allows ECS to stop it. The task stays in Raft
 /// and forwards requests, because it receives traffic until ECS deregisters it from the load balancer.
-pub(crate) fn drain_task(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn drain_task(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     let Some(leaving) = view.service.orders.leaving.clone() else {
         return false;
     };
-    let there = view.peers.get(&leaving.peer);
-    if !there.is_some_and(|p| p.leaving && !p.details.ending && p.liveness == Liveness::Alive) {
+    let member = view.peers.get(&leaving.peer);
+    if !member.is_some_and(|p| p.leaving && !p.details.ending && p.liveness == Liveness::Alive) {
         return false;
     }
-    let held = round.facts.elsewhere.get(&leaving.peer).cloned();
+    let held = builder.facts.on_other_peers.get(&leaving.peer).cloned();
     let held = held.unwrap_or_default();
     if held.is_empty() && !leaving.released {
         let released = DrainOrder {
             released: true,
             ..leaving
         };
-        return round.offer(RepairAction::LetEcsStop(released), Purpose::Emptied);
+        return builder.offer(RepairAction::LetEcsStop(released), Purpose::Emptied);
     }
     if leaving.released && !held.is_empty() {
         // Qdrant places the shards of a new collection on any Raft member, including a drained one.
@@ -40,14 +40,14 @@ pub(crate) fn drain_task(round: &mut PlanBuilder<'_>) -> bool {
             released: false,
             ..leaving
         };
-        return round.offer(RepairAction::CallBack(again), Purpose::HoldsAgain);
+        return builder.offer(RepairAction::CallBack(again), Purpose::HoldsAgain);
     }
-    held.iter().any(|shard| clear(round, shard, leaving.peer))
+    held.iter().any(|shard| clear(builder, shard, leaving.peer))
 }
 
 /// Moves the replica to another peer, or drops it if the other replicas already meet the desired count.
-fn clear(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
-    let view = round.view;
+fn clear(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
+    let view = builder.view;
     // `report_unknowns` has already reported unreadable and resharding collections.
     let Some(collection) = view.collection(&name.collection) else {
         return false;
@@ -55,32 +55,32 @@ fn clear(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
     let Some(shard) = collection.shards.get(&name.shard) else {
         return false;
     };
-    let seats = &round.facts.seats;
-    let living = ShardHealth::of(view, shard).living;
-    let rest = replacing(shard, from)
-        .filter(|peer| seats.contains_key(peer))
+    let eligible = &builder.facts.eligible;
+    let healthy = ShardHealth::of(view, shard).healthy;
+    let rest = replacement_peers(shard, from)
+        .filter(|peer| eligible.contains_key(peer))
         .count();
     let drop = || RepairAction::DropReplica {
         shard: name.clone(),
         peer: from,
     };
-    if rest >= wanted_copies(collection.factor, seats.len()).max(1) {
-        return round.offer(drop(), Purpose::Leaving);
+    if rest >= desired_replicas(collection.factor, eligible.len()).max(1) {
+        return builder.offer(drop(), Purpose::Leaving);
     }
-    if living.is_empty() {
+    if healthy.is_empty() {
         // Keep whatever remains of a shard that has no healthy replica.
-        round.wait(Waiting::Refused {
+        builder.wait(Waiting::Refused {
             action: drop(),
             why: Refusal::LastCopy(name.clone()),
         });
     }
-    if !living.contains(&from) || !round.no_transfer_runs() {
+    if !healthy.contains(&from) || !builder.no_transfer_running() {
         // An unhealthy replica cannot be moved: another step creates a replacement, and then this one is dropped.
         return false;
     }
-    let places = places(view, &round.facts, &name.collection, shard, Some(from));
+    let places = places(view, &builder.facts, &name.collection, shard, Some(from));
     if places.is_empty() {
-        round.wait(Waiting::NoPlace(name.clone()));
+        builder.wait(Waiting::NoPlace(name.clone()));
     }
     let moves = places.into_iter().any(|place| {
         let action = RepairAction::MoveReplica {
@@ -88,8 +88,10 @@ fn clear(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
             from,
             to: place.peer,
         };
-        round.offer(action, Purpose::Leaving)
+        builder.offer(action, Purpose::Leaving)
     });
     // If no peer can take the replica, drop it as long as enough remain for the final cluster size.
-    moves || (rest >= kept_copies(collection.factor, view) && round.offer(drop(), Purpose::Leaving))
+    moves
+        || (rest >= min_remaining_replicas(collection.factor, view)
+            && builder.offer(drop(), Purpose::Leaving))
 }

@@ -15,10 +15,10 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Drops one replica from the zone with the most, or else from the most loaded peer. The cluster must first be stable
 /// for as long as peers were unavailable in total, so that a flapping peer does not cause repeated replication.
-pub(crate) fn drop_extra_copies(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn drop_extra_copies(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     let extra = &view.service.extra;
-    if extra.is_empty() || round.somebody_goes() || !view.peers.values().all(Peer::stays) {
+    if extra.is_empty() || builder.drain_pending() || !view.peers.values().all(Peer::stays) {
         return false;
     }
     let complete = extra.iter().filter_map(|(name, extra)| {
@@ -27,23 +27,23 @@ pub(crate) fn drop_extra_copies(round: &mut PlanBuilder<'_>) -> bool {
         complete.then_some((name, shard, extra.agree(shard)))
     });
     let (same, unclear): (Vec<_>, Vec<_>) = complete.partition(|(.., agree)| *agree);
-    let patience = round.settings.surplus_delay.saturating_mul(2);
-    let patience = round.memory.away().min(DAY).max(patience);
-    let left = patience.saturating_sub(round.memory.steady());
+    let stable_for = builder.settings.surplus_delay.saturating_mul(2);
+    let stable_for = builder.memory.away().min(DAY).max(stable_for);
+    let left = stable_for.saturating_sub(builder.memory.steady());
     if !left.is_zero() || (same.is_empty() && !unclear.is_empty()) {
-        round.wait(Waiting::ExtraCopies { left });
+        builder.wait(Waiting::ExtraCopies { left });
         return false;
     }
     let mut same = same.into_iter();
-    round.no_transfer_runs() && same.any(|(name, shard, _)| drop_one(round, name, shard))
+    builder.no_transfer_running() && same.any(|(name, shard, _)| drop_one(builder, name, shard))
 }
 
-fn drop_one(round: &mut PlanBuilder<'_>, name: &ShardRef, shard: &Shard) -> bool {
-    let crowd = crowd(round.view, shard, None);
-    let mut holders = crowded_first(round, name, shard, &crowd).into_iter();
+fn drop_one(builder: &mut PlanBuilder<'_>, name: &ShardRef, shard: &Shard) -> bool {
+    let crowd = crowd(builder.view, shard, None);
+    let mut holders = crowded_first(builder, name, shard, &crowd).into_iter();
     holders.any(|peer| {
         let shard = name.clone();
-        round.offer(
+        builder.offer(
             RepairAction::DropReplica { shard, peer },
             Purpose::OneTooMany,
         )

@@ -4,57 +4,63 @@
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
-use crate::repair::guard::lives;
+use crate::repair::guard::has_healthy_replica;
 use crate::repair::placement::places;
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::waiting::Waiting;
 
-pub(crate) fn empty_stopping_tasks(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn empty_stopping_tasks(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     let ending = || {
-        let peers = view.peers.iter().filter(|(_, there)| there.ends());
+        let peers = view.peers.iter().filter(|(_, member)| member.ends());
         peers.map(|(peer, _)| *peer)
     };
     let others = ending().filter(|peer| *peer != view.us);
     let ourselves = ending().filter(|peer| *peer == view.us);
-    others.chain(ourselves).any(|peer| clear(round, peer))
+    others.chain(ourselves).any(|peer| clear(builder, peer))
 }
 
-fn clear(round: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
-    let held: Vec<ShardRef> = round
+fn clear(builder: &mut PlanBuilder<'_>, peer: PeerId) -> bool {
+    let held: Vec<ShardRef> = builder
         .facts
-        .elsewhere
+        .on_other_peers
         .get(&peer)
         .cloned()
         .unwrap_or_default();
     if held.is_empty() {
-        return round.offer(RepairAction::RemoveStoppingPeer { peer }, Purpose::Ending);
+        return builder.offer(RepairAction::RemoveStoppingPeer { peer }, Purpose::Ending);
     }
-    round.drop_copies(&held, peer, &Purpose::Ending)
-        || held.iter().any(|shard| save(round, shard, peer))
+    builder.drop_copies(&held, peer, &Purpose::Ending)
+        || held
+            .iter()
+            .any(|shard| move_only_replica(builder, shard, peer))
 }
 
 /// Moves the only replica of a shard with replication factor 1. It waits until the peer has stopped serving clients,
 /// because ECS may stop all other tasks meanwhile, which makes the move pointless. A task on an older image does not
 /// report that state and would not wait for the transfer, so its replicas are not moved.
-fn save(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
-    let view = round.view;
+fn move_only_replica(builder: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
+    let view = builder.view;
     let waits = view
         .peers
         .get(&from)
-        .is_some_and(|there| there.details.lingers == Some(false));
+        .is_some_and(|member| member.details.lingers == Some(false));
     let Some(collection) = view.collection(&name.collection) else {
         return false;
     };
     let Some(shard) = collection.shards.get(&name.shard) else {
         return false;
     };
-    if !waits || collection.factor > 1 || lives(view, shard) || !round.no_transfer_runs() {
+    if !waits
+        || collection.factor > 1
+        || has_healthy_replica(view, shard)
+        || !builder.no_transfer_running()
+    {
         return false;
     }
-    let places = places(view, &round.facts, &name.collection, shard, Some(from));
+    let places = places(view, &builder.facts, &name.collection, shard, Some(from));
     if places.is_empty() {
-        round.wait(Waiting::NoPlace(name.clone()));
+        builder.wait(Waiting::NoPlace(name.clone()));
     }
     places.into_iter().any(|place| {
         let action = RepairAction::MoveReplica {
@@ -62,6 +68,6 @@ fn save(round: &mut PlanBuilder<'_>, name: &ShardRef, from: PeerId) -> bool {
             from,
             to: place.peer,
         };
-        round.offer(action, Purpose::Ending)
+        builder.offer(action, Purpose::Ending)
     })
 }

@@ -4,20 +4,23 @@
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::plan_builder::PlanBuilder;
 
-pub(crate) fn raise_replication_factors(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
-    let Some(wanted) = round.settings.wanted_factor else {
+pub(crate) fn raise_replication_factors(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
+    let Some(wanted) = builder.settings.wanted_factor else {
         return false;
     };
     // Cap the factor at the number of tasks; it is raised again after a scale-out.
-    let tasks = view.wanted_tasks.unwrap_or(0).max(round.facts.seats.len());
+    let tasks = view
+        .wanted_tasks
+        .unwrap_or(0)
+        .max(builder.facts.eligible.len());
     let factor = wanted.min(u32::try_from(tasks).unwrap_or(u32::MAX));
-    let low = view.known().filter(|(_, there)| there.factor < factor);
-    low.into_iter().any(|(name, there)| {
+    let low = view.known().filter(|(_, c)| c.factor < factor);
+    low.into_iter().any(|(name, c)| {
         let action = RepairAction::RaiseFactor {
             collection: name.clone(),
             factor,
         };
-        round.offer(action, Purpose::FactorTooLow(there.factor))
+        builder.offer(action, Purpose::FactorTooLow(c.factor))
     })
 }

@@ -9,42 +9,44 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Peer;
-use crate::repair::guard::{Refusal, is_lost_for_good, lives};
+use crate::repair::guard::{Refusal, has_healthy_replica, is_permanently_lost};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::waiting::Waiting;
 
-pub(crate) fn remove_dead_peers(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn remove_dead_peers(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     let dead = || {
         let peers = view.peers.iter();
-        peers.filter(|(_, there)| there.liveness.is_dead())
+        peers.filter(|(_, member)| member.liveness.is_dead())
     };
     // Voters first: each dead voter counts against the quorum.
-    let voters = dead().filter(|(_, there)| there.voter);
-    let learners = dead().filter(|(_, there)| !there.voter);
+    let voters = dead().filter(|(_, member)| member.voter);
+    let learners = dead().filter(|(_, member)| !member.voter);
     voters
         .chain(learners)
-        .any(|(peer, there)| remove_dead_peer(round, *peer, there))
+        .any(|(peer, member)| remove_dead_peer(builder, *peer, member))
 }
 
-fn remove_dead_peer(round: &mut PlanBuilder<'_>, peer: PeerId, there: &Peer) -> bool {
-    let held = round
+fn remove_dead_peer(builder: &mut PlanBuilder<'_>, peer: PeerId, member: &Peer) -> bool {
+    let held = builder
         .facts
-        .elsewhere
+        .on_other_peers
         .get(&peer)
         .cloned()
         .unwrap_or_default();
     let (last, spare): (Vec<ShardRef>, Vec<ShardRef>) =
-        held.into_iter().partition(|shard| is_last(round, shard));
-    if round.drop_copies(&spare, peer, &Purpose::HolderDead) {
+        held.into_iter().partition(|shard| is_last(builder, shard));
+    if builder.drop_copies(&spare, peer, &Purpose::HolderDead) {
         return true;
     }
-    match (spare.is_empty(), last.is_empty(), there.voter) {
-        (true, true, true) => round.offer(RepairAction::RemovePeer { peer }, Purpose::PeerDead),
-        (true, true, false) => round.offer(RepairAction::RemoveLearner { peer }, Purpose::PeerDead),
+    match (spare.is_empty(), last.is_empty(), member.voter) {
+        (true, true, true) => builder.offer(RepairAction::RemovePeer { peer }, Purpose::PeerDead),
+        (true, true, false) => {
+            builder.offer(RepairAction::RemoveLearner { peer }, Purpose::PeerDead)
+        }
         (_, false, _) => {
             let removal = RepairAction::RemoveLostPeer { peer };
-            give_up(round, peer, last, removal, spare.is_empty())
+            handle_last_replicas(builder, peer, last, removal, spare.is_empty())
         }
         // `drop_copies` has already recorded why the replicas cannot be dropped.
         (false, true, _) => false,
@@ -52,35 +54,35 @@ fn remove_dead_peer(round: &mut PlanBuilder<'_>, peer: PeerId, there: &Peer) -> 
 }
 
 /// Removes the replicas listed on peers that quorum recovery excluded from Raft. Qdrant never removes them by itself.
-pub(crate) fn forget_unlisted_peers(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
-    let unlisted: Vec<(PeerId, Vec<ShardRef>)> = round
+pub(crate) fn forget_unlisted_peers(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
+    let unlisted: Vec<(PeerId, Vec<ShardRef>)> = builder
         .facts
-        .elsewhere
+        .on_other_peers
         .iter()
         .filter(|(peer, _)| !view.peers.contains_key(peer))
         .map(|(peer, held)| (*peer, held.clone()))
         .collect();
     unlisted.into_iter().any(|(peer, mut held)| {
-        held.retain(|shard| is_last(round, shard));
+        held.retain(|shard| is_last(builder, shard));
         let action = RepairAction::ForgetUnlisted { peer };
         match held.is_empty() {
-            true => round.offer(action, Purpose::NotListed),
-            false => give_up(round, peer, held, action, true),
+            true => builder.offer(action, Purpose::NotListed),
+            false => handle_last_replicas(builder, peer, held, action, true),
         }
     })
 }
 
 /// Whether the shard has no Active replica on a live peer that is not about to stop.
-fn is_last(round: &PlanBuilder<'_>, shard: &ShardRef) -> bool {
-    let there = round.view.shard(shard);
-    !there.is_some_and(|there| lives(round.view, there))
+fn is_last(builder: &PlanBuilder<'_>, shard: &ShardRef) -> bool {
+    let replica_set = builder.view.shard(shard);
+    !replica_set.is_some_and(|replica_set| has_healthy_replica(builder.view, replica_set))
 }
 
 /// A peer with last replicas is kept only while it may come back. After that the loss is recorded and the peer is
 /// removed; otherwise dead voters would accumulate until the quorum is lost.
-fn give_up(
-    round: &mut PlanBuilder<'_>,
+fn handle_last_replicas(
+    builder: &mut PlanBuilder<'_>,
     peer: PeerId,
     last: Vec<ShardRef>,
     removal: RepairAction,
@@ -89,38 +91,38 @@ fn give_up(
     let mut longest = Duration::ZERO;
     let mut refused = Vec::new();
     for shard in &last {
-        match is_lost_for_good(round.settings, round.view, shard, peer) {
+        match is_permanently_lost(builder.settings, builder.view, shard, peer) {
             Ok(()) => {}
             Err(Refusal::TooSoon { left }) => longest = longest.max(left),
             Err(why) => refused.push(why),
         }
     }
     if !longest.is_zero() {
-        round.wait(Waiting::LastCopies {
+        builder.wait(Waiting::LastCopies {
             peer,
             shards: last.clone(),
             left: longest,
         });
     }
     let lost = last.iter().filter(|shard| {
-        !round.view.losses.contains(*shard)
-            && is_lost_for_good(round.settings, round.view, shard, peer).is_ok()
+        !builder.view.losses.contains(*shard)
+            && is_permanently_lost(builder.settings, builder.view, shard, peer).is_ok()
     });
     let shards = lost.cloned().collect::<std::collections::BTreeSet<_>>();
     if !shards.is_empty() {
         let action = RepairAction::RecordLoss { peer, shards };
-        if round.offer(action, Purpose::LossIsFinal) {
+        if builder.offer(action, Purpose::LossIsFinal) {
             return true;
         }
     }
     match refused.pop() {
         Some(why) => {
-            round.wait(Waiting::Refused {
+            builder.wait(Waiting::Refused {
                 action: removal,
                 why,
             });
             false
         }
-        None => longest.is_zero() && alone && round.offer(removal, Purpose::LossIsFinal),
+        None => longest.is_zero() && alone && builder.offer(removal, Purpose::LossIsFinal),
     }
 }

@@ -8,52 +8,52 @@ use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::{Collection, Copy, Shard};
 use crate::repair::placement::{places, sources};
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::shard_health::{ShardHealth, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, desired_replicas};
 use crate::repair::waiting::Waiting;
 
 /// Replicates shards that are down to one healthy replica, immediately and into any zone.
-pub(crate) fn replicate_single_copies(round: &mut PlanBuilder<'_>) -> bool {
-    each_short(round, |round, short| {
-        if !short
+pub(crate) fn replicate_single_copies(builder: &mut PlanBuilder<'_>) -> bool {
+    each_degraded(builder, |builder, degraded| {
+        if !degraded
             .health
-            .is_single(round.settings, round.view, short.wanted)
+            .is_single(builder.settings, builder.view, degraded.wanted)
         {
             return false;
         }
-        replicate(round, short, &Purpose::OneLivingCopy, None)
+        replicate(builder, degraded, &Purpose::OneLivingCopy, None)
     })
 }
 
 /// Replaces all other missing replicas, and resynchronises those that do not recover.
-pub(crate) fn replace_missing_copies(round: &mut PlanBuilder<'_>) -> bool {
-    each_short(round, |round, short| {
-        let present = short.health.present(round.settings, round.view);
-        if present >= short.wanted {
+pub(crate) fn replace_missing_copies(builder: &mut PlanBuilder<'_>) -> bool {
+    each_degraded(builder, |builder, degraded| {
+        let present = degraded.health.present(builder.settings, builder.view);
+        if present >= degraded.wanted {
             return false;
         }
-        if short.health.living.is_empty() {
-            round.wait(Waiting::NoSource(short.name.clone()));
+        if degraded.health.healthy.is_empty() {
+            builder.wait(Waiting::NoSource(degraded.name.clone()));
             return false;
         }
         let purpose = Purpose::TooFew {
             present,
-            wanted: short.wanted,
+            wanted: degraded.wanted,
         };
-        let patience = round.replacement_due();
-        replicate(round, short, &purpose, patience)
-    }) || each_short(round, resync)
+        let replacement_wait = builder.replacement_due();
+        replicate(builder, degraded, &purpose, replacement_wait)
+    }) || each_degraded(builder, resync)
 }
 
 /// Rebuilds replicas that are proven to be missing data from a complete replica.
-pub(crate) fn remake_incomplete_copies(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
-    for (name, collection) in view.known().filter(|(_, there)| !there.resharding) {
+pub(crate) fn remake_incomplete_copies(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
+    for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
         for (id, shard) in &collection.shards {
             let lacks = |(peer, copy): (&PeerId, &Copy)| Some((*peer, copy.lacks?));
             let proven = shard.copies.iter().filter_map(lacks);
             for (to, lack) in proven.filter(|(_, lack)| lack.is_proven()) {
-                let living = ShardHealth::of(view, shard).living;
-                let sources = sources(view, shard, &living, to);
+                let healthy = ShardHealth::of(view, shard).healthy;
+                let sources = sources(view, shard, &healthy, to);
                 let Some(from) = sources.into_iter().find(|from| *from != to) else {
                     continue;
                 };
@@ -62,7 +62,7 @@ pub(crate) fn remake_incomplete_copies(round: &mut PlanBuilder<'_>) -> bool {
                     shard: *id,
                 };
                 let action = RepairAction::Replicate { shard, from, to };
-                if round.no_transfer_runs() && round.offer(action, Purpose::Lacks(lack)) {
+                if builder.no_transfer_running() && builder.offer(action, Purpose::Lacks(lack)) {
                     return true;
                 }
             }
@@ -72,7 +72,7 @@ pub(crate) fn remake_incomplete_copies(round: &mut PlanBuilder<'_>) -> bool {
 }
 
 /// A shard that is under-replicated or has an unhealthy replica.
-struct Short<'a> {
+struct DegradedShard<'a> {
     name: ShardRef,
     collection: &'a CollectionName,
     shard: &'a Shard,
@@ -82,21 +82,21 @@ struct Short<'a> {
 
 /// Calls the closure for every degraded shard, those with the fewest healthy replicas first, until the plan is full.
 /// Collections that are being resharded are skipped.
-fn each_short(
-    round: &mut PlanBuilder<'_>,
-    mut what: impl FnMut(&mut PlanBuilder<'_>, &Short<'_>) -> bool,
+fn each_degraded(
+    builder: &mut PlanBuilder<'_>,
+    mut what: impl FnMut(&mut PlanBuilder<'_>, &DegradedShard<'_>) -> bool,
 ) -> bool {
-    let view = round.view;
+    let view = builder.view;
     let quiet = |(_, collection): &(_, &Collection)| !collection.resharding;
     let mut all = Vec::new();
     for (name, collection) in view.known().filter(quiet) {
-        let wanted = wanted_copies(collection.factor, round.facts.seats.len());
+        let wanted = desired_replicas(collection.factor, builder.facts.eligible.len());
         for (id, shard) in &collection.shards {
             let health = ShardHealth::of(view, shard);
-            if health.is_complete() && health.living.len() >= wanted {
+            if health.is_complete() && health.healthy.len() >= wanted {
                 continue;
             }
-            all.push(Short {
+            all.push(DegradedShard {
                 name: ShardRef {
                     collection: name.clone(),
                     shard: *id,
@@ -108,10 +108,10 @@ fn each_short(
             });
         }
     }
-    all.sort_by_key(|short| short.health.living.len());
+    all.sort_by_key(|degraded| degraded.health.healthy.len());
     let mut chosen = false;
-    for short in &all {
-        chosen |= round.has_room() && what(round, short);
+    for degraded in &all {
+        chosen |= builder.has_room() && what(builder, degraded);
     }
     chosen
 }
@@ -120,92 +120,98 @@ fn each_short(
 /// move again waits for it. A replica also waits for a busy target, unless that target's transfer is slow or the
 /// shard has only one replica left.
 fn replicate(
-    round: &mut PlanBuilder<'_>,
-    short: &Short<'_>,
+    builder: &mut PlanBuilder<'_>,
+    degraded: &DegradedShard<'_>,
     purpose: &Purpose,
-    patience: Option<Duration>,
+    replacement_wait: Option<Duration>,
 ) -> bool {
     let places = places(
-        round.view,
-        &round.facts,
-        short.collection,
-        short.shard,
+        builder.view,
+        &builder.facts,
+        degraded.collection,
+        degraded.shard,
         None,
     );
     if places.is_empty() {
-        round.wait(Waiting::NoPlace(short.name.clone()));
+        builder.wait(Waiting::NoPlace(degraded.name.clone()));
     }
-    let only = match short.health.living[..] {
-        [holder] if short.health.coming.is_empty() => Some(holder),
+    let only = match degraded.health.healthy[..] {
+        [holder] if degraded.health.recovering.is_empty() => Some(holder),
         _ => None,
     };
     let mut blocked = !places.is_empty();
     for place in places {
-        if let (Some(left), false) = (patience, place.is_free()) {
-            round.wait(Waiting::Replacement {
-                shard: short.name.clone(),
+        if let (Some(left), false) = (replacement_wait, place.is_free()) {
+            builder.wait(Waiting::Replacement {
+                shard: degraded.name.clone(),
                 left,
             });
             return false;
         }
-        let mut has_way = false;
-        for from in sources(round.view, short.shard, &short.health.living, place.peer) {
-            if !round.has_way(&short.name, from, place.peer) {
+        let mut can_transfer = false;
+        for from in sources(
+            builder.view,
+            degraded.shard,
+            &degraded.health.healthy,
+            place.peer,
+        ) {
+            if !builder.can_transfer(&degraded.name, from, place.peer) {
                 continue;
             }
-            has_way = true;
+            can_transfer = true;
             let action = RepairAction::Replicate {
-                shard: short.name.clone(),
+                shard: degraded.name.clone(),
                 from,
                 to: place.peer,
             };
-            if round.offer(action, purpose.clone()) {
+            if builder.offer(action, purpose.clone()) {
                 return true;
             }
         }
-        blocked &= !has_way;
-        if !has_way && only.is_none() && !round.memory.is_slow(round.settings, place.peer) {
+        blocked &= !can_transfer;
+        if !can_transfer && only.is_none() && !builder.memory.is_slow(builder.settings, place.peer)
+        {
             // Rebalancing would later move the replica off the next best target, so wait for this one.
             return false;
         }
     }
-    let slow = |holder: &PeerId| round.memory.is_slow(round.settings, *holder);
-    let awaited = only.filter(|holder| blocked && !slow(holder));
-    round.awaited.extend(awaited);
+    let slow = |holder: &PeerId| builder.memory.is_slow(builder.settings, *holder);
+    let reserved_peers = only.filter(|holder| blocked && !slow(holder));
+    builder.reserved_peers.extend(reserved_peers);
     false
 }
 
 /// Resynchronises a replica that Qdrant has not made Active by itself.
-fn resync(round: &mut PlanBuilder<'_>, short: &Short<'_>) -> bool {
-    if short.health.living.is_empty() {
+fn resync(builder: &mut PlanBuilder<'_>, degraded: &DegradedShard<'_>) -> bool {
+    if degraded.health.healthy.is_empty() {
         // There is no source, which `replace_missing_copies` has already reported.
         return false;
     }
-    for to in &short.health.coming {
-        let unwell = short
+    for to in &degraded.health.recovering {
+        let unwell = degraded
             .shard
             .copies
             .get(to)
             .map_or(Duration::ZERO, |c| c.unwell);
-        round.wait(Waiting::Recovering {
-            shard: short.name.clone(),
+        builder.wait(Waiting::Recovering {
+            shard: degraded.name.clone(),
             peer: *to,
             unwell,
         });
-        let takes = round.facts.seats.contains_key(to);
-        if unwell < round.settings.resync_timeout || !takes {
+        let takes = builder.facts.eligible.contains_key(to);
+        if unwell < builder.settings.resync_timeout || !takes {
             continue;
         }
-        for from in sources(round.view, short.shard, &short.health.living, *to) {
-            if !round.has_way(&short.name, from, *to) {
+        for from in sources(builder.view, degraded.shard, &degraded.health.healthy, *to) {
+            if !builder.can_transfer(&degraded.name, from, *to) {
                 continue;
             }
             let action = RepairAction::Replicate {
-                shard: short.name.clone(),
+                shard: degraded.name.clone(),
                 from,
                 to: *to,
             };
-            if round.offer(action, Purpose::NotRecovering(unwell)) {
+            if builder.offer(action, Purpose::NotRecovering(unwell)) {
                 return true;
             }
         }

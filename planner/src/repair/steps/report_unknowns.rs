@@ -5,18 +5,18 @@ use crate::repair::liveness::Liveness;
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::waiting::Waiting;
 
-pub(crate) fn report_unknowns(round: &mut PlanBuilder<'_>) {
-    let view = round.view;
+pub(crate) fn report_unknowns(builder: &mut PlanBuilder<'_>) {
+    let view = builder.view;
     match &view.collections {
-        Observed::Unknown(why) => round.wait(Waiting::Unread(None, why.clone())),
+        Observed::Unknown(why) => builder.wait(Waiting::Unread(None, why.clone())),
         Observed::Known(all) => {
             for (name, collection) in all {
                 match collection {
                     Observed::Unknown(why) => {
-                        round.wait(Waiting::Unread(Some(name.clone()), why.clone()));
+                        builder.wait(Waiting::Unread(Some(name.clone()), why.clone()));
                     }
-                    Observed::Known(there) if there.resharding => {
-                        round.wait(Waiting::Resharding(name.clone()));
+                    Observed::Known(known) if known.resharding => {
+                        builder.wait(Waiting::Resharding(name.clone()));
                     }
                     Observed::Known(_) => {}
                 }
@@ -24,15 +24,15 @@ pub(crate) fn report_unknowns(round: &mut PlanBuilder<'_>) {
         }
     }
     let zones = view.peers.values().any(|peer| peer.zone.is_some());
-    for (peer, there) in &view.peers {
-        match &there.liveness {
-            Liveness::Alive if there.zone.is_none() && zones => {
-                round.wait(Waiting::ZoneUnknown(*peer))
+    for (peer, member) in &view.peers {
+        match &member.liveness {
+            Liveness::Alive if member.zone.is_none() && zones => {
+                builder.wait(Waiting::ZoneUnknown(*peer))
             }
             Liveness::Alive | Liveness::Dead { .. } => {}
             liveness => {
-                let copies = round.facts.elsewhere.get(peer).map_or(0, Vec::len);
-                round.wait(Waiting::Peer {
+                let copies = builder.facts.on_other_peers.get(peer).map_or(0, Vec::len);
+                builder.wait(Waiting::Peer {
                     peer: *peer,
                     liveness: liveness.clone(),
                     copies,
@@ -40,7 +40,7 @@ pub(crate) fn report_unknowns(round: &mut PlanBuilder<'_>) {
             }
         }
     }
-    let unlisted = round.facts.elsewhere.iter();
+    let unlisted = builder.facts.on_other_peers.iter();
     let unlisted: Vec<Waiting> = unlisted
         .filter(|(peer, _)| !view.peers.contains_key(peer))
         .map(|(peer, shards)| Waiting::Unlisted {
@@ -48,5 +48,5 @@ pub(crate) fn report_unknowns(round: &mut PlanBuilder<'_>) {
             copies: shards.len(),
         })
         .collect();
-    round.waiting.extend(unlisted);
+    builder.waiting.extend(unlisted);
 }

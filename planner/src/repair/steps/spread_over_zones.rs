@@ -9,21 +9,26 @@ use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::Shard;
 use crate::repair::placement::places;
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::shard_health::{ShardHealth, crowd, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas};
 use crate::repair::waiting::Waiting;
 
 /// Moves a replica out of a zone that has at least two more replicas of the shard than another. It only moves healthy,
 /// fully replicated shards, and only between known zones.
-pub(crate) fn spread_over_zones(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
-    if round.somebody_goes() {
+pub(crate) fn spread_over_zones(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
+    if builder.drain_pending() {
         return false;
     }
-    let mut zones: Vec<&Zone> = round.facts.seats.values().filter_map(|s| s.zone).collect();
+    let mut zones: Vec<&Zone> = builder
+        .facts
+        .eligible
+        .values()
+        .filter_map(|s| s.zone)
+        .collect();
     zones.sort_unstable();
     zones.dedup();
     for (name, collection) in view.known().filter(|(_, c)| !c.resharding) {
-        let wanted = wanted_copies(collection.factor, round.facts.seats.len());
+        let wanted = desired_replicas(collection.factor, builder.facts.eligible.len());
         for (id, shard) in &collection.shards {
             let crowd = crowd(view, shard, None);
             let most = crowd.iter().filter(|(zone, _)| zone.is_some());
@@ -33,17 +38,17 @@ pub(crate) fn spread_over_zones(round: &mut PlanBuilder<'_>) -> bool {
                 continue;
             }
             let health = ShardHealth::of(view, shard);
-            if !health.is_complete() || health.living.len() < wanted {
+            if !health.is_complete() || health.healthy.len() < wanted {
                 continue;
             }
-            if !round.no_transfer_runs() {
+            if !builder.no_transfer_running() {
                 return false;
             }
             let shard_name = ShardRef {
                 collection: name.clone(),
                 shard: *id,
             };
-            if spread(round, &shard_name, shard, &crowd) {
+            if spread(builder, &shard_name, shard, &crowd) {
                 return true;
             }
         }
@@ -52,15 +57,15 @@ pub(crate) fn spread_over_zones(round: &mut PlanBuilder<'_>) -> bool {
 }
 
 fn spread(
-    round: &mut PlanBuilder<'_>,
+    builder: &mut PlanBuilder<'_>,
     name: &ShardRef,
     shard: &Shard,
     crowd: &BTreeMap<Option<&Zone>, u32>,
 ) -> bool {
-    let zone = |peer: PeerId| round.view.peers.get(&peer).and_then(|p| p.zone.as_ref());
+    let zone = |peer: PeerId| builder.view.peers.get(&peer).and_then(|p| p.zone.as_ref());
     let of = |zone: Option<&Zone>| crowd.get(&zone).copied().unwrap_or(0);
-    let places = places(round.view, &round.facts, &name.collection, shard, None);
-    let holders = crowded_first(round, name, shard, crowd);
+    let places = places(builder.view, &builder.facts, &name.collection, shard, None);
+    let holders = crowded_first(builder, name, shard, crowd);
     let moves: Vec<_> = holders
         .iter()
         .flat_map(|from| places.iter().map(move |place| (*from, place)))
@@ -76,40 +81,40 @@ fn spread(
         })
         .collect();
     let most = shard.copies.keys().map(|peer| of(zone(*peer))).max();
-    let could_take = round.facts.seats.iter().any(|(peer, seat)| {
-        let emptier = seat
+    let could_take = builder.facts.eligible.iter().any(|(peer, candidate)| {
+        let emptier = candidate
             .zone
             .is_some_and(|zone| Some(of(Some(zone)) + 2) <= most);
         emptier && !shard.copies.contains_key(peer)
     });
     if moves.is_empty() && could_take {
-        round.wait(Waiting::NoPlace(name.clone()));
+        builder.wait(Waiting::NoPlace(name.clone()));
     }
     moves.into_iter().any(|(from, to, purpose)| {
         let shard = name.clone();
-        round.offer(RepairAction::MoveReplica { shard, from, to }, purpose)
+        builder.offer(RepairAction::MoveReplica { shard, from, to }, purpose)
     })
 }
 
 /// The peers that hold a shard: those in the zone with the most replicas first, then the most loaded.
 pub(super) fn crowded_first(
-    round: &PlanBuilder<'_>,
+    builder: &PlanBuilder<'_>,
     name: &ShardRef,
     shard: &Shard,
     crowd: &BTreeMap<Option<&Zone>, u32>,
 ) -> Vec<PeerId> {
-    let zone = |peer: PeerId| round.view.peers.get(&peer).and_then(|p| p.zone.as_ref());
+    let zone = |peer: PeerId| builder.view.peers.get(&peer).and_then(|p| p.zone.as_ref());
     let mut holders: Vec<PeerId> = shard.copies.keys().copied().collect();
     holders.sort_by_key(|peer| {
         let crowd = crowd.get(&zone(*peer)).copied().unwrap_or(0);
-        let load = load(round, &name.collection, *peer);
+        let load = load(builder, &name.collection, *peer);
         (Reverse(crowd), Reverse(load), *peer)
     });
     holders
 }
 
-fn load(round: &PlanBuilder<'_>, collection: &CollectionName, peer: PeerId) -> (u32, u32, u64) {
-    let seat = round.facts.seats.get(&peer);
-    let (copies, bytes) = seat.map_or((0, 0), |seat| (seat.copies, seat.bytes));
-    (round.facts.of_collection(collection, peer), copies, bytes)
+fn load(builder: &PlanBuilder<'_>, collection: &CollectionName, peer: PeerId) -> (u32, u32, u64) {
+    let candidate = builder.facts.eligible.get(&peer);
+    let (copies, bytes) = candidate.map_or((0, 0), |candidate| (candidate.copies, candidate.bytes));
+    (builder.facts.of_collection(collection, peer), copies, bytes)
 }

@@ -5,13 +5,13 @@
 use crate::names::ShardRef;
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::plan_builder::PlanBuilder;
-use crate::repair::transfer_method::is_too_new;
+use crate::repair::transfer_method::is_snapshot_to_older_version;
 
-pub(crate) fn stream_to_older_qdrant(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+pub(crate) fn stream_to_older_qdrant(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     for (name, collection) in view.known() {
         let too_new = collection.transfers.iter();
-        for transfer in too_new.filter(|transfer| is_too_new(view, transfer)) {
+        for transfer in too_new.filter(|transfer| is_snapshot_to_older_version(view, transfer)) {
             let action = RepairAction::RestartTransfer {
                 shard: ShardRef {
                     collection: name.clone(),
@@ -20,7 +20,7 @@ pub(crate) fn stream_to_older_qdrant(round: &mut PlanBuilder<'_>) -> bool {
                 from: transfer.from,
                 to: transfer.to,
             };
-            if round.offer(action, Purpose::TargetOlder) {
+            if builder.offer(action, Purpose::TargetOlder) {
                 return true;
             }
         }
