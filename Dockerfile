@@ -1,18 +1,18 @@
-# Qdrant, and the entrypoint as PID 1, on a slim Debian without root. What can be given and changed: docs/image.md.
+# Qdrant with the entrypoint as PID 1, on slim Debian as a non-root user. docs/image.md lists the build arguments.
 
 # source | official | binary
 ARG QDRANT_FROM=source
 # source | binary
 ARG ENTRYPOINT_FROM=source
-# Each a stage of this file, or any other image.
+# Each of these can be a stage of this file or any other image.
 ARG RUST_IMAGE=rust
 ARG RUNTIME_BASE=debian
 ARG QDRANT_IMAGE=official
 ARG QDRANT_BINARY_IMAGE=scratch
 ARG ENTRYPOINT_BINARY_IMAGE=scratch
 
-# The only place that names images, for bots read no ARG. A release wants each as NAME:TAG@sha256:….
-# An older Debian than the one that runs it, so that no newer libc is asked for than is there.
+# All images are named here, because dependency bots do not read ARG values. A release requires NAME:TAG@sha256:….
+# The builder uses an older Debian than the runtime, so the binaries never need a newer libc than the runtime has.
 FROM rust:1.97.1-bookworm AS rust
 FROM debian:13-slim AS debian
 FROM qdrant/qdrant:v1.19.0 AS official
@@ -21,10 +21,10 @@ FROM ${RUST_IMAGE} AS compiler
 RUN apt-get update && apt-get install --yes --no-install-recommends \
         clang cmake libprotobuf-dev libunwind-dev pkg-config protobuf-compiler \
     && cargo install --locked cargo-auditable@0.7.7
-# Functions keep their names: a panic's backtrace is made of them. A fat link of Qdrant takes more memory than many machines have.
+# Keep symbols for panic backtraces. Use thin LTO, because fat LTO of Qdrant needs more memory than many machines have.
 ENV CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_STRIP=debuginfo CARGO_TARGET_DIR=/target
 
-# Cargo goes by time, and a target folder that is kept may be newer than the files of another checkout: hence each `touch`.
+# Cargo compares modification times and a cached target directory may be newer than the sources, hence each `touch`.
 FROM compiler AS ours
 WORKDIR /ours
 COPY . .
@@ -36,16 +36,16 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,id=ou
 
 FROM ${ENTRYPOINT_BINARY_IMAGE} AS entrypoint-binary
 FROM scratch AS entrypoint-from-binary
-# Not found? Give --build-context entrypoint-binary=DIR with DIR/entrypoint.
+# If this fails with "not found", pass --build-context entrypoint-binary=DIR, where DIR contains `entrypoint`.
 COPY --from=entrypoint-binary /entrypoint /
 
-# Git holds what it gets to the hash that it asked for. Qdrant's build wants to know the commit.
+# Git verifies the fetched source against the pinned commit hash. Qdrant's build reads that hash from GIT_COMMIT_ID.
 FROM ${RUST_IMAGE} AS qdrant-fetched
 ARG QDRANT_PIN=upstream
 COPY qdrant-src/pin.toml /
 WORKDIR /source
 RUN pinned() { sed -n "/^\[$QDRANT_PIN]/,/^\[/s/^$1 = \"\(.*\)\"/\1/p" /pin.toml; }; commit="$(pinned commit)"; \
-    [ -n "$commit" ] || { echo "QDRANT_PIN=$QDRANT_PIN is no release of qdrant-src/pin.toml" >&2; exit 1; }; \
+    [ -n "$commit" ] || { echo "QDRANT_PIN=$QDRANT_PIN is not a release in qdrant-src/pin.toml" >&2; exit 1; }; \
     git init --quiet && git fetch --quiet --depth 1 "$(pinned repository)" "$commit" && git checkout --quiet FETCH_HEAD \
     && rm -rf .git && mkdir -p .cargo && printf '[env]\nGIT_COMMIT_ID = "%s"\n' "$commit" >>.cargo/config.toml
 
@@ -59,11 +59,11 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,id=ou
     find . -type f -exec touch {} + \
     && { [ "$QDRANT_PATCHED" = 0 ] || cargo ci patch apply --any-release --tree /qdrant; }
 
-# What is copied counts by its content: only another source, patched, is built again.
+# COPY is cached by content, so Qdrant is rebuilt only when the patched source changes.
 FROM compiler AS qdrant-built
 WORKDIR /build
 COPY --from=qdrant-patched /qdrant .
-# Pages of 64 KiB are what an arm64 kernel may have; an allocator made for smaller ones does not start on it.
+# An arm64 kernel may use 64 KiB pages, and jemalloc fails to start there if it was built for smaller ones.
 ARG TARGETARCH
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/usr/local/cargo/git \
     --mount=type=cache,id=qdrant,target=/target,sharing=locked \
@@ -86,7 +86,8 @@ COPY --from=web-ui / /static
 
 FROM ${QDRANT_BINARY_IMAGE} AS qdrant-binary
 FROM scratch AS qdrant-from-binary
-# Not found? Give --build-context qdrant-binary=DIR with DIR/qdrant. What has brackets may be missing.
+# If this fails with "not found", pass --build-context qdrant-binary=DIR, where DIR contains `qdrant`.
+# The bracket globs make the other two directories optional.
 COPY --from=qdrant-binary --chmod=0755 /qdrant /
 COPY --from=qdrant-binary /confi[g] /config
 COPY --from=qdrant-binary /stati[c] /static
@@ -95,9 +96,9 @@ FROM qdrant-from-${QDRANT_FROM} AS qdrant
 FROM entrypoint-from-${ENTRYPOINT_FROM} AS entrypoint
 
 FROM ${RUNTIME_BASE} AS runtime
-# A day of Debian's archive, like 20261120T000000Z; empty: today's packages.
+# A snapshot.debian.org timestamp such as 20261120T000000Z; leave empty for the current packages.
 ARG APT_SNAPSHOT=
-# Without CA certificates Qdrant panics at its start; libunwind is for its stack traces.
+# Qdrant panics at startup without CA certificates, and needs libunwind for stack traces.
 RUN if [ -n "$APT_SNAPSHOT" ]; then \
         sed -i "s#http://deb.debian.org#http://snapshot.debian.org/archive#; s#^URIs: .*#&/$APT_SNAPSHOT#" \
             /etc/apt/sources.list.d/debian.sources \
@@ -105,8 +106,8 @@ RUN if [ -n "$APT_SNAPSHOT" ]; then \
     fi; \
     apt-get update && apt-get install --yes --no-install-recommends ca-certificates libunwind8 tzdata \
     && rm -rf /var/lib/apt/lists/*
-# The directories belong to the user before they become volumes: Fargate and the engine copy owner and mode of the
-# image's directory onto an empty volume. All else is root's, so that nothing the service runs can rewrite itself.
+# Set the owner before the directories become volumes: Fargate and Docker copy the owner and mode from the image to an
+# empty volume. Everything else belongs to root, so the service cannot modify its own binaries.
 RUN useradd --uid 1000 --user-group --home-dir /qdrant --no-create-home --shell /usr/sbin/nologin qdrant \
     && install --directory --owner 1000 --group 1000 --mode 0750 \
         /qdrant/storage /qdrant/storage.proof /qdrant/snapshots
@@ -116,13 +117,13 @@ COPY LICENSE /qdrant/
 
 WORKDIR /qdrant
 USER 1000:1000
-# Qdrant's init file would go into the working directory, which is read-only here.
+# By default Qdrant writes its init file to the working directory, which is read-only here.
 ENV PATH=/qdrant:$PATH TZ=Etc/UTC RUN_MODE=production QDRANT_INIT_FILE_PATH=/tmp/.qdrant-initialized
 VOLUME ["/qdrant/storage", "/qdrant/storage.proof", "/qdrant/snapshots", "/tmp"]
-# REST, gRPC, peers, control. Only the first two and the control port's health checks belong to clients.
+# REST, gRPC, peer-to-peer and control ports. Clients need only the first two and the control port's health checks.
 EXPOSE 6333 6334 6335 6336
 STOPSIGNAL SIGTERM
-# Says that PID 1's loop is alive, and nothing about quorum or load: a busy node must not be replaced.
+# Checks only that the entrypoint's loop is running, not quorum or load, so that a busy node is never replaced.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 CMD ["/qdrant/entrypoint", "health"]
 ENTRYPOINT ["/qdrant/entrypoint"]
 

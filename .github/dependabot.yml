@@ -5,7 +5,7 @@ updates:
     schedule: {interval: weekly}
     cooldown: {default-days: 7}
     ignore:
-      # Source and patches go with it: upstream.yml moves to another release.
+      # The source pin and the patches must change with this image, so upstream.yml updates it instead.
       - dependency-name: qdrant/qdrant
         update-types: ["version-update:semver-major", "version-update:semver-minor", "version-update:semver-patch"]
   - package-ecosystem: github-actions

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# The tests of the directory store on a real NFSv4.1 mount, as EFS is one: in a guest of Debian's user-mode-linux, which
-# needs no KVM and boots in seconds, with a file server and a client of its own.
+# Runs the directory store's tests on a real NFSv4.1 mount, the protocol that EFS uses. The NFS server and client run in
+# a guest of Debian's user-mode-linux, which needs no KVM and boots in seconds.
 #
-#   ci/nfs.sh [PROGRAM]     the program of the entrypoint's unit tests; it is built when it is not given
+#   ci/nfs.sh [PROGRAM]     the entrypoint's unit test binary; built if omitted
 #
-# The guest reads this machine's files and changes none. What a machine lacks is said in one line that begins with
-# `skipped:`, and is no error.
+# The guest mounts the host's files read-only. A missing prerequisite prints a line that starts with `skipped:` and is
+# not an error.
 set -euo pipefail
-up='the guest has mounted' passed='the guest has passed'
+up='the guest mounted NFS' passed='the tests passed in the guest'
 
-# The first process of the guest.
+# This branch runs as the guest's init process.
 if [ "${1:-}" = inside ]; then
     export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/run TMPDIR=/mnt RUST_BACKTRACE=1
     end() { echo o >/proc/sysrq-trigger && sleep infinity; }
@@ -25,13 +25,13 @@ if [ "${1:-}" = inside ]; then
     exportfs -i -o rw,fsid=0,no_root_squash,insecure,no_subtree_check 127.0.0.1:/srv
     rpc.mountd --no-nfs-version 2 --no-nfs-version 3
     rpc.nfsd --no-nfs-version 3 --no-udp 8
-    # Nobody held anything before.
+    # End the NFS grace period now, because there are no earlier clients with locks to reclaim.
     echo Y >/proc/fs/nfsd/v4_end_grace
-    # As AWS has it, but for the size of a transfer.
+    # The mount options that AWS recommends for EFS, except for rsize and wsize.
     mount -t nfs4 -o vers=4.1,hard,timeo=600,retrans=2,noresvport 127.0.0.1:/ /mnt
     grep ' nfs4 .*vers=4.1' /proc/mounts
     echo "$up"
-    # The others fill or forbid a mount, or look at the clock of this machine.
+    # The other tests fill a mount, change its permissions or depend on the host's clock.
     "$2" store::directory backup::tests::increments backup::tests::repository && echo "$passed"
     exit
 fi
@@ -48,28 +48,28 @@ if [ -z "$program" ]; then
     built="$(cargo test --workspace --locked --no-run 2>&1)" || { echo "$built" >&2; exit 1; }
     program="$(sed -n 's/.*src\/lib.rs (\(.*\/entrypoint-[0-9a-f]*\))$/\1/p' <<<"$built")"
 fi
-[ -x "$program" ] || { echo "ci/nfs.sh: ${program:-the program of the tests} is no program" >&2; exit 1; }
+[ -x "$program" ] || { echo "ci/nfs.sh: ${program:-the test binary} is missing or not executable" >&2; exit 1; }
 
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
-# With a process group of its own, which ends as a whole.
+# Start the guest in its own process group, so that all of its processes can be killed together.
 set -m
 linux.uml mem=768M root=/dev/root rootfstype=hostfs rootflags=/ ro quiet panic=1 \
     con=null con0=null,fd:1 init="$here" -- inside "$(realpath "$program")" </dev/null >"$log" 2>&1 &
 guest=$!
 set +m
 trap 'kill -KILL -- "-$guest" 2>/dev/null || true; rm -f "$log"' EXIT
-# It ends by itself, however slow the machine is. Each test says when it is done: one that says nothing for so long hangs.
-patience=240 said=0 since=$SECONDS
+# There is no overall timeout, because machines vary in speed. Each test prints a line, so a long silence means a hang.
+idle_timeout=240 last_size=0 since=$SECONDS
 while kill -0 "$guest" 2>/dev/null; do
     size="$(stat --format %s "$log")"
-    [ "$size" = "$said" ] || said="$size" since="$SECONDS"
-    if [ "$((SECONDS - since))" -gt "$patience" ]; then
-        echo "the guest has said nothing for $patience s" >>"$log"
+    [ "$size" = "$last_size" ] || last_size="$size" since="$SECONDS"
+    if [ "$((SECONDS - since))" -gt "$idle_timeout" ]; then
+        echo "the guest produced no output for $idle_timeout s" >>"$log"
         break
     fi
     sleep 1
 done
-grep -q "$up" "$log" || skip "no NFS in a guest here: $(tail -n 1 "$log")"
+grep -q "$up" "$log" || skip "the guest could not mount NFS: $(tail -n 1 "$log")"
 cat "$log"
 grep -q "$passed" "$log"

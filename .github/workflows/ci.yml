@@ -1,4 +1,4 @@
-# The same lanes as everywhere: .ci/run decides what is checked, this file only where, and with which Qdrant.
+# .ci/run defines the checks. This workflow only chooses the runners and the Qdrant binary.
 name: ci
 
 on:
@@ -8,18 +8,18 @@ on:
   workflow_call:
     outputs:
       qdrant:
-        description: The image that holds Qdrant, without the -ARCHITECTURE at its end.
+        description: The name of the patched Qdrant image, without the -ARCHITECTURE suffix.
         value: ${{ jobs.qdrant.outputs.image }}
 
 permissions: {}
 
 concurrency:
   group: ci-${{ github.workflow }}-${{ github.ref }}
-  # Of a pull request only the newest state counts. A push to main waits: others use what is being built.
+  # Only the newest commit of a pull request matters. Runs on main are not cancelled, because others reuse their image.
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # Qdrant with our patches. Its name says what it is made of, so that it is built once for all branches and releases.
+  # Builds the patched Qdrant. The tag is a hash of the inputs, so all branches and releases share one build.
   qdrant:
     strategy:
       matrix:
@@ -37,12 +37,12 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - name: Its name
+      - name: Compute the image name
         id: name
         env:
           MADE_OF: ${{ hashFiles('qdrant-src/pin.toml', 'patches/**', 'ci/src/patch/**', 'Dockerfile') }}
         run: echo "image=ghcr.io/${GITHUB_REPOSITORY,,}/qdrant:${MADE_OF:0:16}" >>"$GITHUB_OUTPUT"
-      - name: Build it, unless it is there
+      - name: Build the image unless it exists
         env:
           IMAGE: ${{ steps.name.outputs.image }}-${{ matrix.architecture }}
           TOKEN: ${{ github.token }}
@@ -50,10 +50,10 @@ jobs:
         run: |
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
           if ! docker pull "$IMAGE"; then
-            # A runner has 14 GB of disk to spare; these are some more.
+            # A runner has only 14 GB of free disk space; delete unused toolchains to get more.
             sudo rm -rf /usr/local/lib/android /usr/share/dotnet /opt/ghc
             docker build --target qdrant-from-source --tag "$IMAGE" .
-            # The token of a pull request from a fork may only read.
+            # Pull requests from forks get a read-only token.
             if [ "$FORK" != true ]; then docker push "$IMAGE"; fi
           fi
           docker cp "$(docker create "$IMAGE" none):/qdrant" qdrant
@@ -74,32 +74,32 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-          # The released version is built from the history.
+          # The released versions are built from git history.
           fetch-depth: 0
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: qdrant-amd64
           path: out
-      # The runner brings rustup; no action of others is needed for the compiler.
-      - name: Rust of the Dockerfile, what Qdrant needs, promtool for the tests of metrics and alarms, a load balancer
+      # The runner includes rustup, so no third-party action is needed to install Rust.
+      - name: Install the Dockerfile's Rust version, Qdrant's libraries, promtool, HAProxy and restic
         run: |
           rust="$(sed -n 's/^FROM rust:\([0-9.]*\).*/\1/p' Dockerfile)"
           rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
           rustup default "$rust"
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends haproxy libunwind8 prometheus restic
-          # Where the runner has no such guest, the NFS lane says that it is skipped.
+          # If user-mode-linux cannot be installed, the NFS lane is skipped.
           sudo apt-get install --yes --no-install-recommends kmod nfs-kernel-server user-mode-linux ||
-            echo "::warning::no user-mode-linux"
+            echo "::warning::could not install user-mode-linux; the NFS lane will be skipped"
           chmod 0755 out/qdrant
           out/qdrant --version
-      - name: Lanes, with Qdrant itself and the image
+      - name: Run all lanes, including the real Qdrant and the image
         run: QDRANT_BIN="$PWD/out/qdrant" .ci/run
         env:
           IMAGE_PULL: "1"
           SCENARIOS: all
 
-  # The exhaustive searches want all cores of a machine.
+  # The exhaustive model checks need all cores, so they get their own runner.
   model:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -114,7 +114,7 @@ jobs:
           rustup toolchain install "$rust" --profile minimal
           MODEL_LONG=1 cargo "+$rust" test --locked --package planner
 
-  # The workflows and scripts themselves. All but the linters is on the runner.
+  # Lints the workflows and shell scripts. The runner has every tool except actionlint and zizmor.
   lint:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

@@ -1,5 +1,5 @@
-# A release: a tag v<ours> on main becomes <qdrant>-<ours> in the registry, for two platforms, signed, with provenance
-# and SBOM, and a pull request that hands its digest to the infrastructure. docs/image.md says what must be set up.
+# Publishes a tag v<version> on main as the signed two-platform image <qdrant>-<version>, with provenance and an SBOM,
+# and opens a pull request with its digest in the infrastructure repository. docs/image.md describes the setup.
 name: release
 
 on:
@@ -16,7 +16,7 @@ env:
   REPOSITORY: ${{ vars.ECR_REPOSITORY }}
 
 jobs:
-  # Refuses before an hour of building what would be refused after it, and is let in by AWS as the later jobs are.
+  # Checks the release preconditions and the AWS credentials first, to fail before an hour of building.
   gate:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -31,22 +31,22 @@ jobs:
         with:
           persist-credentials: false
           fetch-depth: 0 # main's history
-      - name: On main, by its name, and all pinned?
+      - name: Check that the tag is on main, matches the version, and all images are pinned
         id: names
         run: |
           refuse() { echo "::error::$*"; exit 1; }
           git merge-base --is-ancestor "$GITHUB_SHA" origin/main ||
-            refuse "$GITHUB_REF_NAME is not on main: merge its commit, then tag what main has"
+            refuse "$GITHUB_REF_NAME is not on main: merge the commit first, then tag it on main"
           ours="$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)"
-          [ "v$ours" = "$GITHUB_REF_NAME" ] || refuse "the tag says $GITHUB_REF_NAME, Cargo.toml says $ours"
-          cargo ci pin check --release || refuse "the Dockerfile's images are not pinned: cargo ci pin resolve"
+          [ "v$ours" = "$GITHUB_REF_NAME" ] || refuse "the tag $GITHUB_REF_NAME does not match version $ours in Cargo.toml"
+          cargo ci pin check --release || refuse "the Dockerfile's images are not pinned: run cargo ci pin resolve"
           qdrant="$(sed -n 's/^tag = "v\(.*\)"$/\1/p' qdrant-src/pin.toml | head -n 1)"
           echo "version=$qdrant-$ours" >>"$GITHUB_OUTPUT"
       - uses: aws-actions/configure-aws-credentials@e6de054238d6b7531b4efff3b6587d9aade6a06c # v6.2.3
         with:
           role-to-assume: ${{ vars.AWS_ROLE }}
           aws-region: ${{ vars.AWS_REGION }}
-      - name: Does the registry take it, once and for all?
+      - name: Check that tags are immutable and this version is not published yet
         env:
           VERSION: ${{ steps.names.outputs.version }}
         run: |
@@ -56,8 +56,8 @@ jobs:
             IMMUTABLE*) ;;
             *) echo "::error::tags of $REPOSITORY are $mutability: a release must not be replaceable"; exit 1 ;;
           esac
-          there="$(aws ecr list-images --repository-name "${REPOSITORY#*/}" --query "imageIds[?imageTag=='$VERSION']" --output text)"
-          [ -z "$there" ] || { echo "::error::$VERSION is there already: release another version"; exit 1; }
+          existing="$(aws ecr list-images --repository-name "${REPOSITORY#*/}" --query "imageIds[?imageTag=='$VERSION']" --output text)"
+          [ -z "$existing" ] || { echo "::error::$VERSION is already published: release a new version"; exit 1; }
 
   checks:
     needs: gate
@@ -66,7 +66,7 @@ jobs:
       packages: write
     uses: ./.github/workflows/ci.yml # zizmor: ignore[self-repository] this form is known to every version of the runner
 
-  # Each platform on a machine of its own kind.
+  # Builds each platform on a native runner.
   build:
     needs: [gate, checks]
     strategy:
@@ -92,7 +92,7 @@ jobs:
         with:
           role-to-assume: ${{ vars.AWS_ROLE }}
           aws-region: ${{ vars.AWS_REGION }}
-      # By digest and without a name: nothing finds it yet. All times are the commit's.
+      # Push by digest without a tag, so that the image cannot be pulled by name yet. All timestamps are the commit's.
       - name: Build and push
         id: push
         env:
@@ -116,7 +116,7 @@ jobs:
             --output "type=image,name=$REPOSITORY,push=true,push-by-digest=true,name-canonical=true,rewrite-timestamp=true" .
           echo "$ARCHITECTURE=$(jq --raw-output '."containerimage.digest"' pushed.json)" >>"$GITHUB_OUTPUT"
 
-  # One index of both, signed. Can be run again when it failed on the way.
+  # Combines both platforms into one signed image index. Safe to rerun after a partial failure.
   publish:
     needs: [gate, build]
     runs-on: ubuntu-24.04
@@ -132,7 +132,7 @@ jobs:
           role-to-assume: ${{ vars.AWS_ROLE }}
           aws-region: ${{ vars.AWS_REGION }}
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
-      - name: Name and sign it
+      - name: Tag and sign the image
         id: publish
         env:
           VERSION: ${{ needs.gate.outputs.version }}
@@ -147,7 +147,7 @@ jobs:
           echo "digest=$digest" >>"$GITHUB_OUTPUT"
           echo "$REPOSITORY@$digest" >>"$GITHUB_STEP_SUMMARY"
 
-  # The infrastructure names the image by digest only; a person merges it.
+  # The infrastructure repository refers to the image by digest only. The pull request is merged manually.
   hand-over:
     needs: [gate, publish]
     if: vars.INFRASTRUCTURE_REPOSITORY != ''
@@ -156,9 +156,9 @@ jobs:
     environment: release
     permissions: {}
     steps:
-      - name: Pull request to the infrastructure
+      - name: Open a pull request in the infrastructure repository
         env:
-          # May write contents and pull requests of that one repository.
+          # Needs write access to the contents and pull requests of that repository only.
           GH_TOKEN: ${{ secrets.INFRASTRUCTURE_TOKEN }}
           INFRASTRUCTURE: ${{ vars.INFRASTRUCTURE_REPOSITORY }}
           FILE: ${{ vars.INFRASTRUCTURE_DIGEST_FILE }}

@@ -1,6 +1,6 @@
-# Is there a new release of Qdrant, and does its development branch still bear our patches and what we rely on? Every day it
-# is looked whether they apply, which takes seconds; every week their tests are built and run.
-# Opens a pull request also when something fails, with the report as its text; a person decides.
+# Checks for a new Qdrant release, and whether our patches and probes still match Qdrant's development branch. The
+# daily run only checks that they apply, which takes seconds; the weekly run also builds and runs the patches' tests.
+# A new release or a failure opens a pull request with the report as its description, for a maintainer to review.
 name: upstream
 
 on:
@@ -16,8 +16,8 @@ concurrency:
   cancel-in-progress: false
 
 jobs:
-  # May run code of others, their build scripts and tests: it may read this repository and nothing else.
-  look:
+  # Runs third-party build scripts and tests, so its only permission is to read this repository.
+  check:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     permissions:
@@ -29,7 +29,7 @@ jobs:
       - name: Reports
         env:
           TEST: ${{ github.event.schedule == '17 4 * * 0' && '--test' || '' }}
-          # Debugging information would fill the runner's disk.
+          # Debug info would fill the runner's disk.
           CARGO_INCREMENTAL: "0"
           CARGO_PROFILE_DEV_DEBUG: "0"
         run: |
@@ -41,13 +41,13 @@ jobs:
           pinned() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" qdrant-src/pin.toml | head -n 1; }
           mirror="$RUNNER_TEMP/qdrant.git"
           git clone --quiet --mirror "$(pinned repository)" "$mirror"
-          # Names of others: only what looks like a release is one.
+          # Upstream's tag names are untrusted input, so accept only those in release format.
           newest="$(git -C "$mirror" tag --list | grep -Ex 'v[0-9]+\.[0-9]+\.[0-9]+' | sort --version-sort | tail -n 1)"
           higher="$(printf '%s\n' "$(pinned tag)" "$newest" | sort --version-sort | tail -n 1)"
           names=(dev)
           if [ "$higher" != "$(pinned tag)" ]; then names+=("$newest"); fi
           mkdir reports
-          # Whatever ends this step: what was to be looked at is known.
+          # Create the status files first, so that the report job knows what was expected even if this step is killed.
           for name in "${names[@]}"; do echo missing >"reports/$name.status"; done
           for name in "${names[@]}"; do
             status=0
@@ -61,9 +61,9 @@ jobs:
           name: reports
           path: reports
 
-  # Also when there was nothing to look with: nobody reads the list of runs every day.
+  # Runs even if the previous job failed, because a failed scheduled run would otherwise go unnoticed.
   report:
-    needs: look
+    needs: check
     if: always()
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -89,8 +89,8 @@ jobs:
           maker=upstream@users.noreply.github.com
           failed=0
 
-          # propose BRANCH TITLE: what is changed in the tree, and body.md, as a pull request. Work of a person on the branch is
-          # not thrown away: then only the text is new.
+          # propose BRANCH TITLE: opens or updates a pull request with the working tree's changes and body.md. If a
+          # maintainer has committed to the branch, only the title and description are updated.
           propose() {
             local branch="upstream/$1" title="$2" tip="" by="$maker" number
             git switch --quiet --force-create "$branch"
@@ -116,27 +116,27 @@ jobs:
           for file in reports/*.status; do
             name="$(basename "$file" .status)"
             case "$(cat "$file")" in
-              0) verdict="all as wanted" ;;
-              1) verdict="not as wanted" ;;
-              *) verdict="could not be looked at" ;;
+              0) verdict="all checks passed" ;;
+              1) verdict="some checks failed" ;;
+              *) verdict="the checks could not run" ;;
             esac
-            # The development branch is news only when something is not as wanted; a release always is.
+            # Report the development branch only on failure, but always report a new release.
             if [ "$name" = dev ]; then
-              if [ "$verdict" = "all as wanted" ]; then continue; fi
+              if [ "$verdict" = "all checks passed" ]; then continue; fi
             else
               cargo ci pin set "$name" >>"reports/$name.log" 2>&1 || verdict="$verdict; the pin could not be set"
               cargo ci pin resolve >>"reports/$name.log" 2>&1 || verdict="$verdict; digests are missing"
             fi
-            # A text of a pull request ends at 65,536 characters.
+            # A pull request description is limited to 65,536 characters.
             {
               printf 'Qdrant %s: %s. [The run](%s)\n\n' "$name" "$verdict" "$RUN"
-              head -c 48000 "reports/$name.md" || echo "**The report is missing**: the look failed or took too long."
+              head -c 48000 "reports/$name.md" || echo "**The report is missing**: the check crashed or timed out."
               printf '\n\n~~~\n%s\n~~~\n' "$(tail -c 8000 "reports/$name.log")"
             } >body.md
             propose "$name" "Qdrant $name: $verdict"
           done
 
-          # Of the images that are pinned by tag alone.
+          # Resolve the digests of images that are pinned by tag only.
           cargo ci pin resolve >body.md || failed=1
-          if ! git diff --quiet; then propose digests "The Dockerfile names its images by digest"; fi
+          if ! git diff --quiet; then propose digests "Pin the Dockerfile's images by digest"; fi
           exit "$failed"

@@ -1,6 +1,6 @@
-//! Hashes as text.
+//! Hex encoding for hashes.
 
-/// Lower-case hex digits.
+/// Encodes bytes as lower-case hex digits.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,6 +1,6 @@
-//! `cargo ci`: the chores of this repository that are more than one command. `.ci/run` calls them in order.
+//! `cargo ci`: repository maintenance tasks that take more than one command. `.ci/run` calls some of them.
 //!
-//! Owns the command line only; each chore has its module. Nothing here is part of the product.
+//! This file only parses the command line; each command has its own module. None of this code ships in the image.
 
 mod hex;
 mod patch;
@@ -19,42 +19,42 @@ use anyhow::Context as _;
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
-#[command(name = "cargo ci", about = "Chores of this repository")]
+#[command(name = "cargo ci", about = "Maintenance tasks for this repository")]
 struct Cli {
     #[command(subcommand)]
-    chore: Chore,
+    command: Command,
 }
 
 #[derive(Subcommand)]
-enum Chore {
-    /// The upstream release that the image is made of.
+enum Command {
+    /// Check or change the pinned Qdrant release and base images.
     Pin {
         #[command(subcommand)]
         what: pin::Command,
     },
-    /// Our changes to Qdrant.
+    /// Apply, verify or list our patches to Qdrant.
     Patch {
         #[command(subcommand)]
         what: patch::Command,
     },
-    /// Does Qdrant's source still say what our entrypoint takes for granted? Exit 0 yes, 1 no, 2 could not look.
+    /// Check the entrypoint's assumptions against Qdrant's source. Exit code: 0 passed, 1 failed, 2 could not run.
     Probe(probe::Options),
-    /// What another release of Qdrant means for us. Exit 0 all as wanted, 1 not, 2 could not look.
+    /// Check our patches and probes against another Qdrant release. Exit code: 0 passed, 1 failed, 2 could not run.
     Rebase(rebase::Options),
-    /// Does the planner stay free of I/O, clocks and runtimes?
+    /// Check that the planner uses no I/O, clocks or async runtimes.
     Purity,
 }
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    // A look that failed and a look that could not be made are different news.
-    let looks = matches!(cli.chore, Chore::Probe(_) | Chore::Rebase(_));
-    match chore(cli) {
+    // These commands use exit code 2 to distinguish a check that could not run from one that failed.
+    let is_check = matches!(cli.command, Command::Probe(_) | Command::Rebase(_));
+    match dispatch(cli) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("error: {error:#}");
-            if looks {
+            if is_check {
                 ExitCode::from(2)
             } else {
                 ExitCode::FAILURE
@@ -63,24 +63,24 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs it; says whether what was looked at is as wanted.
-fn chore(cli: Cli) -> anyhow::Result<bool> {
+/// Runs the command and returns whether its checks passed.
+fn dispatch(cli: Cli) -> anyhow::Result<bool> {
     let root = workspace_root()?;
-    match cli.chore {
-        Chore::Pin { what } => pin::run(&root, &what)?,
-        Chore::Patch { what } => patch::run(&root, &what)?,
-        Chore::Probe(options) => return probe::run(&root, &options),
-        Chore::Rebase(options) => return rebase::run(&root, &options),
-        Chore::Purity => purity::run(&root)?,
+    match cli.command {
+        Command::Pin { what } => pin::run(&root, &what)?,
+        Command::Patch { what } => patch::run(&root, &what)?,
+        Command::Probe(options) => return probe::run(&root, &options),
+        Command::Rebase(options) => return rebase::run(&root, &options),
+        Command::Purity => purity::run(&root)?,
     }
     Ok(true)
 }
 
-/// The folder with the workspace's Cargo.toml: the parent of this crate's folder as it was compiled.
+/// The directory with the workspace's Cargo.toml: the parent of this crate's directory at compile time.
 fn workspace_root() -> anyhow::Result<PathBuf> {
     let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     let root = here
         .parent()
-        .with_context(|| format!("{} has no parent folder", here.display()))?;
+        .with_context(|| format!("{} has no parent directory", here.display()))?;
     Ok(root.to_path_buf())
 }

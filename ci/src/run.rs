@@ -1,16 +1,16 @@
-//! Runs other programs and turns what went wrong into one line. Does not know what they are for.
+//! Runs external programs and turns their failures into single-line errors.
 
 use std::ffi::OsStr;
 use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context as _, bail};
 
-/// The cargo that started us, so that the same toolchain is used.
+/// A command for the cargo that started this program, so that the same toolchain is used.
 pub fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
-/// git, for a repository that is named: whoever runs this from a hook has git look at theirs.
+/// A git command without the variables that a git hook sets, which would redirect it to the hook's repository.
 pub fn git() -> Command {
     let mut git = Command::new("git");
     for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"] {
@@ -19,24 +19,24 @@ pub fn git() -> Command {
     git
 }
 
-/// Runs to the end and gives standard output, trimmed.
+/// Runs the command and returns its trimmed standard output.
 ///
 /// # Errors
-/// The program cannot be started, or ends with another status than 0; then with what it wrote to standard error.
+/// The program cannot be started or exits with a non-zero status. The error then includes its standard error.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&bytes(command)?).trim().to_owned())
 }
 
-/// Runs to the end and gives standard output as it is.
+/// Runs the command and returns its raw standard output.
 ///
 /// # Errors
-/// As [`output`].
+/// The same as for [`output`].
 pub fn bytes(command: &mut Command) -> anyhow::Result<Vec<u8>> {
-    let done = ended(command)?;
+    let done = run_to_exit(command)?;
     if !done.status.success() {
         bail!(
-            "`{}` ended with {}: {}",
-            shown(command),
+            "`{}` failed with {}: {}",
+            command_line(command),
             done.status,
             one_line(&done.stderr)
         );
@@ -44,21 +44,21 @@ pub fn bytes(command: &mut Command) -> anyhow::Result<Vec<u8>> {
     Ok(done.stdout)
 }
 
-/// Runs to the end, however it ends.
+/// Runs the command and returns its output, regardless of the exit status.
 ///
 /// # Errors
 /// The program cannot be started.
-pub fn ended(command: &mut Command) -> anyhow::Result<Output> {
+pub fn run_to_exit(command: &mut Command) -> anyhow::Result<Output> {
     command
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("start `{}`", shown(command)))
+        .with_context(|| format!("start `{}`", command_line(command)))
 }
 
-/// One line, whatever the program made of it.
-pub fn one_line(said: &[u8]) -> String {
-    let said = String::from_utf8_lossy(said);
-    let lines: Vec<&str> = said
+/// Joins a program's non-empty output lines into one line.
+pub fn one_line(output: &[u8]) -> String {
+    let output = String::from_utf8_lossy(output);
+    let lines: Vec<&str> = output
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty())
@@ -66,8 +66,8 @@ pub fn one_line(said: &[u8]) -> String {
     lines.join("; ")
 }
 
-/// The command as one would type it, cut to a readable length.
-pub fn shown(command: &Command) -> String {
+/// The command line for display, truncated to a readable length.
+pub fn command_line(command: &Command) -> String {
     let words: Vec<_> = std::iter::once(command.get_program())
         .chain(command.get_args())
         .map(OsStr::to_string_lossy)

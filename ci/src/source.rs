@@ -1,4 +1,4 @@
-//! Is a folder one of the pinned releases of Qdrant, whole and unchanged? Reads it and changes nothing.
+//! Checks that a directory is a complete, unmodified copy of a pinned Qdrant release.
 
 use std::path::Path;
 
@@ -7,10 +7,10 @@ use anyhow::{Context as _, bail};
 use crate::pin::Release;
 use crate::run;
 
-/// Compares all files of `folder` with what is pinned; its history, if it has one, does not count.
+/// Compares the tree hash of the files in `folder` with the pinned ones, ignoring any git history.
 ///
 /// # Errors
-/// It is none of `releases`, or cannot be read.
+/// The directory matches none of `releases`, or cannot be read.
 pub fn verify(folder: &Path, releases: &[&Release]) -> anyhow::Result<()> {
     let tree = tree_of(folder)?;
     if releases.iter().any(|release| release.tree == tree) {
@@ -21,19 +21,19 @@ pub fn verify(folder: &Path, releases: &[&Release]) -> anyhow::Result<()> {
         .map(|release| format!("{} for {}", release.tree, release.tag))
         .collect();
     bail!(
-        "{} has tree {tree}, pinned is {}: files are missing, changed or added: take it anew, whole and with nothing else in it",
+        "{} has tree hash {tree}, expected {}: files are missing, changed or added: use a complete, unmodified checkout",
         folder.display(),
         pinned.join(", ")
     );
 }
 
-/// The tree that git makes of all files in a folder.
+/// The git tree hash of all files in a directory.
 fn tree_of(folder: &Path) -> anyhow::Result<String> {
-    let objects = tempfile::tempdir().context("make a temporary folder")?;
+    let objects = tempfile::tempdir().context("create a temporary directory")?;
     let git = || {
         let mut git = run::git();
         git.arg("--git-dir").arg(objects.path());
-        // Files in large-file storage stay the pointers that the tree holds, whatever is installed here.
+        // Disable Git LFS filters, so that pointer files hash the same whether or not LFS is installed.
         for setting in ["clean=", "smudge=", "process=", "required=false"] {
             git.arg("-c").arg(format!("filter.lfs.{setting}"));
         }

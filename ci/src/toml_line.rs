@@ -1,4 +1,4 @@
-//! Reads TOML and says in one line where it is wrong: the parser's own error is a drawing of several.
+//! Parses TOML with single-line errors, instead of the parser's multi-line source excerpt.
 
 use std::ops::Range;
 
@@ -7,16 +7,21 @@ use serde::de::DeserializeOwned;
 
 use crate::run;
 
-/// Reads a whole document; `file` is how it is called in an error.
+/// Parses a document. `file` is the name to use in errors.
 ///
 /// # Errors
-/// It is no TOML, or not of this form: `FILE, line N: what is wrong`.
+/// The text is not valid TOML or does not match `T`. The format is `FILE, line N: message`.
 pub fn read<T: DeserializeOwned>(file: &str, text: &str) -> anyhow::Result<T> {
-    toml::from_str(text).map_err(|error| said(file, text, error.span(), error.message()))
+    toml::from_str(text).map_err(|error| one_line_error(file, text, error.span(), error.message()))
 }
 
-/// An error of a parser as one line.
-pub fn said(file: &str, text: &str, span: Option<Range<usize>>, message: &str) -> anyhow::Error {
+/// Formats a parser error as one line.
+pub fn one_line_error(
+    file: &str,
+    text: &str,
+    span: Option<Range<usize>>,
+    message: &str,
+) -> anyhow::Error {
     let message = run::one_line(message.as_bytes());
     match span.and_then(|span| text.get(..span.start)) {
         Some(before) => anyhow!(

@@ -1,4 +1,5 @@
-//! The Dockerfile compiles only what `.dockerignore` lets through, and no lane of `.ci/run` compiles in an image.
+//! Checks that `.dockerignore` includes every workspace crate. No lane of `.ci/run` compiles inside the image, so a
+//! missing crate would otherwise go unnoticed.
 
 #[test]
 fn every_crate_reaches_the_build_of_the_image() {

@@ -1,4 +1,4 @@
-//! What a patch is: a folder with `patch.toml`, files of ours, and hooks. Owns reading and judging it; touches no tree.
+//! Reads and validates patches. A patch is a directory with `patch.toml`, new source files, and hooks that call them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,49 +9,49 @@ use serde::Deserialize;
 
 use crate::toml_line;
 
-/// The whole of `patch.toml`.
+/// The contents of `patch.toml`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// Short name, as it is in the folder's name and in the build marker.
+    /// The short name, as used in the directory name and the build marker.
     pub name: String,
-    /// One line: what it does.
+    /// A one-line description of the patch.
     pub summary: String,
-    /// Why it exists.
+    /// Why the patch is needed.
     pub why: String,
-    /// What a user sees without it.
+    /// The symptom that users see without the patch.
     pub without: String,
-    /// The upstream thread, or why it cannot go upstream.
+    /// The upstream issue or pull request, or the reason why the patch cannot be upstreamed.
     pub upstream: String,
-    /// When it can be dropped.
+    /// The condition under which the patch can be removed.
     pub drop_when: String,
-    /// The releases on which it was found to apply.
+    /// The Qdrant releases that the patch is known to apply to.
     pub covers: Vec<String>,
-    /// Where its own tests are.
+    /// Selects the patch's own tests.
     #[serde(default)]
     pub test: Vec<Test>,
-    /// New files of ours.
+    /// The files that the patch adds.
     #[serde(default)]
     pub file: Vec<NewFile>,
-    /// Where upstream's source calls them.
+    /// The edits to upstream's source that call the new code.
     #[serde(default)]
     pub hook: Vec<Hook>,
 }
 
-/// A selection of tests that the patch brings along.
+/// A `cargo test` selection for the tests that a patch adds.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Test {
-    /// The package of Qdrant's workspace.
+    /// The package in Qdrant's workspace.
     pub package: String,
     /// `lib` or `bin:NAME`.
     pub target: String,
-    /// What cargo test is to filter by.
+    /// The test name filter for `cargo test`.
     pub filter: String,
 }
 
 impl Test {
-    /// Another target would be taken for the library, and every test matches an empty filter.
+    /// Rejects an unknown target, which would be treated as `lib`, and an empty filter, which would match every test.
     fn check(&self) -> anyhow::Result<()> {
         let target = self.target.as_str();
         ensure!(
@@ -59,12 +59,12 @@ impl Test {
                 || target
                     .strip_prefix("bin:")
                     .is_some_and(|name| !name.is_empty()),
-            "test of {}: target is {target:?}, wanted lib or bin:NAME",
+            "test of {}: target is {target:?}, expected lib or bin:NAME",
             self.package
         );
         ensure!(
             !self.filter.trim().is_empty(),
-            "test of {}: filter says nothing, wanted what the names of the patch's tests begin with",
+            "test of {}: filter is empty, expected the common prefix of the patch's test names",
             self.package
         );
         Ok(())
@@ -75,48 +75,49 @@ impl Test {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewFile {
-    /// Its name in the patch's folder.
+    /// The file name in the patch's directory.
     pub from: String,
-    /// Its path in the tree.
+    /// The destination path in Qdrant's source tree.
     pub to: String,
-    /// Tests only: also there when the patch is applied without its effect.
+    /// The file contains only tests, so `--tests-only` adds it too.
     #[serde(default)]
     pub test: bool,
 }
 
-/// A structural rule and what happens where it matches.
+/// A structural search pattern and the edit to make at each match.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Hook {
     /// Unique within the patch.
     pub id: String,
-    /// Path in the tree.
+    /// The path of the file to edit in Qdrant's source tree.
     pub file: String,
-    /// From the outside in: `impl Type`, `impl Trait for Type`, `fn name`, `struct Name`, `enum Name`, `mod name`.
+    /// Enclosing scopes, outermost first: `impl Type`, `impl Trait for Type`, `fn name`, `struct Name`, `enum Name`
+    /// or `mod name`.
     #[serde(default)]
     pub inside: Vec<String>,
-    /// An ast-grep pattern. Absent with `append` only.
+    /// An ast-grep pattern. Required for every action except `append`.
     #[serde(default)]
     pub find: Option<String>,
-    /// How many places it must match, exactly.
+    /// The exact number of matches required.
     #[serde(default = "one")]
     pub places: usize,
-    /// New statement before the statement that holds the match.
+    /// A statement to insert before the one that contains the match.
     #[serde(default)]
     pub before: Option<String>,
-    /// New statement after it.
+    /// A statement to insert after the one that contains the match.
     #[serde(default)]
     pub after: Option<String>,
-    /// New text in place of the match; `$NAME` stands for what the pattern caught. Empty removes the statement.
+    /// The replacement for the match; `$NAME` expands to a capture. An empty string removes the whole statement.
     #[serde(default)]
     pub replace: Option<String>,
-    /// New item at the end of the file.
+    /// An item to append to the file.
     #[serde(default)]
     pub append: Option<String>,
-    /// A pattern that is found in the same scope once upstream has the change. Asked before the rule itself.
+    /// A pattern that matches in the same scope once upstream has the change. It is checked before `find`.
     #[serde(default)]
     pub upstream_has: Option<String>,
-    /// Declares tests only: also made when the patch is applied without its effect.
+    /// The hook only declares tests, so `--tests-only` applies it too.
     #[serde(default)]
     pub test: bool,
 }
@@ -125,26 +126,26 @@ fn one() -> usize {
     1
 }
 
-/// What a hook does, of which there is exactly one.
+/// The edit that a hook makes. Each hook has exactly one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action<'a> {
-    /// A statement before the matched one.
+    /// Inserts a statement before the matched one.
     Before(&'a str),
-    /// A statement after the matched one.
+    /// Inserts a statement after the matched one.
     After(&'a str),
-    /// Other text for the match.
+    /// Replaces the matched text.
     Replace(&'a str),
-    /// The whole matched statement goes.
+    /// Removes the whole matched statement.
     Remove,
-    /// An item at the end of the file.
+    /// Appends an item to the file.
     Append(&'a str),
 }
 
 impl Hook {
-    /// What it does.
+    /// The hook's single edit.
     ///
     /// # Errors
-    /// None or several actions are given, or a pattern is missing or superfluous.
+    /// The hook has no action or several, or its `find` and `inside` keys do not fit the action.
     pub fn action(&self) -> anyhow::Result<Action<'_>> {
         let given: Vec<Action<'_>> = [
             self.before.as_deref().map(Action::Before),
@@ -160,40 +161,39 @@ impl Hook {
         .collect();
         let [action] = given.as_slice() else {
             bail!(
-                "hook {}: give exactly one of before, after, replace, append",
+                "hook {}: set exactly one of before, after, replace, append",
                 self.id
             );
         };
         let appends = matches!(action, Action::Append(_));
         ensure!(
             appends == self.find.is_none() && (!appends || self.inside.is_empty()),
-            "hook {}: `find` goes with before, after and replace; append has neither `find` nor `inside`",
+            "hook {}: before, after and replace require `find`; append allows neither `find` nor `inside`",
             self.id
         );
         ensure!(
             self.places > 0,
-            "hook {}: `places` is at least 1, a rule that matches nowhere is no hook",
+            "hook {}: `places` must be at least 1",
             self.id
         );
         Ok(*action)
     }
 }
 
-/// A patch as it lies in its folder.
+/// A patch as loaded from its directory.
 #[derive(Clone, Debug)]
 pub struct Patch {
-    /// Its name with its number: the folder's.
+    /// The directory name: the patch's number and name.
     pub folder: String,
-    /// What `patch.toml` says.
     pub manifest: Manifest,
-    /// The text of each of `manifest.file`, in its order.
+    /// The contents of each file in `manifest.file`, in the same order.
     pub texts: Vec<String>,
 }
 
-/// Reads all patches below `folder`, in the order of their numbers.
+/// Reads all patches in `folder`, ordered by number.
 ///
 /// # Errors
-/// A folder cannot be read, or holds a patch that is not well-formed.
+/// A directory cannot be read or contains an invalid patch.
 pub fn read_all(folder: &Path) -> anyhow::Result<Vec<Patch>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
@@ -230,7 +230,7 @@ fn read(patches: &Path, folder: &str) -> anyhow::Result<Patch> {
 fn check(folder: &str, manifest: &Manifest) -> anyhow::Result<()> {
     ensure!(
         folder.split_once('-').map(|(_, name)| name) == Some(manifest.name.as_str()),
-        "name = {:?}, but the folder is {folder}",
+        "name = {:?}, but the directory is {folder}",
         manifest.name
     );
     for (key, value) in [
@@ -240,13 +240,13 @@ fn check(folder: &str, manifest: &Manifest) -> anyhow::Result<()> {
         ("upstream", &manifest.upstream),
         ("drop_when", &manifest.drop_when),
     ] {
-        ensure!(!value.trim().is_empty(), "{key} says nothing");
+        ensure!(!value.trim().is_empty(), "{key} is empty");
     }
     let mut seen = BTreeSet::new();
     for hook in &manifest.hook {
         hook.action()?;
         inside_the_tree(&hook.file)?;
-        ensure!(seen.insert(&hook.id), "two hooks are called {}", hook.id);
+        ensure!(seen.insert(&hook.id), "duplicate hook id {}", hook.id);
     }
     for test in &manifest.test {
         test.check()?;
@@ -255,19 +255,22 @@ fn check(folder: &str, manifest: &Manifest) -> anyhow::Result<()> {
         inside_the_tree(&file.to)?;
         ensure!(
             Path::new(&file.from).components().count() == 1,
-            "file {}: it has to lie in the patch's folder",
+            "file {}: must be directly in the patch's directory",
             file.from
         );
     }
     Ok(())
 }
 
-/// A path that stays below where it is joined to.
+/// Checks that a relative path cannot escape the directory that it is joined to.
 fn inside_the_tree(path: &str) -> anyhow::Result<()> {
     let plain = Path::new(path)
         .components()
         .all(|part| matches!(part, Component::Normal(_)));
-    ensure!(plain && !path.is_empty(), "{path:?} leaves the tree");
+    ensure!(
+        plain && !path.is_empty(),
+        "{path:?} is not a relative path inside the source tree"
+    );
     Ok(())
 }
 
@@ -294,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_that_would_be_sought_in_another_place_or_be_any_are_refused() {
+    fn an_unknown_test_target_or_empty_filter_is_rejected() {
         let test = |target: &str, filter: &str| {
             let text = format!(
                 "name = \"a\"\nsummary = \"s\"\nwhy = \"w\"\nwithout = \"o\"\nupstream = \"u\"\n\
@@ -308,7 +311,7 @@ mod tests {
         for target in ["", "bin", "bin:", "test:all", "libs"] {
             let error = test(target, "ours::").unwrap_err().to_string();
             assert!(
-                error.contains(&format!("{target:?}, wanted lib or bin:NAME")),
+                error.contains(&format!("{target:?}, expected lib or bin:NAME")),
                 "{error}"
             );
         }

@@ -1,4 +1,4 @@
-//! `cargo ci patch`: puts our changes into a tree of Qdrant's source. Owns the order: look, judge, write; parts have files.
+//! `cargo ci patch`: applies our patches to a Qdrant source tree. It plans and validates all edits before writing any.
 
 pub mod manifest;
 pub mod plan;
@@ -20,14 +20,14 @@ use tree::Tree;
 
 use crate::{pin, source};
 
-/// What to do with the patches.
+/// The subcommands of `cargo ci patch`.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Put all patches into a tree, or none of them.
+    /// Apply all patches to a source tree. If one fails, nothing is changed.
     Apply(Apply),
-    /// Is a tree patched as this repository would? Optionally builds and runs the patches' own tests.
+    /// Check that a source tree has exactly this repository's patches, and optionally run their tests.
     Verify(Verify),
-    /// Print what there is, and with --tree whether it would apply there.
+    /// List the patches. With --tree, also show whether they apply to that source tree.
     List {
         /// A checkout of Qdrant's source.
         #[arg(long, value_name = "DIR")]
@@ -35,30 +35,30 @@ pub enum Command {
     },
 }
 
-/// How to apply.
+/// The options of `cargo ci patch apply`.
 #[derive(Args)]
 pub struct Apply {
     /// A checkout of Qdrant's source.
     #[arg(long, value_name = "DIR")]
     tree: PathBuf,
-    /// A tracked file that may differ from its commit, as long as no patch touches it. May be repeated.
+    /// Allow uncommitted changes in this tracked file, provided that no patch touches it. May be repeated.
     #[arg(long, value_name = "FILE")]
     allow_changed: Vec<String>,
-    /// Take a tree without history as it is, although it is no release of pin.toml.
+    /// Accept a source tree without git history even if it does not match a release in pin.toml.
     #[arg(long)]
     any_release: bool,
-    /// Only what the patches bring as tests, without their effect: those that show a fault must then fail.
+    /// Apply only the patches' tests, not their fixes, to confirm that the regression tests fail.
     #[arg(long)]
     tests_only: bool,
 }
 
-/// How to verify.
+/// The options of `cargo ci patch verify`.
 #[derive(Args)]
 pub struct Verify {
-    /// A patched tree.
+    /// A patched checkout of Qdrant's source.
     #[arg(long, value_name = "DIR")]
     tree: PathBuf,
-    /// Build the touched packages and run the patches' own tests.
+    /// Build the patched packages and run the patches' own tests.
     #[arg(long)]
     test: bool,
     /// Arguments for cargo test, for example --release.
@@ -66,19 +66,19 @@ pub struct Verify {
     cargo: Vec<String>,
 }
 
-/// Runs one of the commands on the patches of the workspace at `root`.
+/// Runs a subcommand on the patches of the workspace at `root`.
 ///
 /// # Errors
-/// One line for each thing that is not as it should be.
+/// The error has one line for each problem found.
 pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
     let patches = manifest::read_all(&root.join("patches"))?;
     match command {
         Command::Apply(options) => {
             let tree = Tree::open(&options.tree)?;
-            // Without history only the pin tells whether the tree is whole. A patched one says itself what it holds.
+            // Without git history, only the pinned hash shows that the tree is intact. A patched tree has a state file.
             if !options.any_release && !tree.has_history() && State::of(&tree)?.is_none() {
                 source::verify(tree.root(), &pin::read(root)?.releases()).context(
-                    "nothing applied; --any-release takes a tree that is meant to be another",
+                    "nothing applied; pass --any-release to patch a release that is not pinned",
                 )?;
             }
             let parts = if options.tests_only {
@@ -108,7 +108,7 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
     }
 }
 
-/// Puts `patches` into `tree`; gives the line that says what was done.
+/// Applies `patches` to `tree` and returns a summary line.
 fn apply(
     patches: &[Patch],
     tree: &Tree,
@@ -117,18 +117,16 @@ fn apply(
     disk: &mut dyn write::Disk,
 ) -> anyhow::Result<String> {
     if let Some(state) = State::of(tree)? {
-        verify::is_as_written(patches, parts, tree, &state)?;
-        return Ok("the tree holds these patches already: nothing to do".to_owned());
+        verify::check_unmodified(patches, parts, tree, &state)?;
+        return Ok("the tree already has these patches: nothing to do".to_owned());
     }
     let changed = tree.changed()?;
     if let Some(path) = changed.iter().find(|path| !allow_changed.contains(path)) {
-        bail!(
-            "{path} differs from the commit that is checked out: take a clean tree, or --allow-changed {path}"
-        );
+        bail!("{path} differs from HEAD: use a clean checkout, or pass --allow-changed {path}");
     }
     let plan = plan::plan(patches, tree, parts)?;
     if let Some(path) = changed.iter().find(|path| plan.files.contains_key(*path)) {
-        bail!("{path} was changed already and a patch touches it: take a clean tree");
+        bail!("{path} has uncommitted changes and a patch touches it: use a clean checkout");
     }
     if !plan.applies() {
         bail!("{}", refusals(&plan));
@@ -151,7 +149,7 @@ fn refusals(plan: &plan::Plan) -> String {
         .refusals()
         .map(|one| {
             format!(
-                "{}, {}, {}: {}; the tree is as it was",
+                "{}, {}, {}: {}; the tree is unchanged",
                 one.patch, one.hook, one.file, one.detail
             )
         })
@@ -171,8 +169,8 @@ fn list(patches: &[Patch], tree: Option<&Path>) -> anyhow::Result<()> {
     let Some(tree) = tree else { return Ok(()) };
     let tree = Tree::open(tree)?;
     if let Some(state) = State::of(&tree)? {
-        println!("the tree holds {}", state.patches.join(", "));
-        return verify::is_as_written(patches, Parts::All, &tree, &state);
+        println!("applied patches: {}", state.patches.join(", "));
+        return verify::check_unmodified(patches, Parts::All, &tree, &state);
     }
     let plan = plan::plan(patches, &tree, Parts::All)?;
     for one in &plan.assessments {

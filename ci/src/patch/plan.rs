@@ -1,6 +1,6 @@
-//! From patches and a tree to the new text of every touched file, or to every reason why not. Writes nothing.
+//! Computes the new contents of every patched file, or all the reasons why the patches do not apply. Writes nothing.
 //!
-//! Owns the verdict on a hook, which `apply` and `rebase` share: what one refuses, the other reports.
+//! `apply` and `rebase` share the verdict on each hook, so `rebase` reports exactly what `apply` would reject.
 
 use std::collections::BTreeMap;
 
@@ -8,57 +8,56 @@ use anyhow::Context as _;
 use sha2::{Digest as _, Sha256};
 
 use super::manifest::{Action, Hook, Patch};
-use super::rule::{self, Found, Place, Rule};
+use super::rule::{self, Found, Match, Rule};
 use super::tree::Tree;
 use crate::hex::hex;
 
-/// What became of a hook in a tree.
+/// The result of matching a hook against a source tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// It matches where it should, as often as it should.
+    /// The pattern matches in the expected scope, the expected number of times.
     Applied,
-    /// It matches as often as it should, but in another function or file.
+    /// The pattern matches the expected number of times, but in another function or file.
     Moved,
-    /// File and scope are there, the rule does not match as often as it should.
+    /// The file and scope exist, but the number of matches is wrong.
     Changed,
-    /// File or scope are not there.
+    /// The file or scope does not exist.
     Gone,
-    /// Upstream has what the hook brings.
+    /// Upstream already has the change.
     AlreadyUpstream,
 }
 
-/// The verdict on one hook, with what a reader needs to act on it.
+/// The verdict on one hook, with the details needed to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Assessment {
-    /// The patch's folder.
+    /// The patch's directory name.
     pub patch: String,
-    /// The hook, or the new file.
+    /// The hook's id, or the name of the new file.
     pub hook: String,
-    /// Where it looks.
+    /// The target file in the source tree.
     pub file: String,
-    /// What was found.
     pub verdict: Verdict,
-    /// Lines of the matches, or what was found instead.
+    /// The line numbers of the matches, or a description of the mismatch.
     pub detail: String,
 }
 
-/// What will be written.
+/// The files to write and the verdicts behind them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// By path in the tree: the text as it will be.
+    /// The new contents of each file, by path in the source tree.
     pub files: BTreeMap<String, String>,
     /// One verdict for each hook and new file.
     pub assessments: Vec<Assessment>,
 }
 
 impl Plan {
-    /// Does everything apply?
+    /// Whether every hook and new file applies.
     pub fn applies(&self) -> bool {
         self.refusals().next().is_none()
     }
 
-    /// What does not apply.
+    /// The hooks and new files that do not apply.
     pub fn refusals(&self) -> impl Iterator<Item = &Assessment> {
         self.assessments
             .iter()
@@ -66,16 +65,15 @@ impl Plan {
     }
 }
 
-/// Which parts of the patches are wanted.
+/// Which parts of the patches to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parts {
-    /// Everything.
     All,
-    /// Only what is marked as test: to see the tests fail without the change.
+    /// Only the parts marked as tests, to confirm that the tests fail without the fix.
     TestsOnly,
 }
 
-/// Tells the same patches from others: 12 hex digits over all that is put into a tree.
+/// Identifies a set of patches: 12 hex digits of a hash over everything that they add to a source tree.
 pub fn fingerprint(patches: &[Patch], parts: Parts) -> String {
     let mut sum = Sha256::new();
     sum.update(format!("{parts:?}"));
@@ -88,10 +86,10 @@ pub fn fingerprint(patches: &[Patch], parts: Parts) -> String {
     hex(&sum.finalize()).chars().take(12).collect()
 }
 
-/// Works out all patches on the tree, one after the other. Goes on after a refusal, so that all are named at once.
+/// Evaluates all patches in order. It continues after a hook fails to apply, so that all failures are reported at once.
 ///
 /// # Errors
-/// The tree cannot be read, a file of upstream's or the result is no Rust, or a rule is none.
+/// The tree cannot be read, an upstream file or a patched file is not valid Rust, or a pattern is invalid.
 pub fn plan(patches: &[Patch], tree: &Tree, parts: Parts) -> anyhow::Result<Plan> {
     let mut plan = Plan::default();
     let names: Vec<&str> = patches
@@ -121,7 +119,7 @@ pub fn plan(patches: &[Patch], tree: &Tree, parts: Parts) -> anyhow::Result<Plan
                     Verdict::Applied
                 },
                 detail: if taken {
-                    "the tree has a file of that name already: it was patched before, or upstream took the name"
+                    "the file already exists: the tree was patched before, or upstream now uses this name"
                         .to_owned()
                 } else {
                     String::new()
@@ -156,7 +154,7 @@ fn one_hook(patch: &Patch, hook: &Hook, tree: &Tree, plan: &mut Plan) -> anyhow:
             let text = tree.read(&hook.file)?;
             if let Some(text) = &text {
                 is_rust(&hook.file, text).with_context(|| {
-                    format!("upstream's {} does not parse: the tree is damaged, or uses newer Rust than this tool", hook.file)
+                    format!("upstream's {} does not parse: the file is corrupt, or uses Rust syntax that is too new for this tool", hook.file)
                 })?;
             }
             text
@@ -177,12 +175,12 @@ fn one_hook(patch: &Patch, hook: &Hook, tree: &Tree, plan: &mut Plan) -> anyhow:
     Ok(())
 }
 
-/// The verdict, what to tell about it, and the places when it applies.
+/// Returns the verdict, its description, and the matches if the hook applies.
 fn assess(
     hook: &Hook,
     text: Option<&str>,
     tree: &Tree,
-) -> anyhow::Result<(Verdict, String, Vec<Place>)> {
+) -> anyhow::Result<(Verdict, String, Vec<Match>)> {
     let Some(pattern) = &hook.find else {
         return Ok(match text {
             Some(_) => (
@@ -197,7 +195,7 @@ fn assess(
             ),
         });
     };
-    // Before the rule itself, which may match as ever: then what upstream does already would be done twice.
+    // Check this first: the hook's pattern may still match, and applying it would duplicate upstream's change.
     if let Some(detail) = upstream_has(hook, tree)? {
         return Ok((Verdict::AlreadyUpstream, detail, vec![]));
     }
@@ -225,14 +223,14 @@ fn assess(
                 format!(" (line {})", lines.join(", "))
             };
             Some(format!(
-                "`{pattern}` matches {} places{within}{at}, wanted {}",
+                "`{pattern}` matches {} places{within}{at}, expected {}",
                 places.len(),
                 hook.places
             ))
         }
         _ => None,
     };
-    // More than wanted is ambiguous, not moved: there is nothing to look for elsewhere.
+    // The pattern matches here, only not the expected number of times, so the code has not moved elsewhere.
     if let (Some(Found::Places(places)), Some(counted)) = (&found, &counted)
         && !places.is_empty()
     {
@@ -257,7 +255,7 @@ fn assess(
             Verdict::Changed,
             counted.unwrap_or_else(|| {
                 format!(
-                    "`{pattern}` matches 0 places{within}, wanted {}",
+                    "`{pattern}` matches 0 places{within}, expected {}",
                     hook.places
                 )
             }),
@@ -265,20 +263,20 @@ fn assess(
         ),
     };
     let near = if near.is_empty() {
-        "nothing like it there".to_owned()
+        "no similar code found".to_owned()
     } else {
         format!("nearest: {}", near.join("; "))
     };
     Ok((verdict, format!("{what}; {near}"), vec![]))
 }
 
-/// Where upstream has what the hook brings, if it has. Looked up in the tree as it lies there, for what earlier hooks put
-/// in is not upstream's; neither is what this hook put there itself, in a tree that is patched and does not say so.
+/// Where upstream already has the hook's change, if it does. It searches the file on disk, to ignore the edits of
+/// earlier hooks. It also ignores this hook's own edit, in case the tree is patched but has lost its state file.
 fn upstream_has(hook: &Hook, tree: &Tree) -> anyhow::Result<Option<String>> {
     let (Some(has), Some(text)) = (&hook.upstream_has, tree.read(&hook.file)?) else {
         return Ok(None);
     };
-    let places = |pattern: &str| -> anyhow::Result<Vec<Place>> {
+    let places = |pattern: &str| -> anyhow::Result<Vec<Match>> {
         Ok(match Rule::new(pattern)?.find(&text, &hook.inside) {
             Found::Places(places) => places,
             Found::NoScope(_) => vec![],
@@ -286,7 +284,7 @@ fn upstream_has(hook: &Hook, tree: &Tree) -> anyhow::Result<Option<String>> {
     };
     let ours = match hook.action()? {
         Action::Before(own) | Action::After(own) | Action::Replace(own) => {
-            // What is no pattern, several statements for example, cannot be told from upstream's.
+            // Inserted text that is not a valid pattern, such as several statements, cannot be told from upstream's.
             places(own.trim_end()).unwrap_or_default()
         }
         Action::Remove | Action::Append(_) => vec![],
@@ -299,7 +297,7 @@ fn upstream_has(hook: &Hook, tree: &Tree) -> anyhow::Result<Option<String>> {
     Ok(theirs.map(|place| format!("line {}: upstream has `{has}`", place.line)))
 }
 
-/// Another function in the file, or the same scope in another file, that holds exactly the wanted number of places.
+/// Finds the only other function in the file, or same-named scope in another file, with the expected number of matches.
 fn elsewhere(hook: &Hook, rule: &Rule, tree: &Tree) -> anyhow::Result<Option<String>> {
     let word = rule.fixed_word();
     let mut found = Vec::new();
@@ -314,7 +312,7 @@ fn elsewhere(hook: &Hook, rule: &Rule, tree: &Tree) -> anyhow::Result<Option<Str
         if !text.contains(&word) {
             continue;
         }
-        // In another file only a function or type of the same name is the same thing.
+        // In another file, only a function or type with the same name counts as moved code.
         let inside = match hook.inside.as_slice() {
             _ if same_file => &[],
             [.., last] => std::slice::from_ref(last),
@@ -338,8 +336,8 @@ fn elsewhere(hook: &Hook, rule: &Rule, tree: &Tree) -> anyhow::Result<Option<Str
     })
 }
 
-/// The text with the hook's change at each place. From the end, so that earlier places stay where they are.
-fn edited(text: &str, action: Action<'_>, places: &[Place]) -> anyhow::Result<String> {
+/// Applies the hook's edit at each match, last first so that the earlier offsets stay valid.
+fn edited(text: &str, action: Action<'_>, places: &[Match]) -> anyhow::Result<String> {
     let mut text = text.to_owned();
     if let Action::Append(item) = action {
         if !text.ends_with('\n') {
@@ -372,34 +370,34 @@ fn edited(text: &str, action: Action<'_>, places: &[Place]) -> anyhow::Result<St
         };
         anyhow::ensure!(
             text.is_char_boundary(range.start) && text.is_char_boundary(range.end),
-            "a place lies inside a character: this is an error of the tool"
+            "internal error: a match is not on a character boundary"
         );
         text.replace_range(range, &new);
     }
     Ok(text)
 }
 
-fn inserted(statement: &str, place: &Place, indent: &str) -> String {
+fn inserted(statement: &str, place: &Match, indent: &str) -> String {
     filled(statement.trim_end(), place).replace('\n', &format!("\n{indent}"))
 }
 
-fn filled(text: &str, place: &Place) -> String {
+fn filled(text: &str, place: &Match) -> String {
     place
-        .caught
+        .captures
         .iter()
         .fold(text.to_owned(), |text, (name, with)| {
             text.replace(name, with)
         })
 }
 
-/// The white space in front of the line that `at` is in.
+/// The indentation of the line that contains the offset `at`.
 fn indent(text: &str, at: usize) -> String {
     let before = text.get(..at).unwrap_or_default();
     let line = before.rsplit('\n').next().unwrap_or_default();
     line.chars().take_while(|c| c.is_whitespace()).collect()
 }
 
-/// Tree-sitter repairs what it cannot read; this is the strict reader.
+/// Validates the syntax with `syn`, because tree-sitter silently recovers from syntax errors.
 fn is_rust(path: &str, text: &str) -> anyhow::Result<()> {
     if !path.ends_with(".rs") {
         return Ok(());

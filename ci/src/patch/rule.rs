@@ -1,4 +1,4 @@
-//! Where a hook's rule matches in one file, and what comes closest when it does not. Pure: text in, places out.
+//! Finds the matches of a hook's pattern in one file, or the closest candidates if there are none. Does no I/O.
 
 use std::ops::Range;
 
@@ -12,36 +12,36 @@ const RUST: SupportLang = SupportLang::Rust;
 
 type Doc = StrDoc<SupportLang>;
 
-/// How many near misses are named.
+/// The maximum number of near misses to report.
 const CANDIDATES: usize = 3;
 
-/// A pattern, parsed.
+/// A parsed ast-grep pattern.
 pub struct Rule {
     pattern: Pattern,
     text: String,
 }
 
-/// A place where a rule matches.
+/// One match of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
-    /// Line, from 1.
+pub struct Match {
+    /// The 1-based line number.
     pub line: usize,
-    /// The match itself.
+    /// The byte range of the match.
     pub matched: Range<usize>,
-    /// The statement, item or attribute that holds it, with the attributes before it.
+    /// The byte range of the enclosing statement or item, including its attributes.
     pub statement: Range<usize>,
-    /// What the pattern's variables caught.
-    pub caught: Vec<(String, String)>,
-    /// The innermost function around it.
+    /// The text captured by each of the pattern's metavariables.
+    pub captures: Vec<(String, String)>,
+    /// The innermost enclosing function.
     pub function: Option<String>,
 }
 
-/// What a file says to a rule.
+/// The result of searching a file for a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// The scope is there; these are the matches, perhaps none.
-    Places(Vec<Place>),
-    /// The scope itself is not there: the part that is missing.
+    /// The scope exists and has these matches, possibly none.
+    Places(Vec<Match>),
+    /// The scope does not exist; holds the first missing component.
     NoScope(String),
 }
 
@@ -49,9 +49,9 @@ impl Rule {
     /// Parses a pattern.
     ///
     /// # Errors
-    /// It is not Rust with variables.
+    /// The text is not a valid ast-grep pattern for Rust.
     pub fn new(text: &str) -> anyhow::Result<Self> {
-        // An attribute or a field of a struct cannot stand alone for the parser: it is given a context.
+        // The parser does not accept an attribute by itself, so attach it to a dummy item.
         let pattern = if text.trim_start().starts_with("#[") {
             Pattern::contextual(&format!("{text}\nstruct X;"), "attribute_item", RUST)
         } else {
@@ -67,7 +67,7 @@ impl Rule {
         })
     }
 
-    /// A word that every match holds, to look for before parsing.
+    /// A literal that every match contains, used to skip files without parsing them.
     pub fn fixed_word(&self) -> String {
         self.pattern.fixed_string().into_owned()
     }
@@ -88,7 +88,7 @@ impl Rule {
         }
     }
 
-    /// What in the scope, or else in the file, resembles the pattern most; as `line N: text`.
+    /// The code most similar to the pattern in the scope (or the file, if the scope is missing), as `line N: text`.
     pub fn candidates(&self, source: &str, inside: &[String]) -> Vec<String> {
         let parsed = RUST.ast_grep(source);
         let within = scopes(&parsed, inside).unwrap_or_else(|_| vec![parsed.root()]);
@@ -111,10 +111,11 @@ impl Rule {
     }
 }
 
-/// The first line, from 1, within `inside` that holds `wanted` as it stands and not as a part of a longer name; or the part of `inside` that is missing.
+/// The 1-based number of the first line in the scope `inside` that contains `wanted`, other than as part of a longer
+/// identifier.
 ///
 /// # Errors
-/// The scope is not there.
+/// The first missing component of `inside`, if the scope does not exist.
 pub fn line_with<'a>(
     source: &str,
     inside: &'a [String],
@@ -122,7 +123,7 @@ pub fn line_with<'a>(
 ) -> Result<Option<usize>, &'a str> {
     let parsed = RUST.ast_grep(source);
     let found = scopes(&parsed, inside)?.iter().find_map(|scope| {
-        // A scope ends at its last token, a file's text is whole.
+        // A syntax node ends at its last token, so use the full text when there is no scope.
         let range = if inside.is_empty() {
             0..source.len()
         } else {
@@ -134,7 +135,7 @@ pub fn line_with<'a>(
     Ok(found)
 }
 
-/// Where `wanted` stands in `text` without a longer name around it: `Recovery,` is not in `ManualRecovery,`.
+/// The offset of `wanted` in `text` at identifier boundaries: `Recovery,` does not match `ManualRecovery,`.
 fn whole(text: &str, wanted: &str) -> Option<usize> {
     let named = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '_');
     let (first, last) = (wanted.chars().next(), wanted.chars().next_back());
@@ -145,7 +146,7 @@ fn whole(text: &str, wanted: &str) -> Option<usize> {
     })
 }
 
-/// Names of functions and impls in the file that resemble a scope which is missing.
+/// The functions, types and impls in the file whose names resemble that of a missing scope.
 pub fn scopes_like(source: &str, missing: &str) -> Vec<String> {
     let parsed = RUST.ast_grep(source);
     let near = parsed
@@ -160,8 +161,8 @@ pub fn scopes_like(source: &str, missing: &str) -> Vec<String> {
     closest(near, 0.5)
 }
 
-/// The few that resemble most what was looked for, and more than `least` (0 to 1), as `line N: text`. `near` has
-/// the resemblance, the line and the text of each.
+/// The best candidates with a similarity above `least` (0 to 1), as `line N: text`. Each entry of `near` holds a
+/// similarity, a line number and the text.
 fn closest(mut near: Vec<(f64, usize, String)>, least: f64) -> Vec<String> {
     near.sort_by(|one, other| other.0.total_cmp(&one.0).then(one.1.cmp(&other.1)));
     near.into_iter()
@@ -171,7 +172,7 @@ fn closest(mut near: Vec<(f64, usize, String)>, least: f64) -> Vec<String> {
         .collect()
 }
 
-/// The nodes that `inside` leads to, or the part of it that is not there.
+/// The nodes that the scope path `inside` selects, or its first missing component.
 fn scopes<'a, 'b>(
     parsed: &'a AstGrep<Doc>,
     inside: &'b [String],
@@ -191,7 +192,7 @@ fn scopes<'a, 'b>(
     Ok(at)
 }
 
-/// How a hook names this node as a scope, if it can be one. Generics are left out.
+/// The name by which a hook refers to this node as a scope, without generics; `None` if it cannot be a scope.
 fn scope_name(node: &Node<'_, Doc>) -> Option<String> {
     let named = |word: &str| Some(format!("{word} {}", node.field("name")?.text()));
     match &*node.kind() {
@@ -215,13 +216,13 @@ fn bare(node: &Node<'_, Doc>) -> String {
     text.split('<').next().unwrap_or_default().to_owned()
 }
 
-fn place(found: &NodeMatch<'_, Doc>) -> Place {
+fn place(found: &NodeMatch<'_, Doc>) -> Match {
     let node = found.get_node();
-    Place {
+    Match {
         line: node.start_pos().line() + 1,
         matched: node.range(),
         statement: statement(node),
-        caught: caught(found),
+        captures: captures(found),
         function: node
             .ancestors()
             .find(|around| &*around.kind() == "function_item")
@@ -229,7 +230,7 @@ fn place(found: &NodeMatch<'_, Doc>) -> Place {
     }
 }
 
-/// The nearest node around the match that stands in a block, a body or a file by itself. Attributes in front belong to it.
+/// The range of the innermost statement or item that contains the node, including its leading attributes.
 fn statement(node: &Node<'_, Doc>) -> Range<usize> {
     let mut at = node.clone();
     while let Some(parent) = at.parent() {
@@ -251,11 +252,11 @@ fn statement(node: &Node<'_, Doc>) -> Range<usize> {
     at.range().start..end
 }
 
-fn caught(found: &NodeMatch<'_, Doc>) -> Vec<(String, String)> {
+fn captures(found: &NodeMatch<'_, Doc>) -> Vec<(String, String)> {
     use ast_grep_core::meta_var::MetaVariable;
     let env = found.get_env();
     let whole = found.root().root();
-    let mut caught: Vec<(String, String)> = env
+    let mut captures: Vec<(String, String)> = env
         .get_matched_variables()
         .filter_map(|variable| match variable {
             MetaVariable::Capture(name, _) => {
@@ -276,9 +277,9 @@ fn caught(found: &NodeMatch<'_, Doc>) -> Vec<(String, String)> {
             MetaVariable::Dropped(_) | MetaVariable::Multiple => None,
         })
         .collect();
-    // Long names first, so that $AB is not taken for $A and a B.
-    caught.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
-    caught
+    // Longest names first, so that `$AB` is not substituted as `$A` followed by `B`.
+    captures.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
+    captures
 }
 
 fn one_line(text: &str) -> String {
@@ -353,7 +354,7 @@ struct Cli;
     }
 
     #[test]
-    fn what_is_missing_and_what_is_near_are_named() {
+    fn missing_scopes_and_near_misses_are_reported() {
         let rule = Rule::new("wrote(4, 5)").unwrap();
         assert_eq!(
             rule.find(SOURCE, &["fn load".to_owned()]),
@@ -372,18 +373,18 @@ struct Cli;
         assert_eq!(line("Recovery,"), None);
         assert_eq!(line("Partial"), Some(3));
         assert_eq!(line("ManualRecovery"), Some(1));
-        // What ends in no name is found wherever it stands.
+        // Text that does not end in an identifier needs no boundary after it.
         assert_eq!(line("get(\"/a\""), Some(4));
     }
 
     #[test]
-    fn variables_are_caught_by_name() {
+    fn metavariables_are_captured_by_name() {
         let rule = Rule::new("write($A, $$$REST)").unwrap();
         let Found::Places(places) = rule.find(SOURCE, &["impl Save for Store".to_owned()]) else {
             panic!("no scope")
         };
         assert_eq!(
-            places[0].caught,
+            places[0].captures,
             [
                 ("$$$REST".to_owned(), "5".to_owned()),
                 ("$A".to_owned(), "4".to_owned())

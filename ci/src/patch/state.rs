@@ -1,4 +1,4 @@
-//! What a patched tree says about itself, in a file at its root. Owns the form of that file and the comparison with the tree.
+//! The state file at the root of a patched tree, which records the applied patches and the hash of each patched file.
 
 use std::collections::BTreeMap;
 
@@ -11,23 +11,23 @@ use super::plan::{Parts, Plan, fingerprint};
 use super::tree::Tree;
 use crate::hex::hex;
 
-/// Its name at the root of the tree.
+/// The name of the state file.
 pub const FILE: &str = ".qdrant-patches.json";
 
-/// The content of the file.
+/// The contents of the state file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct State {
-    /// The folders of the patches, in order.
+    /// The directory names of the patches, in order.
     pub patches: Vec<String>,
-    /// Over all that was put in.
+    /// A hash of everything that the patches added.
     pub fingerprint: String,
-    /// Sha256 of every touched file as it was written.
+    /// The SHA-256 of each patched file as it was written.
     pub files: BTreeMap<String, String>,
 }
 
 impl State {
-    /// The state after a plan was written.
+    /// The state of a tree after `plan` has been written to it.
     pub fn after(patches: &[Patch], parts: Parts, plan: &Plan) -> Self {
         Self {
             patches: patches.iter().map(|patch| patch.folder.clone()).collect(),
@@ -40,16 +40,16 @@ impl State {
         }
     }
 
-    /// What the tree says, if it was patched.
+    /// Reads the tree's state file; `None` if the tree is not patched.
     ///
     /// # Errors
-    /// The file is there and not readable.
+    /// The file exists but is unreadable or invalid.
     pub fn of(tree: &Tree) -> anyhow::Result<Option<Self>> {
         tree.read(FILE)?
             .map(|text| {
                 serde_json::from_str(&text).with_context(|| {
                     format!(
-                        "{FILE} in {} is not as it is written: take a fresh tree",
+                        "{FILE} in {} is corrupt: use a fresh checkout",
                         tree.root().display()
                     )
                 })
@@ -57,17 +57,17 @@ impl State {
             .transpose()
     }
 
-    /// As it is written.
+    /// Serialises the state for the state file.
     ///
     /// # Errors
-    /// Never in fact: names and digits are always JSON.
+    /// Does not fail in practice, because the state contains only strings.
     pub fn text(&self) -> anyhow::Result<String> {
         let mut text = serde_json::to_string_pretty(self).context("write the state as JSON")?;
         text.push('\n');
         Ok(text)
     }
 
-    /// The touched files that are no longer as they were written.
+    /// The patched files that were modified or deleted afterwards.
     ///
     /// # Errors
     /// The tree cannot be read.

@@ -1,4 +1,4 @@
-//! The engine on small trees of our own: every verdict, twice, and that a run is repeatable.
+//! Tests the patch engine on small synthetic trees: every verdict, idempotence and determinism.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -35,7 +35,7 @@ before = \"ours::flush(&$FILE)?;\"
 upstream_has = \"$FILE.sync_all()\"
 ";
 
-/// A tree with a store, as it is or changed.
+/// A source tree whose `src/store.rs` has these contents.
 fn tree(store: &str) -> (TempDir, Tree) {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();
@@ -47,7 +47,7 @@ fn tree(store: &str) -> (TempDir, Tree) {
     (folder, tree)
 }
 
-/// One patch with a file of its own and these hooks.
+/// A single patch with one new file and these hooks.
 fn patches(hooks: &str) -> Vec<Patch> {
     let folder = tempfile::tempdir().unwrap();
     write_patch(folder.path(), hooks);
@@ -131,7 +131,7 @@ fn every_verdict_has_its_case() {
         verdict(&STORE.replace("publish(name)", "publish_as(name)"), HOOK),
         (
             Verdict::Changed,
-            "`$FILE.publish($NAME)` matches 0 places in `impl Store › fn save`, wanted 1; \
+            "`$FILE.publish($NAME)` matches 0 places in `impl Store › fn save`, expected 1; \
              nearest: line 6: temporary.publish_as(name)"
                 .to_owned()
         )
@@ -144,7 +144,7 @@ fn every_verdict_has_its_case() {
         verdict(&twice, HOOK),
         (
             Verdict::Changed,
-            "`$FILE.publish($NAME)` matches 2 places in `impl Store › fn save` (line 6, 7), wanted 1"
+            "`$FILE.publish($NAME)` matches 2 places in `impl Store › fn save` (line 6, 7), expected 1"
                 .to_owned()
         )
     );
@@ -170,7 +170,7 @@ fn every_verdict_has_its_case() {
         verdict(&gone, &other_file),
         (
             Verdict::Gone,
-            "there is no such file in the tree; nothing like it there".to_owned()
+            "there is no such file in the tree; no similar code found".to_owned()
         )
     );
     let upstream = STORE.replace("temporary.publish(name)?;", "temporary.sync_all()?;");
@@ -183,7 +183,7 @@ fn every_verdict_has_its_case() {
     );
 }
 
-/// Its rule matches whether or not upstream has the change: once for upstream's text, once more for its own.
+/// A hook whose pattern matches whether or not upstream has the change, and also matches the text that it inserts.
 const AFTER: &str = "\
 [[hook]]
 id = \"name\"
@@ -195,7 +195,7 @@ upstream_has = \"$STORE.peer()\"
 ";
 
 #[test]
-fn what_upstream_has_is_seen_though_the_rule_still_matches() {
+fn an_upstream_fix_is_detected_even_if_the_pattern_still_matches() {
     assert_eq!(verdict(STORE, AFTER).0, Verdict::Applied);
     let upstream = STORE.replace("self.write(name)", "self.write(name, self.peer())");
     assert_eq!(
@@ -205,14 +205,14 @@ fn what_upstream_has_is_seen_though_the_rule_still_matches() {
             "line 5: upstream has `$STORE.peer()`".to_owned()
         )
     );
-    // Elsewhere in the file it is another matter.
+    // A match outside the hook's scope does not count.
     let elsewhere = format!("{STORE}fn other(store: &Store) {{ store.peer(); }}\n");
     assert_eq!(verdict(&elsewhere, AFTER).0, Verdict::Applied);
 }
 
 #[test]
-fn what_we_put_there_is_not_taken_for_upstreams() {
-    // By a hook before this one.
+fn our_own_edits_are_not_mistaken_for_an_upstream_fix() {
+    // Code inserted by an earlier hook.
     let again = AFTER
         .replace("id = \"name\"", "id = \"again\"")
         .replace("let temporary = $VALUE;", "$FILE.publish($NAME)");
@@ -220,7 +220,7 @@ fn what_we_put_there_is_not_taken_for_upstreams() {
     let both = patches(&format!("{AFTER}{again}"));
     put(&both, &tree).unwrap();
     assert!(put(&both, &tree).unwrap().contains("nothing to do"));
-    // By this one, in a tree whose note is gone.
+    // Code inserted by this hook, in a tree whose state file was deleted.
     fs::remove_file(folder.path().join(state::FILE)).unwrap();
     let plan = plan::plan(&patches(AFTER), &tree, Parts::All).unwrap();
     let last = plan.assessments.last().unwrap();
@@ -229,25 +229,25 @@ fn what_we_put_there_is_not_taken_for_upstreams() {
 }
 
 #[test]
-fn an_ambiguous_rule_is_refused_with_its_candidates_and_the_tree_is_as_it_was() {
+fn an_ambiguous_pattern_is_rejected_with_its_matches_and_changes_nothing() {
     let (folder, tree) = tree(&STORE.replace(
         "        Ok(())",
         "        temporary.publish(name)?;\n        Ok(())",
     ));
-    // One that applies stands beside it: all or nothing.
+    // Add a hook that does apply, to check that the operation is all-or-nothing.
     let declare = "[[hook]]\nid = \"declare\"\nfile = \"src/main.rs\"\nappend = \"mod ours;\"\n";
     let before = contents(folder.path());
     let error = put(&patches(&format!("{declare}{HOOK}")), &tree).unwrap_err();
     assert_eq!(
         error.to_string(),
         "0001-flush, flush, src/store.rs: `$FILE.publish($NAME)` matches 2 places in `impl Store › fn save` \
-         (line 6, 7), wanted 1; the tree is as it was"
+         (line 6, 7), expected 1; the tree is unchanged"
     );
     assert_eq!(contents(folder.path()), before);
 }
 
 #[test]
-fn a_refusal_names_file_and_rule_and_leaves_the_tree() {
+fn a_rejection_names_the_file_and_pattern_and_changes_nothing() {
     let (folder, tree) = tree(&STORE.replace("publish(name)", "publish_as(name)"));
     let before = contents(folder.path());
     let error = format!("{:#}", put(&patches(HOOK), &tree).unwrap_err());
@@ -255,12 +255,12 @@ fn a_refusal_names_file_and_rule_and_leaves_the_tree() {
         error.starts_with("0001-flush, flush, src/store.rs: `$FILE.publish($NAME)` matches 0"),
         "{error}"
     );
-    assert!(error.ends_with("the tree is as it was"), "{error}");
+    assert!(error.ends_with("the tree is unchanged"), "{error}");
     assert_eq!(contents(folder.path()), before);
 }
 
 #[test]
-fn a_second_time_changes_nothing_and_a_changed_tree_is_refused() {
+fn a_second_run_changes_nothing_and_a_changed_tree_is_refused() {
     let (folder, tree) = tree(STORE);
     let patches = patches(HOOK);
     put(&patches, &tree).unwrap();
@@ -272,7 +272,7 @@ fn a_second_time_changes_nothing_and_a_changed_tree_is_refused() {
     let error = format!("{:#}", put(&patches, &tree).unwrap_err());
     assert!(error.contains("changed after the patches"), "{error}");
 
-    // Without the note in the tree, its files tell.
+    // Without the state file, the patch's new files still reveal that the tree is patched.
     fs::remove_file(folder.path().join(state::FILE)).unwrap();
     let error = format!("{:#}", put(&patches, &tree).unwrap_err());
     assert!(error.contains("patched before"), "{error}");
@@ -335,7 +335,7 @@ fn a_dirty_tree_is_refused_unless_the_file_is_named_and_untouched() {
 }
 
 #[test]
-fn a_tree_without_history_is_held_to_the_pin() {
+fn a_tree_without_history_must_match_the_pin() {
     let (folder, _) = tree(STORE);
     let root = tempfile::tempdir().unwrap();
     fs::create_dir_all(root.path().join("qdrant-src")).unwrap();
@@ -355,7 +355,7 @@ fn a_tree_without_history_is_held_to_the_pin() {
     };
     git(&["init", "--quiet"]);
     git(&["add", "."]);
-    // Not the real pin: what stands in that changes with each release.
+    // Use a fixture, because the real pin changes with each release.
     let pin = include_str!("../pin/fixture.toml");
     let pinned_tree = "0000000000000000000000000000000000000002";
     assert!(pin.contains(pinned_tree));
@@ -373,7 +373,7 @@ fn a_tree_without_history_is_held_to_the_pin() {
         )
     };
 
-    // Half of it, or edited: neither is in a file that a patch touches.
+    // An added and a modified file are detected, although no patch touches either.
     let main = folder.path().join("src/main.rs");
     let whole = fs::read(&main).unwrap();
     fs::write(folder.path().join("src/more.rs"), "").unwrap();
@@ -386,7 +386,7 @@ fn a_tree_without_history_is_held_to_the_pin() {
     fs::remove_file(folder.path().join("src/more.rs")).unwrap();
     fs::write(&main, whole).unwrap();
     apply(&folder, false).unwrap();
-    // A second run is none of its business.
+    // The pin is not checked again once the tree is patched.
     apply(&folder, false).unwrap();
 
     let (other, _) = tree(&format!("// Another release.\n{STORE}"));
@@ -395,7 +395,7 @@ fn a_tree_without_history_is_held_to_the_pin() {
 }
 
 #[test]
-fn statements_come_after_are_replaced_removed_and_items_appended() {
+fn after_replace_remove_and_append_edit_the_source() {
     let hooks = "\
 [[hook]]
 id = \"after\"
@@ -442,7 +442,7 @@ append = \"mod ours;\"
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Whatever stands around the places: two trees end alike, and a second run changes nothing.
+    /// For any surrounding code, two identical trees get identical results and a second run changes nothing.
     #[test]
     fn apply_is_deterministic_and_idempotent(
         head in 0usize..4,

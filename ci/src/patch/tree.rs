@@ -1,4 +1,4 @@
-//! A source tree on the disk: reading files of it, listing them, and whether git says that it was changed. Writes nothing.
+//! Read-only access to a Qdrant source tree: file contents, file lists and uncommitted changes.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -8,22 +8,22 @@ use anyhow::{Context as _, bail};
 
 use crate::run;
 
-/// A folder with Qdrant's source.
+/// A directory with Qdrant's source.
 #[derive(Clone, Debug)]
 pub struct Tree {
     root: PathBuf,
 }
 
 impl Tree {
-    /// Takes a folder for a tree.
+    /// Opens a directory as a source tree.
     ///
     /// # Errors
-    /// It does not look like Qdrant's source.
+    /// The directory does not look like Qdrant's source.
     pub fn open(root: &Path) -> anyhow::Result<Self> {
         for wanted in ["Cargo.toml", "src/main.rs"] {
             if !root.join(wanted).is_file() {
                 bail!(
-                    "{} holds no {wanted}: give a whole checkout of Qdrant's source",
+                    "{} has no {wanted}: pass a complete checkout of Qdrant's source",
                     root.display()
                 );
             }
@@ -33,15 +33,14 @@ impl Tree {
         })
     }
 
-    /// Where it lies.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The text of a file, or nothing when it is not there.
+    /// The contents of a file, or `None` if it does not exist.
     ///
     /// # Errors
-    /// It is there and cannot be read as text.
+    /// The file exists but cannot be read as text.
     pub fn read(&self, path: &str) -> anyhow::Result<Option<String>> {
         match fs::read_to_string(self.root.join(path)) {
             Ok(text) => Ok(Some(text)),
@@ -53,7 +52,7 @@ impl Tree {
     /// All Rust files below `src` and `lib`, sorted.
     ///
     /// # Errors
-    /// A folder cannot be read.
+    /// A directory cannot be read.
     pub fn rust_files(&self) -> anyhow::Result<Vec<String>> {
         let mut files = Vec::new();
         let mut folders = vec![PathBuf::from("src"), PathBuf::from("lib")];
@@ -67,7 +66,7 @@ impl Tree {
                 let path = folder.join(entry.file_name());
                 let kind = entry
                     .file_type()
-                    .with_context(|| format!("look at {}", path.display()))?;
+                    .with_context(|| format!("read the file type of {}", path.display()))?;
                 if kind.is_dir() && entry.file_name() != "target" {
                     folders.push(path);
                 } else if kind.is_file() && path.extension().is_some_and(|ext| ext == "rs") {
@@ -79,27 +78,27 @@ impl Tree {
         Ok(files)
     }
 
-    /// Is it a repository of its own?
+    /// Whether the tree is the root of a git repository.
     pub fn has_history(&self) -> bool {
         self.root.join(".git").exists()
     }
 
-    /// Tracked files that differ from the commit that is checked out. Nothing where there is none.
+    /// The tracked files that differ from `HEAD`. Empty if the tree has no git history.
     ///
     /// # Errors
-    /// git cannot be asked.
+    /// `git diff` fails.
     pub fn changed(&self) -> anyhow::Result<Vec<String>> {
         if !self.has_history() {
             return Ok(Vec::new());
         }
-        let said = run::output(run::git().arg("-C").arg(&self.root).args([
+        let output = run::output(run::git().arg("-C").arg(&self.root).args([
             "diff",
             "--name-only",
             "--no-renames",
             "HEAD",
             "--",
         ]))
-        .context("ask git whether the tree was changed")?;
-        Ok(said.lines().map(str::to_owned).collect())
+        .context("check the tree for uncommitted changes")?;
+        Ok(output.lines().map(str::to_owned).collect())
     }
 }

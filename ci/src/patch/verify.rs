@@ -1,4 +1,4 @@
-//! `cargo ci patch verify`: is a tree patched as this repository would patch it, and do the patches' tests pass there?
+//! `cargo ci patch verify`: checks that a tree has exactly this repository's patches, and that their tests pass.
 
 use std::process::Command;
 
@@ -10,10 +10,10 @@ use super::state::State;
 use super::tree::Tree;
 use crate::run;
 
-/// Compares, and with `test` builds and runs.
+/// Checks the tree's patches and, with `test`, builds and runs their tests.
 ///
 /// # Errors
-/// The tree is not patched, or otherwise, or a test fails.
+/// The tree is unpatched or patched differently, or a test fails.
 pub fn run(
     patches: &[Patch],
     tree: &Tree,
@@ -22,11 +22,11 @@ pub fn run(
 ) -> anyhow::Result<()> {
     let Some(state) = State::of(tree)? else {
         let root = tree.root().display();
-        bail!("{root} is not patched: `cargo ci patch apply --tree {root}` first");
+        bail!("{root} is not patched: run `cargo ci patch apply --tree {root}` first");
     };
-    is_as_written(patches, Parts::All, tree, &state)?;
+    check_unmodified(patches, Parts::All, tree, &state)?;
     println!(
-        "patched as this repository does: {}, fingerprint {}",
+        "the tree has this repository's patches: {}, fingerprint {}",
         state.patches.join(", "),
         state.fingerprint
     );
@@ -38,11 +38,11 @@ pub fn run(
     Ok(())
 }
 
-/// Does the tree hold exactly these patches, untouched since?
+/// Checks that the tree has exactly these patches and that no patched file was modified afterwards.
 ///
 /// # Errors
-/// It holds others, or a file was changed afterwards.
-pub fn is_as_written(
+/// The tree has different patches, or a patched file was modified.
+pub fn check_unmodified(
     patches: &[Patch],
     parts: Parts,
     tree: &Tree,
@@ -51,7 +51,7 @@ pub fn is_as_written(
     let wanted = fingerprint(patches, parts);
     if state.fingerprint != wanted {
         bail!(
-            "{} holds other patches ({}, fingerprint {}, wanted {wanted}): take a fresh tree",
+            "{} has other patches ({}, fingerprint {}, expected {wanted}): use a fresh checkout",
             tree.root().display(),
             state.patches.join(", "),
             state.fingerprint
@@ -60,7 +60,7 @@ pub fn is_as_written(
     let differing = state.differing(tree)?;
     if !differing.is_empty() {
         bail!(
-            "{}: changed after the patches were applied: {}: take a fresh tree",
+            "{}: changed after the patches were applied: {}: use a fresh checkout",
             tree.root().display(),
             differing.join(", ")
         );
@@ -71,31 +71,31 @@ pub fn is_as_written(
 fn run_tests(patch: &Patch, tree: &Tree, cargo_arguments: &[String]) -> anyhow::Result<()> {
     let folder = &patch.folder;
     if patch.manifest.test.is_empty() {
-        println!("{folder}: brings no tests");
+        println!("{folder}: has no tests");
     }
     for test in &patch.manifest.test {
         let package = &test.package;
         let mut command = command(test, tree, cargo_arguments);
-        let done = run::ended(&mut command)?;
-        let said = String::from_utf8_lossy(&done.stdout);
+        let done = run::run_to_exit(&mut command)?;
+        let output = String::from_utf8_lossy(&done.stdout);
         if !done.status.success() {
-            let failed = failed(&said);
+            let failed = failed(&output);
             let why = if failed.is_empty() {
                 run::one_line(&done.stderr)
             } else {
                 failed.join(", ")
             };
             bail!(
-                "{folder}: tests of {package} fail: {why}: to see more, `{}` in {}",
-                run::shown(&command),
+                "{folder}: tests of {package} fail: {why}: for details, run `{}` in {}",
+                run::command_line(&command),
                 tree.root().display()
             );
         }
-        let ran = passed(&said);
-        // A filter that selects nothing passes as well.
+        let ran = passed(&output);
+        // `cargo test` also succeeds when its filter matches no test.
         if ran == 0 {
             bail!(
-                "{folder}: no test matches {:?} in {} of {package}: mend patch.toml",
+                "{folder}: no test matches {:?} in {} of {package}: fix patch.toml",
                 test.filter,
                 test.target
             );
@@ -114,25 +114,27 @@ fn command(test: &Test, tree: &Tree, cargo_arguments: &[String]) -> Command {
         Some(("bin", name)) => command.args(["--bin", name]),
         _ => command.arg("--lib"),
     };
-    // Cargo's own variables for this crate would otherwise be taken for those of the tree.
+    // Otherwise the tree's build would inherit this crate's manifest directory.
     command.env_remove("CARGO_MANIFEST_DIR");
-    // Else the line on a failure begins with every crate that was compiled.
+    // Otherwise the error message would start with a list of every compiled crate.
     command.env("CARGO_TERM_QUIET", "true");
     command.args(cargo_arguments).arg(&test.filter);
     command
 }
 
-/// How many tests passed, of what a test program wrote.
-fn passed(said: &str) -> usize {
-    said.lines()
+/// The number of passed tests in a test binary's output.
+fn passed(output: &str) -> usize {
+    output
+        .lines()
         .filter_map(|line| line.strip_prefix("test result: ok. ")?.split(' ').next())
         .filter_map(|count| count.parse::<usize>().ok())
         .sum()
 }
 
-/// The names at its end; what each of them wrote comes before and is headed by the same word.
-fn failed(said: &str) -> Vec<&str> {
-    said.rsplit_once("\nfailures:\n")
+/// The failed test names. They follow the last `failures:` heading; the earlier one introduces captured output.
+fn failed(output: &str) -> Vec<&str> {
+    output
+        .rsplit_once("\nfailures:\n")
         .map(|(_, end)| end)
         .unwrap_or_default()
         .lines()
@@ -142,7 +144,7 @@ fn failed(said: &str) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
-    //! On a small package that cargo really builds.
+    //! These tests run cargo on a small real package.
 
     use std::fs;
 
@@ -158,7 +160,7 @@ mod tests {
         patches: Vec<Patch>,
     }
 
-    /// A package with a library and a program, and a patch that puts the module `ours` into one of them.
+    /// A package with a library and a binary, and a patch that adds the module `ours` to one of them.
     fn bench(into: &str, tests: &str, selections: &[(&str, &str)]) -> Bench {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().join("tree");
@@ -206,7 +208,7 @@ mod tests {
             run(&self.patches, &self.tree, test, &arguments)
         }
 
-        /// The one line that it is refused with.
+        /// The single-line error with which verification fails.
         fn refusal(&self, test: bool) -> String {
             let line = format!("{:#}", self.verify(test).unwrap_err());
             assert_eq!(line.lines().count(), 1, "{line}");
@@ -222,22 +224,22 @@ mod tests {
     const PASSES: &str = "#[test]\nfn good() {}\n";
 
     #[test]
-    fn a_tree_passes_once_it_is_patched_and_is_told_how_before() {
+    fn an_unpatched_tree_fails_with_a_hint_and_a_patched_one_passes() {
         let bench = bench(LIB, PASSES, &[]);
         let root = bench.root();
         assert_eq!(
             bench.refusal(false),
-            format!("{root} is not patched: `cargo ci patch apply --tree {root}` first")
+            format!("{root} is not patched: run `cargo ci patch apply --tree {root}` first")
         );
         bench.apply(Parts::All).verify(false).unwrap();
     }
 
     #[test]
-    fn a_tree_with_the_tests_alone_is_not_taken_for_patched() {
+    fn a_tests_only_tree_does_not_count_as_patched() {
         let bench = bench(LIB, PASSES, &[]).apply(Parts::TestsOnly);
         let line = bench.refusal(false);
         assert!(
-            line.contains(&bench.root()) && line.ends_with(": take a fresh tree"),
+            line.contains(&bench.root()) && line.ends_with(": use a fresh checkout"),
             "{line}"
         );
     }
@@ -250,14 +252,14 @@ mod tests {
         assert_eq!(
             bench.refusal(false),
             format!(
-                "{}: changed after the patches were applied: src/lib.rs, src/ours.rs: take a fresh tree",
+                "{}: changed after the patches were applied: src/lib.rs, src/ours.rs: use a fresh checkout",
                 bench.root()
             )
         );
     }
 
     #[test]
-    fn a_note_in_the_tree_that_is_cut_short_is_refused_with_its_place() {
+    fn a_truncated_state_file_is_rejected_with_its_path() {
         let bench = bench(LIB, PASSES, &[]).apply(Parts::All);
         let note = bench.tree.root().join(state::FILE);
         let text = fs::read_to_string(&note).unwrap();
@@ -265,14 +267,14 @@ mod tests {
         let line = bench.refusal(false);
         assert!(
             line.starts_with(&format!("{} in {}", state::FILE, bench.root()))
-                && line.contains("take a fresh tree"),
+                && line.contains("use a fresh checkout"),
             "{line}"
         );
     }
 
     #[test]
     fn only_the_patches_own_tests_are_run_and_only_when_asked_for() {
-        // A test of upstream's that fails is not the patch's.
+        // A failing upstream test must not count against the patch.
         let bench = bench(LIB, PASSES, &[("lib", "ours::")]);
         fs::write(
             bench.tree.root().join(LIB),
@@ -287,7 +289,7 @@ mod tests {
 
     #[test]
     fn tests_that_fail_are_named_with_patch_and_tree_and_those_that_pass_are_not() {
-        // What a test writes is headed like the list of names at the end.
+        // A test's own output imitates the final list of failures.
         let tests = "#[test]\nfn good() {}\n\
              #[test]\nfn bad() { println!(\"\\nfailures:\\n    decoy\\n\"); panic!() }\n\
              #[test]\nfn worse() { panic!() }\n";
@@ -295,7 +297,7 @@ mod tests {
         let line = bench.refusal(true);
         assert!(
             line.starts_with(
-                "0001-ours: tests of small fail: ours::bad, ours::worse: to see more, `"
+                "0001-ours: tests of small fail: ours::bad, ours::worse: for details, run `"
             ),
             "{line}"
         );
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_that_does_not_compile_is_refused_with_what_the_compiler_says() {
+    fn a_patch_that_does_not_compile_fails_with_the_compiler_error() {
         let bench = bench(LIB, "fn ours() { absent() }\n", &[("lib", "ours::")]).apply(Parts::All);
         let line = bench.refusal(true);
         assert!(
@@ -315,16 +317,16 @@ mod tests {
     }
 
     #[test]
-    fn a_selection_of_no_test_is_no_success_also_beside_one_that_has_some() {
+    fn a_filter_that_matches_no_test_fails_even_if_another_matches() {
         let bench = bench(LIB, PASSES, &[("lib", "ours::"), ("lib", "our::")]).apply(Parts::All);
         assert_eq!(
             bench.refusal(true),
-            "0001-ours: no test matches \"our::\" in lib of small: mend patch.toml"
+            "0001-ours: no test matches \"our::\" in lib of small: fix patch.toml"
         );
     }
 
     #[test]
-    fn the_tests_of_a_program_are_sought_in_the_program() {
+    fn a_bin_target_selects_the_tests_of_that_binary() {
         let selected = |target| {
             bench("src/main.rs", PASSES, &[(target, "ours::")])
                 .apply(Parts::All)

@@ -1,7 +1,7 @@
-//! Puts a plan onto the disk whole or not at all. Owns the order of steps and their undoing; knows nothing of patches.
+//! Writes a set of files all-or-nothing, rolling back on failure.
 //!
-//! Everything new is written beside its target first: that is the step that needs room. Then names are exchanged,
-//! which needs none, and neither does exchanging them back.
+//! Each new file is first written next to its target, which is the only step that needs disk space. The files are then
+//! renamed into place, so neither that step nor its rollback can fail on a full disk.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,26 +10,26 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 
-/// The few things that are done to a disk, so that tests can let each of them fail.
+/// The file system operations used here, as a trait so that tests can inject failures.
 pub trait Disk {
-    /// A new file, on stable storage.
+    /// Creates a new file and syncs it to disk.
     ///
     /// # Errors
-    /// As the system says, above all when there is no room.
+    /// Any I/O error, most commonly a full disk.
     fn write(&mut self, path: &Path, text: &str) -> io::Result<()>;
-    /// Another name for a file; replaces what had it.
+    /// Renames a file, replacing any existing one at `to`.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error.
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()>;
-    /// A file that is no longer wanted.
+    /// Deletes a file.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error.
     fn remove(&mut self, path: &Path) -> io::Result<()>;
 }
 
-/// The real one.
+/// The real file system.
 pub struct RealDisk;
 
 impl Disk for RealDisk {
@@ -49,19 +49,19 @@ impl Disk for RealDisk {
     }
 }
 
-/// One exchange of names that was begun.
-struct Exchange {
+/// A file replacement that has started, recorded for rollback.
+struct Replacement {
     target: PathBuf,
-    /// Where the old text waits, if there was one.
+    /// The temporary path of the original file, if there was one.
     old: Option<PathBuf>,
-    /// Is the new text under the target's name?
+    /// Whether the new file has been renamed to `target`.
     done: bool,
 }
 
-/// Writes all files below `root`; missing folders are an error, for every file of ours goes beside upstream's.
+/// Writes all files under `root`. A missing directory is an error, because patches only add files to existing ones.
 ///
 /// # Errors
-/// A step failed; then the tree is as it was, or the error says which file is not.
+/// A step failed. The tree is then unchanged, or the error lists the files that could not be restored.
 pub fn all_or_nothing(
     root: &Path,
     files: &BTreeMap<String, String>,
@@ -73,40 +73,40 @@ pub fn all_or_nothing(
         let partial = beside(path, "patch-new");
         written.push(partial.clone());
         if let Err(error) = disk.write(&partial, text) {
-            let left = tidy(&written, disk);
+            let left = remove_temporary(&written, disk);
             return Err(anyhow!(error)).with_context(|| {
-                format!("write {path}: the tree is as it was{left}; make room or check the folder")
+                format!("write {path}: the tree is unchanged{left}; free disk space or check the directory")
             });
         }
     }
-    let mut exchanges: Vec<Exchange> = Vec::new();
+    let mut replacements: Vec<Replacement> = Vec::new();
     for path in files.keys() {
         let target = root.join(path);
         let old = target.exists().then(|| beside(path, "patch-old"));
-        let step = exchange(
-            &mut exchanges,
+        let step = replace_file(
+            &mut replacements,
             target,
             old,
             &beside(path, "patch-new"),
             disk,
         );
         if let Err(error) = step {
-            let undone = undo(&exchanges, disk);
-            let left = tidy(&written, disk);
+            let undone = undo(&replacements, disk);
+            let left = remove_temporary(&written, disk);
             return Err(anyhow!(error))
-                .with_context(|| format!("put {path} in place: {undone}{left}"));
+                .with_context(|| format!("move {path} into place: {undone}{left}"));
         }
     }
-    let old: Vec<PathBuf> = exchanges.into_iter().filter_map(|one| one.old).collect();
-    let left = tidy(&old, disk);
+    let old: Vec<PathBuf> = replacements.into_iter().filter_map(|one| one.old).collect();
+    let left = remove_temporary(&old, disk);
     if !left.is_empty() {
         eprintln!("warning: all files are in place{left}");
     }
     Ok(())
 }
 
-fn exchange(
-    exchanges: &mut Vec<Exchange>,
+fn replace_file(
+    replacements: &mut Vec<Replacement>,
     target: PathBuf,
     old: Option<PathBuf>,
     new: &Path,
@@ -115,22 +115,22 @@ fn exchange(
     if let Some(old) = &old {
         disk.rename(&target, old)?;
     }
-    exchanges.push(Exchange {
+    replacements.push(Replacement {
         target: target.clone(),
         old,
         done: false,
     });
     disk.rename(new, &target)?;
-    if let Some(last) = exchanges.last_mut() {
+    if let Some(last) = replacements.last_mut() {
         last.done = true;
     }
     Ok(())
 }
 
-/// Gives every target its old text back, last first; says how that went.
-fn undo(exchanges: &[Exchange], disk: &mut dyn Disk) -> String {
+/// Restores the original files in reverse order, and describes the outcome.
+fn undo(replacements: &[Replacement], disk: &mut dyn Disk) -> String {
     let mut failed = Vec::new();
-    for one in exchanges.iter().rev() {
+    for one in replacements.iter().rev() {
         let step = match &one.old {
             Some(old) => disk.rename(old, &one.target),
             None if one.done => disk.remove(&one.target),
@@ -141,14 +141,17 @@ fn undo(exchanges: &[Exchange], disk: &mut dyn Disk) -> String {
         }
     }
     if failed.is_empty() {
-        "the tree is as it was".to_owned()
+        "the tree is unchanged".to_owned()
     } else {
-        format!("NOT put back, take a fresh tree: {}", failed.join(", "))
+        format!(
+            "rollback FAILED for these files, use a fresh checkout: {}",
+            failed.join(", ")
+        )
     }
 }
 
-/// Removes helper files; says which are left.
-fn tidy(paths: &[PathBuf], disk: &mut dyn Disk) -> String {
+/// Deletes temporary files, and describes those that could not be deleted.
+fn remove_temporary(paths: &[PathBuf], disk: &mut dyn Disk) -> String {
     let left: Vec<String> = paths
         .iter()
         .filter(|path| path.exists())
@@ -160,7 +163,7 @@ fn tidy(paths: &[PathBuf], disk: &mut dyn Disk) -> String {
     if left.is_empty() {
         String::new()
     } else {
-        format!(", but these are left over: {}", left.join(", "))
+        format!(", but these temporary files remain: {}", left.join(", "))
     }
 }
 
@@ -168,7 +171,7 @@ fn tidy(paths: &[PathBuf], disk: &mut dyn Disk) -> String {
 mod tests {
     use super::*;
 
-    /// Fails at the step with this number, once.
+    /// Fails the operation with this sequence number, and no other.
     struct FailsAt {
         step: usize,
         at: usize,
@@ -186,7 +189,7 @@ mod tests {
 
     impl Disk for FailsAt {
         fn write(&mut self, path: &Path, text: &str) -> io::Result<()> {
-            // A full disk leaves a part of the file.
+            // A full disk leaves a partially written file.
             if self.count().is_err() {
                 fs::write(path, text.get(..1).unwrap_or_default())?;
                 return Err(io::Error::from(io::ErrorKind::StorageFull));
@@ -219,11 +222,11 @@ mod tests {
     }
 
     #[test]
-    fn whichever_step_fails_the_tree_is_as_it_was() {
+    fn a_failure_at_any_step_leaves_the_tree_unchanged() {
         let files: BTreeMap<String, String> = [("a", "new a"), ("b", "new b"), ("c", "new c")]
             .map(|(path, text)| (path.to_owned(), text.to_owned()))
             .into();
-        // Three writes and five renames; removing the old texts afterwards undoes nothing.
+        // Three writes and five renames. A failure to delete the originals afterwards causes no rollback.
         for step in 1..=8 {
             let folder = tempfile::tempdir().unwrap();
             fs::write(folder.path().join("a"), "old a").unwrap();
@@ -233,7 +236,7 @@ mod tests {
             let error = all_or_nothing(folder.path(), &files, &mut disk).unwrap_err();
             assert_eq!(contents(folder.path()), before, "step {step}: {error:#}");
             assert!(
-                format!("{error:#}").contains("the tree is as it was"),
+                format!("{error:#}").contains("the tree is unchanged"),
                 "{error:#}"
             );
         }

@@ -1,4 +1,4 @@
-//! The images that the Dockerfile names: lines like `FROM rust:1.97.1-bookworm@sha256:… AS rust`. Asks a registry for digests.
+//! Checks and updates the Dockerfile's base images, in lines such as `FROM rust:1.97.1-bookworm@sha256:… AS rust`.
 
 use std::fs;
 use std::path::Path;
@@ -8,16 +8,16 @@ use anyhow::{Context as _, bail, ensure};
 
 use crate::run;
 
-/// The Dockerfile of the workspace at `root`.
+/// Reads the Dockerfile of the workspace at `root`.
 ///
 /// # Errors
-/// It cannot be read.
+/// The file cannot be read.
 pub fn read(root: &Path) -> anyhow::Result<String> {
     let path = root.join("Dockerfile");
     fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 
-/// Each image as it is named, digest included. A stage has no tag.
+/// Every image reference, including its digest. Build stages are skipped, because they have no tag.
 fn named(dockerfile: &str) -> Vec<&str> {
     dockerfile
         .lines()
@@ -26,7 +26,7 @@ fn named(dockerfile: &str) -> Vec<&str> {
         .collect()
 }
 
-/// What does not belong to the release `tag`, and for a release of ours what has no digest.
+/// Reports a Qdrant image that does not match `tag` and, with `release`, every image without a digest.
 pub fn findings(dockerfile: &str, tag: &str, release: bool) -> Vec<String> {
     let (mut found, names) = (Vec::new(), named(dockerfile));
     let official = format!("qdrant/qdrant:{tag}");
@@ -35,7 +35,7 @@ pub fn findings(dockerfile: &str, tag: &str, release: bool) -> Vec<String> {
         .any(|name| name.split('@').next() == Some(official.as_str()))
     {
         found.push(format!(
-            "Dockerfile: no FROM {official}, which pin.toml names: `cargo ci pin set TAG` changes both"
+            "Dockerfile: no FROM {official}, the release in pin.toml: run `cargo ci pin set TAG` to update both"
         ));
     }
     found.extend(
@@ -43,13 +43,15 @@ pub fn findings(dockerfile: &str, tag: &str, release: bool) -> Vec<String> {
             .iter()
             .filter(|name| release && !name.contains("@sha256:"))
             .map(|name| {
-                format!("Dockerfile: FROM {name} has no digest: `cargo ci pin resolve` asks for it")
+                format!(
+                    "Dockerfile: FROM {name} has no digest: run `cargo ci pin resolve` to add it"
+                )
             }),
     );
     found
 }
 
-/// The Dockerfile with another tag for the image `repository`; the digest was the old one's.
+/// The Dockerfile with a new tag for the image `repository`. The old digest is removed if the tag changes.
 pub fn with_tag(dockerfile: &str, repository: &str, tag: &str) -> anyhow::Result<String> {
     let old = named(dockerfile)
         .into_iter()
@@ -62,10 +64,10 @@ pub fn with_tag(dockerfile: &str, repository: &str, tag: &str) -> anyhow::Result
     Ok(dockerfile.replace(old, &new))
 }
 
-/// Writes down the digests that are missing and can be learnt.
+/// Looks up the missing digests and writes them to the Dockerfile.
 ///
 /// # Errors
-/// One could not be learnt: one line for each.
+/// A digest could not be resolved; the error has one line for each.
 pub fn resolve(root: &Path) -> anyhow::Result<()> {
     let mut dockerfile = read(root)?;
     let mut unknown = Vec::new();
@@ -91,16 +93,16 @@ pub fn resolve(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The digest of the list of an image's platforms.
+/// The digest of an image's multi-platform index.
 fn digest(name: &str) -> anyhow::Result<String> {
     let mut docker = Command::new("docker");
     docker.args(["buildx", "imagetools", "inspect"]);
-    let said = run::output(docker.args(["--format", "{{.Manifest.Digest}}", name]))?;
+    let output = run::output(docker.args(["--format", "{{.Manifest.Digest}}", name]))?;
     ensure!(
-        said.starts_with("sha256:"),
-        "the registry answered {said:?}"
+        output.starts_with("sha256:"),
+        "the registry returned {output:?} instead of a digest"
     );
-    Ok(said)
+    Ok(output)
 }
 
 #[cfg(test)]
@@ -111,7 +113,7 @@ mod tests {
                               FROM qdrant/qdrant:v9.8.7 AS official\nFROM ${BASE}\n";
 
     #[test]
-    fn the_dockerfile_of_this_repository_belongs_to_its_pin() {
+    fn the_dockerfile_of_this_repository_matches_its_pin() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let pin = super::super::read(&root).unwrap();
         assert_eq!(
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_of_another_release_is_named_and_for_a_release_one_without_digest() {
+    fn a_mismatched_image_is_reported_and_a_release_requires_digests() {
         assert_eq!(findings(DOCKERFILE, "v9.8.7", false), Vec::<String>::new());
         let found = findings(DOCKERFILE, "v9.9.0", true);
         assert_eq!(found.len(), 3, "{found:?}");
@@ -130,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn another_tag_takes_the_old_digest_away_and_the_same_one_keeps_it() {
+    fn changing_the_tag_removes_the_old_digest() {
         let new = with_tag(DOCKERFILE, "rust", "1.98.0-bookworm").unwrap();
         assert!(new.contains("FROM rust:1.98.0-bookworm AS rust\n"), "{new}");
         assert_eq!(

@@ -1,5 +1,5 @@
-//! `cargo ci pin`: which Qdrant the image is made of, and of which images. Reads qdrant-src/pin.toml and holds the
-//! Dockerfile's images to it; the Dockerfile itself fetches the source.
+//! `cargo ci pin`: manages the pinned Qdrant release in qdrant-src/pin.toml and keeps the Dockerfile's base images
+//! consistent with it. The Dockerfile fetches the source itself.
 
 mod images;
 mod set;
@@ -13,39 +13,38 @@ use serde::Deserialize;
 
 use crate::toml_line;
 
-/// What to do with the pin.
+/// The subcommands of `cargo ci pin`.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Do the Dockerfile's images belong to the release of pin.toml?
+    /// Check that the Dockerfile's images match the release in pin.toml.
     Check {
-        /// As a release asks: each of them by digest.
+        /// Also require a digest for every image, as a release does.
         #[arg(long)]
         release: bool,
     },
-    /// Name another release, with the images that belong to it.
+    /// Pin another Qdrant release and update the Dockerfile's images to match.
     Set {
-        /// Upstream's tag, like v1.2.3.
+        /// The upstream tag, such as v1.2.3.
         tag: String,
-        /// A git mirror, folder or address; else the pin's repository.
+        /// The path or URL of a git mirror. Defaults to the repository in pin.toml.
         #[arg(long, value_name = "MIRROR")]
         from: Option<String>,
     },
-    /// Ask the registry for the digests that the Dockerfile lacks. Needs `docker buildx`.
+    /// Add the missing image digests to the Dockerfile. Requires `docker buildx`.
     Resolve,
 }
 
-/// The whole of pin.toml.
+/// The contents of pin.toml.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pin {
-    /// What the image is made of.
+    /// The release that the image is built from.
     pub upstream: Release,
-    /// An older one that is known to bear the patches.
+    /// An older release that the patches are known to apply to.
     pub fallback: Release,
 }
 
 impl Pin {
-    /// Both releases.
     pub fn releases(&self) -> [&Release; 2] {
         [&self.upstream, &self.fallback]
     }
@@ -55,20 +54,19 @@ impl Pin {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Release {
-    /// Where it is fetched from.
+    /// The git repository to fetch from.
     pub repository: String,
-    /// Its tag.
     pub tag: String,
-    /// The tag's commit.
+    /// The hash of the tagged commit.
     pub commit: String,
-    /// The commit's tree.
+    /// The git tree hash of that commit.
     pub tree: String,
 }
 
 /// Checks or changes the pin of the workspace at `root`.
 ///
 /// # Errors
-/// A file cannot be read or written, or the check found something; each finding is one line of the error.
+/// A file cannot be read or written, or the check failed; the error has one line for each finding.
 pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
     let pin = read(root)?;
     match command {
@@ -88,7 +86,7 @@ pub fn run(root: &Path, command: &Command) -> anyhow::Result<()> {
 /// Reads the pin of the workspace at `root`.
 ///
 /// # Errors
-/// It cannot be read, or lacks a key, or has one too many.
+/// The file cannot be read, or has a missing or unknown key.
 pub fn read(root: &Path) -> anyhow::Result<Pin> {
     let path = root.join("qdrant-src/pin.toml");
     let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;

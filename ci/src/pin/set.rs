@@ -1,4 +1,4 @@
-//! `cargo ci pin set TAG`: what follows from a tag, read from upstream's repository and written where it is pinned.
+//! `cargo ci pin set TAG`: reads a tag's commit, tree hash and Rust version from upstream, and pins them.
 
 use std::fs;
 use std::path::Path;
@@ -8,13 +8,13 @@ use anyhow::Context as _;
 use super::{Release, images};
 use crate::run;
 
-/// Reads the tag and changes pin.toml and the Dockerfile of the workspace at `root`.
+/// Fetches the tag and updates pin.toml and the Dockerfile of the workspace at `root`.
 ///
 /// # Errors
-/// The tag cannot be had, or lacks something; then both are as they were.
+/// The tag cannot be fetched or has no usable Dockerfile. Both files are then unchanged.
 pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow::Result<()> {
     let from = from.unwrap_or(&old.repository);
-    let folder = tempfile::tempdir().context("make a temporary folder")?;
+    let folder = tempfile::tempdir().context("create a temporary directory")?;
     let git = |arguments: &[&str]| {
         run::output(
             run::git()
@@ -26,7 +26,7 @@ pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow:
     git(&["init", "--quiet", "--bare"])?;
     let reference = format!("refs/tags/{tag}");
     git(&["fetch", "--quiet", "--depth", "1", from, &reference])
-        .with_context(|| format!("cannot fetch {tag} of {from}: no network, or no such tag"))?;
+        .with_context(|| format!("cannot fetch {tag} from {from}: no network, or no such tag"))?;
     let commit = git(&["rev-parse", "FETCH_HEAD^{commit}"])?;
     let tree = git(&["rev-parse", "FETCH_HEAD^{tree}"])?;
     let theirs = git(&["show", "FETCH_HEAD:Dockerfile"])?;
@@ -40,7 +40,7 @@ pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow:
         (&old.commit, commit.as_str()),
         (&old.tree, tree.as_str()),
     ] {
-        // The first is the one of [upstream].
+        // The first occurrence is the one in the [upstream] table.
         pin = pin.replacen(&format!("\"{old}\""), &format!("\"{new}\""), 1);
     }
     let dockerfile = images::with_tag(&images::read(root)?, "qdrant/qdrant", tag)?;
@@ -48,7 +48,7 @@ pub fn run(root: &Path, old: &Release, tag: &str, from: Option<&str>) -> anyhow:
     fs::write(&path, pin).with_context(|| format!("write {}", path.display()))?;
     fs::write(root.join("Dockerfile"), dockerfile).context("write the Dockerfile")?;
     println!(
-        "{tag} at {commit}, built by Rust {rust}; `cargo ci pin resolve` asks for the digests of its images"
+        "{tag} at {commit}, built with Rust {rust}; run `cargo ci pin resolve` to add the image digests"
     );
     Ok(())
 }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_tag_changes_the_pin_and_both_images_and_an_unknown_one_nothing() {
+    fn a_new_tag_updates_the_pin_and_images_and_an_unknown_tag_changes_nothing() {
         let (root, upstream) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let git = |arguments: &[&str]| {
             let mut git = run::git();

@@ -1,7 +1,7 @@
-//! `cargo ci probe`: what our entrypoint takes for granted about Qdrant without patching it, looked up in its source.
+//! `cargo ci probe`: checks the entrypoint's assumptions about unpatched Qdrant code by searching Qdrant's source.
 //!
-//! Owns the form of `patches/probes/*.toml` and the verdicts. A probe finds names, not behaviour: that is measured by the
-//! conformance suite. It is there to say on the day of a new release what to look at.
+//! Probes are defined in `patches/probes/*.toml`. They check names, not behaviour, which the conformance suite covers.
+//! Their purpose is to show quickly what needs review in a new release.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +15,7 @@ use crate::patch::rule::{self, Found, Rule};
 use crate::patch::tree::Tree;
 use crate::toml_line;
 
-/// Which tree.
+/// The options of `cargo ci probe`.
 #[derive(Args)]
 pub struct Options {
     /// A checkout of Qdrant's source.
@@ -26,53 +26,53 @@ pub struct Options {
     json: Option<PathBuf>,
 }
 
-/// One file of probes.
+/// The contents of one probe file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
     probe: Vec<Probe>,
 }
 
-/// One thing that is taken for granted.
+/// One assumption about Qdrant's source.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Probe {
-    /// Unique.
+    /// Unique across all probe files.
     pub id: String,
-    /// What breaks for us when it no longer holds.
+    /// What breaks in the entrypoint if the assumption no longer holds.
     pub relied_on: String,
-    /// Path in the tree.
+    /// The path of the file to search in Qdrant's source tree.
     pub file: String,
-    /// The scope, as in a hook.
+    /// The enclosing scopes, in the same format as for a hook.
     #[serde(default)]
     pub inside: Vec<String>,
-    /// Each of these texts stands in the scope.
+    /// Strings that must all occur in the scope.
     #[serde(default)]
     pub text: Vec<String>,
-    /// This ast-grep pattern matches in the scope.
+    /// An ast-grep pattern that must match in the scope.
     #[serde(default)]
     pub find: Option<String>,
 }
 
-/// What a tree says to a probe.
+/// The result of one probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The probe.
+    /// The probe's id.
     pub id: String,
-    /// Does it hold?
+    /// Whether the assumption still holds.
     pub holds: bool,
-    /// `file:line` of what was found, or the file.
+    /// The `file:line` of the match, or only the file if there is none.
     pub place: String,
-    /// What is missing, and what is relied on it.
+    /// For a failed probe, the missing code and what depends on it.
     pub detail: String,
 }
 
-/// Prints each probe with its verdict and place; says whether all hold.
+/// Prints the result and location of each probe, and returns whether all passed.
 ///
 /// # Errors
-/// It could not be looked: no tree, no probes.
+/// The source tree or the probes cannot be read.
 pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
-    let findings = look(
+    let findings = check_all(
         &read_all(&root.join("patches/probes"))?,
         &Tree::open(&options.tree)?,
     )?;
@@ -92,10 +92,10 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     Ok(failed == 0)
 }
 
-/// Reads all files of probes in `folder`, by name.
+/// Reads all probe files in `folder`, ordered by name.
 ///
 /// # Errors
-/// One cannot be read, or is not well-formed.
+/// A file is unreadable or invalid.
 pub fn read_all(folder: &Path) -> anyhow::Result<Vec<Probe>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
@@ -118,28 +118,32 @@ pub fn read_all(folder: &Path) -> anyhow::Result<Vec<Probe>> {
         for probe in file.probe {
             ensure!(
                 !probe.text.is_empty() || probe.find.is_some(),
-                "{}: probe {} looks for nothing",
+                "{}: probe {} has neither `text` nor `find`",
                 path.display(),
                 probe.id
             );
             ensure!(
                 seen.insert(probe.id.clone()),
-                "{}: two probes are called {}",
+                "{}: duplicate probe id {}",
                 path.display(),
                 probe.id
             );
             probes.push(probe);
         }
     }
-    ensure!(!probes.is_empty(), "{} holds no probes", folder.display());
+    ensure!(
+        !probes.is_empty(),
+        "{} contains no probes",
+        folder.display()
+    );
     Ok(probes)
 }
 
-/// Puts every probe to the tree.
+/// Runs every probe against the tree.
 ///
 /// # Errors
-/// A file of the tree cannot be read, or a pattern is none.
-pub fn look(probes: &[Probe], tree: &Tree) -> anyhow::Result<Vec<Finding>> {
+/// A source file cannot be read, or a pattern is invalid.
+pub fn check_all(probes: &[Probe], tree: &Tree) -> anyhow::Result<Vec<Finding>> {
     probes
         .iter()
         .map(|probe| one(probe, tree).with_context(|| format!("probe {}", probe.id)))
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_found_with_its_line() {
+    fn a_passing_probe_reports_the_line_of_its_match() {
         let finding =
             verdict("inside = [\"struct Args\"]\ntext = [\"env = \\\"HERE\\\"\", \"uri\"]");
         assert_eq!(
@@ -213,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_with_what_is_relied_on() {
+    fn a_failing_probe_reports_the_missing_code_and_its_purpose() {
         let finding = verdict("inside = [\"struct Args\"]\ntext = [\"exit\"]");
         assert_eq!(finding.detail, "`exit` is not there; relied on: r");
         let finding = verdict("inside = [\"fn stop\"]\nfind = \"exit($CODE)\"");

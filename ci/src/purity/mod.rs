@@ -1,7 +1,7 @@
-//! `cargo ci purity`: the planner decides and does nothing else.
+//! `cargo ci purity`: checks that the planner has no side effects.
 //!
-//! Two checks: every crate that the planner is built from is on a short list, and no code of it outside tests
-//! names a clock, a file, a socket, a process, a thread or the environment.
+//! Every dependency of the planner must be on a short allowlist, and its non-test code must not use clocks, files,
+//! sockets, processes, threads or the environment.
 
 mod source;
 
@@ -15,11 +15,11 @@ use crate::run;
 
 const CRATE: &str = "planner";
 
-/// The crates that may be in the planner, directly or below. None of them does I/O, reads a clock or starts a thread.
-/// To add one, look at that first.
+/// The allowed direct and transitive dependencies of the planner. None does I/O, reads a clock or starts a thread;
+/// verify that before adding one.
 const ALLOWED: &[&str] = &[
-    // `derive_more` writes the `Display` impls. What it is built from (`convert_case`, `rustc_version`,
-    // `unicode-segmentation`, `unicode-xid`) runs only in the compiler.
+    // `derive_more` generates the `Display` impls. Its dependencies (`convert_case`, `rustc_version`,
+    // `unicode-segmentation`, `unicode-xid`) run only at compile time.
     "convert_case",
     "derive_more",
     "derive_more-impl",
@@ -46,10 +46,10 @@ const ALLOWED: &[&str] = &[
 /// Checks the planner of the workspace at `root`.
 ///
 /// # Errors
-/// Cargo or a file cannot be read, or the planner is not pure; each finding is one line of the error.
+/// Cargo fails, a file cannot be read, or the planner is not pure; the error has one line for each finding.
 pub fn run(root: &Path) -> anyhow::Result<()> {
-    // Not `cargo metadata`: that gives one resolution for the whole workspace, so that a feature which another
-    // crate's build script turns on would count as the planner's.
+    // `cargo metadata` resolves features for the whole workspace, so it would attribute to the planner a feature that
+    // only another crate's build script enables. `cargo tree` resolves them per package.
     let mut cargo = run::cargo();
     cargo
         .args(["tree", "--locked", "--package", CRATE, "--target", "all"])
@@ -67,7 +67,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
         .iter()
         .filter(|name| !ALLOWED.contains(&name.as_str()))
         .map(|name| {
-            format!("{CRATE} is built from {name}: it may not do I/O; if {name} does none, add it to the list in ci/src/purity/mod.rs")
+            format!("{CRATE} must not do I/O, and its dependency {name} is not on the allowlist: if {name} does no I/O, add it in ci/src/purity/mod.rs")
         })
         .collect();
 
@@ -100,10 +100,10 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The names of all crates in what `cargo tree` printed: the first word of each line.
+/// The crate names in the output of `cargo tree`: the first word of each line.
 ///
 /// # Errors
-/// The planner itself is not among them: then this was no such text.
+/// The planner itself is missing, which means that the output is not in the expected format.
 fn named_in(tree: &str) -> anyhow::Result<BTreeSet<String>> {
     let crates: BTreeSet<String> = tree
         .lines()
@@ -111,7 +111,7 @@ fn named_in(tree: &str) -> anyhow::Result<BTreeSet<String>> {
         .map(str::to_owned)
         .collect();
     if !crates.contains(CRATE) {
-        bail!("`cargo tree` names no crate {CRATE}: cannot tell what it is built from");
+        bail!("`cargo tree` does not list {CRATE}, so its dependencies are unknown");
     }
     Ok(crates)
 }

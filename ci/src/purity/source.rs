@@ -1,11 +1,11 @@
-//! Finds in one Rust source what a pure crate must not name. Reads syntax only: a path that is built in another
-//! way (a macro of another crate, a re-export) is not seen here, but such a crate would not be on the list.
+//! Finds forbidden paths and macros in one Rust source file. The check is purely syntactic, so it misses paths that
+//! come from another crate's macro or re-export. The dependency allowlist covers those.
 
 use proc_macro2::Span;
 use syn::visit::{self, Visit};
 use syn::{Attribute, Item, ItemUse, Macro, Path, UseTree};
 
-/// Paths that reach outside, each with all below it.
+/// Paths that give access to the outside world. Everything under them is forbidden too.
 const OUTSIDE: &[&str] = &[
     "std::env",
     "std::fs",
@@ -18,22 +18,22 @@ const OUTSIDE: &[&str] = &[
     "std::time::SystemTime",
 ];
 
-/// Macros that write or look outside.
+/// Macros that write to stdout or stderr.
 const MACROS: &[&str] = &["dbg", "eprint", "eprintln", "print", "println"];
 
-/// One place that is not pure.
+/// One use of a forbidden path or macro.
 #[derive(Debug)]
 pub struct Impurity {
-    /// Counted from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// One sentence.
+    /// A short description of the finding.
     pub what: String,
 }
 
-/// All such places outside tests, in the order of the text.
+/// All forbidden uses outside test code, in source order.
 ///
 /// # Errors
-/// `text` is not Rust.
+/// `text` is not valid Rust.
 pub fn impurities(text: &str) -> syn::Result<Vec<Impurity>> {
     let file = syn::parse_file(text)?;
     let mut finder = Finder::default();
@@ -51,12 +51,12 @@ struct Finder {
 
 impl Finder {
     fn name(&mut self, path: &str, at: Span) {
-        // `core` does no I/O: `core::net` has addresses and no sockets, `core::time` no clock.
+        // `core` does no I/O: `core::net` has addresses but no sockets, and `core::time` has no clock.
         let hit = OUTSIDE
             .iter()
             .find(|outside| path == **outside || path.starts_with(&format!("{outside}::")));
         if let Some(outside) = hit {
-            self.report(at, format!("names {outside}"));
+            self.report(at, format!("uses {outside}"));
         }
     }
 
@@ -67,7 +67,7 @@ impl Finder {
         });
     }
 
-    /// Takes an import apart into whole paths.
+    /// Expands a `use` tree into full paths and checks each.
     fn import(&mut self, before: &str, tree: &UseTree) {
         let joined = |name: &str| {
             if before.is_empty() {
@@ -96,7 +96,7 @@ impl Finder {
         }
     }
 
-    /// A module that holds something forbidden must not come in whole: what is used of it could not be seen.
+    /// Also rejects importing a module that contains a forbidden item, because its later uses would go undetected.
     fn imported(&mut self, path: &str, at: Span) {
         if OUTSIDE
             .iter()
@@ -104,7 +104,7 @@ impl Finder {
         {
             self.report(
                 at,
-                format!("imports {path} as a whole: import what is used by name"),
+                format!("imports {path} as a whole: import the individual items instead"),
             );
         } else {
             self.name(path, at);
@@ -143,16 +143,16 @@ impl<'ast> Visit<'ast> for Finder {
         if MACROS.contains(&name.as_str()) {
             self.report(last.ident.span(), format!("calls {name}!"));
         }
-        // The arguments are tokens, not syntax: compared as text.
+        // Macro arguments are unparsed tokens, so search them as text.
         let text: String = call.tokens.to_string().split_whitespace().collect();
         for outside in OUTSIDE.iter().filter(|outside| text.contains(**outside)) {
-            self.report(last.ident.span(), format!("names {outside}"));
+            self.report(last.ident.span(), format!("uses {outside}"));
         }
         visit::visit_macro(self, call);
     }
 }
 
-/// Does `#[cfg(test)]` or `#[test]` stand above it?
+/// Whether the attributes include `#[cfg(test)]` or `#[test]`.
 fn is_test(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         attribute.path().is_ident("test")
@@ -201,13 +201,13 @@ mod tests {
                     use std::{process, net::*};\n";
         let found = lines(text);
         let expected = [
-            (1, "names std::fs"),
-            (2, "names std::time::Instant"),
-            (4, "names std::thread"),
-            (5, "names std::env"),
-            (8, "names std::time::SystemTime"),
-            (9, "names std::process"),
-            (9, "names std::net"),
+            (1, "uses std::fs"),
+            (2, "uses std::time::Instant"),
+            (4, "uses std::thread"),
+            (5, "uses std::env"),
+            (8, "uses std::time::SystemTime"),
+            (9, "uses std::process"),
+            (9, "uses std::net"),
         ];
         assert_eq!(found, expected.map(|(line, what)| (line, what.to_owned())));
     }
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_comments_and_text_are_free() {
+    fn tests_comments_and_strings_are_ignored() {
         let text = "//! No std::time::Instant here.\n\
                     use std::time::Duration;\n\
                     /// Not std::fs.\n\

@@ -1,5 +1,5 @@
-//! `cargo ci rebase TAG`: what another release of Qdrant means for us. Owns the order of the looks and the exit code; the
-//! report's form is in `report`, what is compared between two trees in `surface`.
+//! `cargo ci rebase TAG`: checks our patches and probes against another Qdrant release. `surface` compares the public
+//! interface of the two releases, and `report` formats the results.
 
 mod report;
 mod surface;
@@ -20,29 +20,29 @@ use crate::{pin, probe, run};
 use report::{Failure, Report};
 use surface::Surface;
 
-/// Which release, and where its source is.
+/// The options of `cargo ci rebase`.
 #[derive(Args)]
 pub struct Options {
-    /// Upstream's tag or branch.
+    /// The upstream tag or branch to check.
     tag: String,
-    /// A checkout of that release, or a clone or mirror that knows it.
+    /// A checkout of that release, or a clone or mirror that contains it.
     #[arg(long, value_name = "DIR")]
     tree: PathBuf,
-    /// Where to put the report as JSON; the Markdown goes to standard output.
+    /// The file for the JSON report. The Markdown report goes to standard output.
     #[arg(long, value_name = "FILE")]
     json: PathBuf,
-    /// A checkout of the pinned release to compare settings, arguments and endpoints with; else taken from the same clone.
+    /// A checkout of the pinned release, to compare settings, arguments and endpoints. Defaults to the --tree clone.
     #[arg(long, value_name = "DIR")]
     pinned: Option<PathBuf>,
-    /// Also apply the patches to a copy, build and run their tests.
+    /// Also apply the patches to a copy of the source, then build and run their tests.
     #[arg(long)]
     test: bool,
 }
 
-/// Reports; says whether all is as wanted.
+/// Writes the report and returns whether all checks passed.
 ///
 /// # Errors
-/// It could not be looked, or not at everything.
+/// Some or all of the checks could not run.
 pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let pin = pin::read(root)?;
     let pinned_tag = &pin.upstream.tag;
@@ -50,18 +50,18 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     let tree = Tree::open(wanted.path())?;
     let pinned = match (&options.pinned, &wanted) {
         (Some(folder), _) => Ok(Source::Given(folder.clone())),
-        (None, Source::Taken(_)) => Source::new(&options.tree, pinned_tag),
-        // Taken at its word it would be the pinned release as well, and nothing would ever differ.
+        (None, Source::Extracted(_)) => Source::new(&options.tree, pinned_tag),
+        // Using this checkout as the pinned release too would compare it with itself and never find a difference.
         (None, Source::Given(folder)) => Err(anyhow!(
-            "{} has no history to take {pinned_tag} from: give --pinned DIR, or a clone",
+            "{} has no history to extract {pinned_tag} from: pass --pinned DIR, or use a clone",
             folder.display()
         )),
     };
 
     let patches = manifest::read_all(&root.join("patches"))?;
     let plan = plan::plan(&patches, &tree, Parts::All)?;
-    let findings = probe::look(&probe::read_all(&root.join("patches/probes"))?, &tree)?;
-    // Hooks and probes were looked at whatever this one says.
+    let findings = probe::check_all(&probe::read_all(&root.join("patches/probes"))?, &tree)?;
+    // If this fails, the report still contains the results for hooks and probes.
     let now = Surface::of(&tree).with_context(|| format!("read {}", options.tag));
     let (rust, git_dependencies) = match &now {
         Ok(now) => (Some(now.rust.clone()), Some(now.git_dependencies.clone())),
@@ -84,17 +84,17 @@ pub fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
     print!("{}", report.markdown());
     let json = report.json().context("write the report as JSON")?;
     fs::write(&options.json, json).with_context(|| format!("write {}", options.json.display()))?;
-    match (report.all_as_wanted(), report.differences) {
-        // What was not looked at is not as wanted; what is known to be wrong remains the greater news.
+    match (report.passed(), report.differences) {
+        // A comparison that could not run is an error, unless a check has failed, which takes precedence.
         (true, Err(Failure(why))) => bail!("not compared with {pinned_tag}: {why}"),
-        (as_wanted, _) => Ok(as_wanted),
+        (passed, _) => Ok(passed),
     }
 }
 
-/// The source of one release, given or taken out of a clone.
+/// The source of one release: a checkout given by the user, or a tree extracted from a clone.
 enum Source {
     Given(PathBuf),
-    Taken(TempDir),
+    Extracted(TempDir),
 }
 
 impl Source {
@@ -105,7 +105,7 @@ impl Source {
             git
         };
         if !folder.join(".git").exists() && !folder.join("objects").is_dir() {
-            // No history: it is taken at its word, which only a checkout can be.
+            // Without git history the tag cannot be verified, so trust that the checkout is that release.
             if folder.join("Cargo.toml").is_file() {
                 return Ok(Self::Given(folder.to_path_buf()));
             }
@@ -118,11 +118,11 @@ impl Source {
         )
         .with_context(|| {
             format!(
-                "{} does not know {tag}: fetch it there first",
+                "{} does not contain {tag}: fetch it first",
                 folder.display()
             )
         })?;
-        let taken = tempfile::tempdir().context("make a temporary folder")?;
+        let taken = tempfile::tempdir().context("create a temporary directory")?;
         let archive = taken.path().join("source.tar");
         run::output(
             git()
@@ -130,7 +130,7 @@ impl Source {
                 .arg(&archive)
                 .arg(&commit),
         )
-        .with_context(|| format!("take {tag} out of {}", folder.display()))?;
+        .with_context(|| format!("extract {tag} from {}", folder.display()))?;
         run::output(
             Command::new("tar")
                 .arg("--extract")
@@ -141,20 +141,20 @@ impl Source {
         )
         .context("unpack the source")?;
         fs::remove_file(&archive).context("remove the archive")?;
-        Ok(Self::Taken(taken))
+        Ok(Self::Extracted(taken))
     }
 
     fn path(&self) -> &Path {
         match self {
             Self::Given(path) => path,
-            Self::Taken(folder) => folder.path(),
+            Self::Extracted(folder) => folder.path(),
         }
     }
 }
 
-/// Applies and tests in a copy, for the given tree is not ours.
+/// Applies and tests the patches in a temporary copy, to leave the given tree unmodified.
 fn test(root: &Path, tree: &Tree) -> anyhow::Result<String> {
-    let folder = tempfile::tempdir().context("make a temporary folder")?;
+    let folder = tempfile::tempdir().context("create a temporary directory")?;
     let copy = folder.path().join("source");
     run::output(
         Command::new("cp")
@@ -162,7 +162,7 @@ fn test(root: &Path, tree: &Tree) -> anyhow::Result<String> {
             .arg(tree.root())
             .arg(&copy),
     )?;
-    let ci = std::env::current_exe().context("find this program")?;
+    let ci = std::env::current_exe().context("find the current executable")?;
     let patch = |what: &str| {
         let mut command = Command::new(&ci);
         command
@@ -171,7 +171,7 @@ fn test(root: &Path, tree: &Tree) -> anyhow::Result<String> {
             .arg(&copy);
         command
     };
-    // Whichever release it is, it came out of a clone just now, or was given as it is.
+    // This tree is deliberately not the pinned release, so skip the pin check.
     run::output(patch("apply").arg("--any-release"))?;
     run::output(patch("verify").arg("--test"))
 }
@@ -188,7 +188,7 @@ mod tests {
         }
     }
 
-    /// A workspace with one patch and one probe, and a release without history.
+    /// A workspace with one patch and one probe, and an upstream checkout without git history.
     fn ours_and_theirs() -> (TempDir, TempDir) {
         let (ours, theirs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         write(
@@ -219,7 +219,7 @@ mod tests {
         (ours, theirs)
     }
 
-    /// Rebases; gives the exit's meaning and the JSON's `differences`.
+    /// Runs the command and returns its result and the `differences` field of the JSON report.
     fn rebase(
         ours: &TempDir,
         theirs: &TempDir,
@@ -261,16 +261,16 @@ mod tests {
     }
 
     #[test]
-    fn a_pinned_tree_that_cannot_be_read_is_not_compared_and_the_report_is_there() {
+    fn the_report_is_written_even_if_the_pinned_tree_is_unreadable() {
         let (ours, theirs) = ours_and_theirs();
         let (result, differences) = rebase(&ours, &theirs, Some(&ours.path().join("none")));
         assert!(format!("{:#}", result.unwrap_err()).starts_with("not compared"));
         assert!(differences["Err"].is_string(), "{differences}");
     }
 
-    /// As a process of its own: the environment belongs to all threads.
+    /// Reruns itself in a child process, because environment variables are shared by all test threads.
     #[test]
-    fn git_looks_at_the_named_clone_also_from_within_a_hook() {
+    fn git_uses_the_given_clone_even_inside_a_git_hook() {
         const INSIDE: &str = "CI_TEST_IN_A_HOOK";
         if let Some(folder) = std::env::var_os(INSIDE) {
             let folder = Path::new(&folder);
@@ -280,7 +280,7 @@ mod tests {
             );
             assert!(matches!(
                 Source::new(folder, "HEAD").unwrap(),
-                Source::Taken(_)
+                Source::Extracted(_)
             ));
             return;
         }
@@ -299,8 +299,8 @@ mod tests {
         }
         write(theirs.path(), &[("Cargo.toml", "[package]\n")]);
         let elsewhere = tempfile::tempdir().unwrap();
-        let name = "rebase::tests::git_looks_at_the_named_clone_also_from_within_a_hook";
-        let said = run::output(
+        let name = "rebase::tests::git_uses_the_given_clone_even_inside_a_git_hook";
+        let output = run::output(
             Command::new(std::env::current_exe().unwrap())
                 .args(["--exact", name])
                 .env(INSIDE, theirs.path())
@@ -309,7 +309,7 @@ mod tests {
                 .env("GIT_INDEX_FILE", elsewhere.path().join("index")),
         )
         .unwrap();
-        assert!(said.contains("1 passed"), "{said}");
+        assert!(output.contains("1 passed"), "{output}");
     }
 
     #[test]
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_wanted_is_said_also_without_a_comparison() {
+    fn a_failed_check_is_reported_even_without_a_comparison() {
         let (ours, theirs) = ours_and_theirs();
         write(
             theirs.path(),

@@ -1,4 +1,4 @@
-//! The report of a rebase as Markdown and as JSON. Owns its form, and what counts as wanted.
+//! The rebase report: its pass criteria and its Markdown and JSON formats.
 
 use std::fmt::Write as _;
 
@@ -8,24 +8,24 @@ use super::surface::Difference;
 use crate::patch::plan::{Assessment, Verdict};
 use crate::probe::Finding;
 
-/// Everything that was found out about a release.
+/// The results of checking one Qdrant release.
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// The release.
+    /// The tag or branch that was checked.
     pub tag: String,
-    /// What it is compared with.
+    /// The pinned tag that it is compared with.
     pub pinned: String,
-    /// One for each hook and new file.
+    /// One result for each hook and new file.
     pub hooks: Vec<Assessment>,
-    /// One for each probe.
+    /// One result for each probe.
     pub probes: Vec<Finding>,
-    /// The oldest compiler; nothing when that could not be read.
+    /// The minimum supported Rust version; `None` if it could not be read.
     pub rust: Option<String>,
-    /// What does not come from the registry; nothing when that could not be read.
+    /// The dependencies that come from git repositories; `None` if they could not be read.
     pub git_dependencies: Option<Vec<String>>,
-    /// Against the pin, or why that could not be seen.
+    /// The differences from the pinned release, or the reason why the comparison failed.
     pub differences: Result<Vec<Difference>, Failure>,
-    /// What the patches' tests said; nothing when they were not run.
+    /// The output of the patches' tests; `None` if they were not run.
     pub tests: Option<Result<String, Failure>>,
 }
 
@@ -40,9 +40,9 @@ impl From<anyhow::Error> for Failure {
 }
 
 impl Report {
-    /// Every hook applies, every probe holds, no test failed. What is merely new is for a person to read, and whether it
-    /// could be looked for is in `differences`.
-    pub fn all_as_wanted(&self) -> bool {
+    /// Whether every hook applies, every probe holds and no test failed. Interface differences are informational and
+    /// do not affect the result.
+    pub fn passed(&self) -> bool {
         self.hooks
             .iter()
             .all(|hook| hook.verdict == Verdict::Applied)
@@ -50,17 +50,17 @@ impl Report {
             && !matches!(self.tests, Some(Err(_)))
     }
 
-    /// For programs.
+    /// The report as JSON.
     ///
     /// # Errors
-    /// Never in fact: all of it is text.
+    /// Does not fail in practice, because the report contains only plain data.
     pub fn json(&self) -> serde_json::Result<String> {
         let mut text = serde_json::to_string_pretty(self)?;
         text.push('\n');
         Ok(text)
     }
 
-    /// For people.
+    /// The report as Markdown.
     pub fn markdown(&self) -> String {
         let mut out = String::new();
         // Writing to a string cannot fail.
@@ -69,10 +69,10 @@ impl Report {
     }
 
     fn write(&self, out: &mut String) -> std::fmt::Result {
-        let verdict = match (self.all_as_wanted(), &self.differences) {
+        let verdict = match (self.passed(), &self.differences) {
             (false, _) => "needs work",
             (true, Err(_)) => "could not be compared",
-            (true, Ok(_)) => "all as wanted",
+            (true, Ok(_)) => "all checks passed",
         };
         writeln!(
             out,
@@ -81,7 +81,7 @@ impl Report {
         )?;
         writeln!(
             out,
-            "## Patches\n\n| patch | hook | file | verdict | where, or why not |\n| --- | --- | --- | --- | --- |"
+            "## Patches\n\n| patch | hook | file | verdict | location or reason |\n| --- | --- | --- | --- | --- |"
         )?;
         for hook in &self.hooks {
             let detail = cell(&hook.detail);
@@ -127,13 +127,13 @@ impl Report {
                     )?;
                 }
             }
-            Err(Failure(why)) => writeln!(out, "* **could not look**: {why}")?,
+            Err(Failure(why)) => writeln!(out, "* **comparison failed**: {why}")?,
         }
         writeln!(out, "\n## Tests\n")?;
         match &self.tests {
             None => writeln!(out, "Not run."),
-            Some(Ok(said)) => writeln!(out, "Passed.\n\n```\n{said}\n```"),
-            Some(Err(Failure(said))) => writeln!(out, "FAILED.\n\n```\n{said}\n```"),
+            Some(Ok(output)) => writeln!(out, "Passed.\n\n```\n{output}\n```"),
+            Some(Err(Failure(output))) => writeln!(out, "FAILED.\n\n```\n{output}\n```"),
         }
     }
 }
@@ -191,7 +191,7 @@ mod tests {
                 hook(
                     "name",
                     Verdict::Changed,
-                    "`a | b` matches 0 places, wanted 1; nothing like it there",
+                    "`a | b` matches 0 places, expected 1; no similar code found",
                 ),
                 hook("list", Verdict::Gone, "there is no `fn list`"),
                 hook(
@@ -211,7 +211,7 @@ mod tests {
                     id: "readiness".to_owned(),
                     holds: false,
                     place: "src/api.rs".to_owned(),
-                    detail: "`/readyz` is not there; relied on: it is asked".to_owned(),
+                    detail: "`/readyz` is not there; relied on: readiness checks".to_owned(),
                 },
             ],
             rust: Some("1.97".to_owned()),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_report_is_the_one_on_file() {
+    fn the_report_matches_the_golden_files() {
         let (markdown, json) = (report().markdown(), report().json().unwrap());
         let golden = |name: &str| {
             let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
@@ -245,16 +245,16 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_compared_is_not_all_as_wanted() {
+    fn a_failed_comparison_is_not_reported_as_passed() {
         let mut report = report();
         report.hooks.truncate(1);
         report.probes.truncate(1);
-        assert!(report.markdown().contains(": all as wanted\n"));
+        assert!(report.markdown().contains(": all checks passed\n"));
         report.differences = Err(anyhow::anyhow!("no history").into());
         let markdown = report.markdown();
         assert!(markdown.contains(": could not be compared\n"), "{markdown}");
         assert!(
-            markdown.contains("* **could not look**: no history\n"),
+            markdown.contains("* **comparison failed**: no history\n"),
             "{markdown}"
         );
         assert!(!markdown.contains("removed none"), "{markdown}");
@@ -263,12 +263,12 @@ mod tests {
     #[test]
     fn one_failure_is_enough() {
         let mut report = report();
-        assert!(!report.all_as_wanted());
+        assert!(!report.passed());
         report.hooks.truncate(1);
-        assert!(!report.all_as_wanted());
+        assert!(!report.passed());
         report.probes.truncate(1);
-        assert!(report.all_as_wanted());
+        assert!(report.passed());
         report.tests = Some(Err(anyhow::anyhow!("1 failed").into()));
-        assert!(!report.all_as_wanted());
+        assert!(!report.passed());
     }
 }

@@ -1,5 +1,5 @@
-//! What a release shows to the outside, as far as it can be read from its source: settings, arguments, endpoints, the
-//! compiler, git dependencies. And what differs between two releases.
+//! Extracts a release's public interface from its source (settings, arguments, endpoints, Rust version and git
+//! dependencies), and compares it between two releases.
 
 use std::collections::BTreeSet;
 
@@ -9,34 +9,34 @@ use serde::Serialize;
 use crate::patch::tree::Tree;
 use crate::toml_line;
 
-/// The outside of one release.
+/// The public interface and build requirements of one release.
 #[derive(Debug, Default)]
 pub struct Surface {
-    /// The oldest compiler.
+    /// The minimum supported Rust version.
     pub rust: String,
-    /// Dependencies that come from a repository and not from the registry.
+    /// Dependencies that come from a git repository instead of crates.io.
     pub git_dependencies: Vec<String>,
     settings: BTreeSet<String>,
     arguments: BTreeSet<String>,
     endpoints: BTreeSet<String>,
 }
 
-/// What came and went in one respect.
+/// The additions and removals in one category.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
-    /// Settings, arguments or endpoints.
+    /// The category: settings, arguments or endpoints.
     pub what: &'static str,
-    /// In this release only.
+    /// Entries that exist only in the checked release.
     pub new: Vec<String>,
-    /// In the pinned one only.
+    /// Entries that exist only in the pinned release.
     pub removed: Vec<String>,
 }
 
 impl Surface {
-    /// Reads it.
+    /// Extracts the interface from a source tree.
     ///
     /// # Errors
-    /// A file that every release has is missing.
+    /// A file that every Qdrant release has is missing.
     pub fn of(tree: &Tree) -> anyhow::Result<Self> {
         let text = |path: &str| {
             tree.read(path)?
@@ -46,7 +46,7 @@ impl Surface {
         let rust = manifest
             .get("package")
             .and_then(|package| package.get("rust-version")?.as_str())
-            .unwrap_or("not named")
+            .unwrap_or("unspecified")
             .to_owned();
         Ok(Self {
             rust,
@@ -57,7 +57,7 @@ impl Surface {
         })
     }
 
-    /// What this one has and has not, against the other.
+    /// The entries added and removed relative to `other`.
     pub fn against(&self, other: &Self) -> Vec<Difference> {
         [
             ("settings of config.yaml", &self.settings, &other.settings),
@@ -74,7 +74,7 @@ impl Surface {
     }
 }
 
-/// `source = "git+…"` of each package in a lock file, once.
+/// The distinct `source = "git+…"` values in a lock file.
 fn git_dependencies(lock: &str) -> Vec<String> {
     let found: BTreeSet<&str> = lock
         .lines()
@@ -83,7 +83,7 @@ fn git_dependencies(lock: &str) -> Vec<String> {
     found.into_iter().map(str::to_owned).collect()
 }
 
-/// Dotted keys of the documented configuration, those that are commented out included.
+/// The dotted keys in Qdrant's sample configuration, including those that are commented out.
 fn settings(yaml: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut above: Vec<(usize, String)> = Vec::new();
@@ -102,7 +102,7 @@ fn settings(yaml: &str) -> BTreeSet<String> {
                 .bytes()
                 .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
             && (rest.is_empty() || rest.starts_with(' '));
-        // Prose in a comment may look like a key; a key's value is one word.
+        // Prose in a comment can look like a key, but a real key's value is at most one word.
         if !is_key
             || rest
                 .trim()
@@ -129,7 +129,7 @@ fn settings(yaml: &str) -> BTreeSet<String> {
     found
 }
 
-/// The fields of the command line's struct.
+/// The command-line flags, derived from the fields of Qdrant's `Args` struct.
 fn arguments(main: &str) -> BTreeSet<String> {
     let Ok(file) = syn::parse_file(main) else {
         return BTreeSet::new();
@@ -150,7 +150,7 @@ fn arguments(main: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// `GET /path` of each handler's attribute.
+/// The `METHOD /path` from the route attribute of each actix handler.
 fn endpoints(tree: &Tree) -> anyhow::Result<BTreeSet<String>> {
     let mut found = BTreeSet::new();
     for path in tree.rust_files()? {
