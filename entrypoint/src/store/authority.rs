@@ -4,13 +4,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The record `authority.secret`.
+/// The contents of `authority.secret` in the store.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Authority {
     pub(crate) format: u32,
-    /// What everybody trusts, in PEM.
+    /// The PEM-encoded CA certificate that every task trusts.
     pub(crate) certificate: String,
-    /// What signs, in PEM.
+    /// The CA's PEM-encoded private key.
     pub(crate) key: String,
 }
 

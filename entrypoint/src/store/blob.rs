@@ -1,9 +1,6 @@
-//! Large files in the store, for the shards of backups: written once by streaming, hashed on the
-//! way, never replaced.
+//! Blobs: large files in the store that hold backup data. They are streamed, hashed while written and never replaced.
 //!
-//! It must not hold more of a file in memory than a fixed buffer, whatever the size, and must not
-//! know what is inside. ("Payload" would be the other word, but that is Qdrant's for what is stored
-//! with a point.)
+//! This layer treats the contents as opaque and buffers a fixed amount in memory, whatever the size of the file.
 
 use std::time::Duration;
 
@@ -13,11 +10,10 @@ use sha2::Digest as _;
 
 use super::{Key, Prefix, Store, StoreError};
 
-/// How much is read from a store at once. Large enough for NFS (1 MiB `rsize`), small enough to
-/// keep PID 1 within its memory.
+/// The read buffer size: large enough for NFS (1 MiB `rsize`), small enough for PID 1's memory budget.
 const CHUNK: usize = 256 * 1024;
 
-/// A blob that is being written.
+/// A streaming writer for one blob.
 pub trait BlobWriter: Send {
     /// Appends `bytes`.
     ///
@@ -25,59 +21,58 @@ pub trait BlobWriter: Send {
     /// After any error the writer can only be dropped.
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError>;
 
-    /// Makes the blob durable and then visible under its key. Never replaces another one.
+    /// Makes the blob durable, then visible under its key. Never replaces an existing blob.
     ///
     /// # Errors
-    /// [`StoreError::AlreadyThere`] when somebody else was quicker. [`StoreError::is_unclear`]
-    /// tells whether it may be there nevertheless: then read it and compare. Otherwise nothing of
-    /// this writer is under the key.
+    /// [`StoreError::AlreadyThere`] if another writer published the key first. If [`StoreError::is_unclear`], the blob
+    /// may have been published: read it back and compare. After any other error, this writer has published nothing.
     fn finish(self: Box<Self>) -> Result<Stored, StoreError>;
 }
 
-/// A blob that is being read, from its beginning to its end.
+/// A sequential reader for one blob.
 pub trait BlobReader: Send {
-    /// Its size in bytes, as it was when opened.
+    /// The size in bytes at the time the blob was opened.
     fn size(&self) -> u64;
 
-    /// Reads the next bytes into `buffer` and gives their number, 0 at the end.
+    /// Reads the next bytes into `buffer` and returns their count, or 0 at the end of the blob.
     ///
     /// # Errors
-    /// [`StoreError::Incomplete`] when it ends before its size or goes on after it.
+    /// [`StoreError::Incomplete`] if the blob turns out shorter or longer than [`BlobReader::size`].
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, StoreError>;
 }
 
-/// What a blob consists of, for a manifest.
+/// The size and checksum of a blob, as recorded in a backup manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
     /// Size in bytes.
     pub size: u64,
-    /// Checksum of all bytes.
+    /// Checksum of the entire blob.
     pub sha256: Sha256,
 }
 
-/// One blob in a list.
+/// One entry of a blob listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Its key.
+    /// The blob's key, relative to the store root.
     pub key: Key,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
 }
 
-/// A file that a writer has not finished.
+/// A partial file whose writer has died or is still writing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leftover {
-    /// The key that it was meant for.
+    /// The key under which the file was to be published.
     pub key: Key,
-    /// Its own name, in the directory of the key.
+    /// The temporary file name, in the same directory as the key.
     pub name: String,
-    /// What it holds so far, in bytes.
+    /// The number of bytes written so far.
     pub size: u64,
-    /// How long ago it was last written to, by the clock of the file server.
+    /// The time since the last write, measured by the file server's clock.
     pub age: Duration,
 }
 
-/// Sums up what passes by.
+/// Accumulates the size and SHA-256 of a byte stream.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sum {
     hash: sha2::Sha256,
@@ -102,11 +97,10 @@ impl Sum {
     }
 }
 
-/// Reads `reader` to its end, shows all bytes to `each`, and gives what they came to. The error of
-/// `each` ends it early.
+/// Reads `reader` to the end, passes every chunk to `each`, and returns the size and checksum.
 ///
 /// # Errors
-/// Those of the reader and of `each`.
+/// The first error from the reader or from `each`.
 pub fn read_through<E: From<StoreError>>(
     reader: &mut dyn BlobReader,
     mut each: impl FnMut(&[u8]) -> Result<(), E>,
@@ -123,7 +117,7 @@ pub fn read_through<E: From<StoreError>>(
     }
 }
 
-/// Removes what writers left below `prefix` and have not touched for `older`; gives how many such files stay.
+/// Removes partial files under `prefix` that were last modified more than `older` ago. Returns how many remain.
 pub(crate) fn remove_leftovers(
     store: &dyn Store,
     prefix: &Prefix,
@@ -136,7 +130,7 @@ pub(crate) fn remove_leftovers(
     Ok(left)
 }
 
-/// The SHA-256 sum of `bytes` (FIPS 180-4).
+/// The SHA-256 digest of `bytes` (FIPS 180-4).
 #[must_use]
 pub fn sha256(bytes: &[u8]) -> Sha256 {
     Sha256(sha2::Sha256::digest(bytes).into())
@@ -146,7 +140,7 @@ pub fn sha256(bytes: &[u8]) -> Sha256 {
 mod tests {
     use super::*;
 
-    /// The sum of "abc" in FIPS 180-4's example, as `sha256sum` prints it.
+    /// The digest of "abc" from the example in FIPS 180-4, as `sha256sum` prints it.
     const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
     #[test]
@@ -170,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_do_not_depend_on_how_the_bytes_come() {
+    fn the_checksum_does_not_depend_on_chunk_boundaries() {
         let mut sum = Sum::default();
         for part in ["a", "", "bc"] {
             sum.add(part.as_bytes());

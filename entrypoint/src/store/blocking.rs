@@ -1,8 +1,8 @@
-//! The one bridge from async code to store I/O that may block for ever.
+//! Runs store I/O, which may block forever, on behalf of async code.
 //!
-//! An EFS mount is hard: while it is unreachable, a system call on it sleeps and its thread cannot be ended. So a
-//! caller gives up the answer, never the thread, and a [`Pool`] bounds how many threads can hang. They are detached:
-//! the process exits without waiting for them, which tokio's blocking pool does not promise.
+//! EFS is a hard NFS mount: while it is unreachable, system calls block and their thread cannot be killed. A caller
+//! that times out therefore only stops waiting for the result, and a [`Pool`] limits how many threads can hang. The
+//! threads are detached, so the process can exit without them, which tokio's blocking pool does not guarantee.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
@@ -13,13 +13,13 @@ use tokio::time::timeout;
 
 use super::{Op, StoreError};
 
-/// Store calls need little; default stacks would count in the budget of PID 1.
+/// Store calls need little stack, and the default size would count against PID 1's memory budget.
 const STACK: usize = 512 * 1024;
 
-/// A step of a job that has not returned, for status and alarms.
+/// A store operation that has not returned yet, reported in the status and in alarms.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stuck {
-    /// What it does.
+    /// The operation in progress.
     pub op: Op,
     /// The key or prefix.
     pub path: String,
@@ -27,29 +27,29 @@ pub struct Stuck {
     pub since: Duration,
 }
 
-/// What a job is about, and how long one step of it may take.
+/// Describes a store call and the timeout for each of its steps.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(super) op: Op,
     pub(super) path: String,
     pub(super) asked: Instant,
-    patience: Duration,
-    /// How long it may wait for a thread. `None`: that wait counts as part of its first step.
+    timeout: Duration,
+    /// The maximum wait for a free thread. If `None`, that wait counts toward the timeout of the first step.
     queue: Option<Duration>,
 }
 
 impl Call {
-    pub(crate) fn new(op: Op, path: &str, patience: Duration) -> Self {
+    pub(crate) fn new(op: Op, path: &str, timeout: Duration) -> Self {
         Self {
             op,
             path: path.to_owned(),
             asked: Instant::now(),
-            patience,
+            timeout,
             queue: None,
         }
     }
 
-    /// Lets it wait this long for a thread before its first step is timed.
+    /// Lets the call wait up to `longest` for a free thread before the timeout of its first step starts.
     pub(crate) fn queued_for(self, longest: Duration) -> Self {
         Self {
             queue: Some(longest),
@@ -58,7 +58,7 @@ impl Call {
     }
 
     pub(super) fn left(&self) -> Duration {
-        self.patience.saturating_sub(self.asked.elapsed())
+        self.timeout.saturating_sub(self.asked.elapsed())
     }
 
     pub(super) fn crashed(&self) -> StoreError {
@@ -90,17 +90,17 @@ impl Call {
     }
 }
 
-/// Why a job has done nothing.
+/// The reason why a job was never started.
 #[derive(Debug)]
 pub(crate) enum NotBegun {
     /// Another job is past its deadline.
     Hung(Stuck),
-    /// No thread became free in time. One of the jobs that run, unless they have just ended.
+    /// No thread became free in time. Holds one of the running jobs, or `None` if they have all just finished.
     Occupied(Option<Stuck>),
     Thread(std::io::Error),
 }
 
-/// Tells whether a job is moving. One that never reports is a single step.
+/// Tracks a job's current step to detect hangs. A job that never calls `enter` is timed as a single step.
 #[derive(Debug)]
 pub(crate) struct Progress {
     call: Call,
@@ -108,12 +108,12 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Starts the deadline of the next step.
+    /// Restarts the timeout for the next step.
     pub(crate) fn enter(&self, op: Op) {
         *lock(&self.step) = Some((op, Instant::now()));
     }
 
-    /// The job waits for its caller, not for the store: no deadline runs.
+    /// Suspends the timeout while the job waits for its caller rather than for the store.
     pub(crate) fn rest(&self) {
         *lock(&self.step) = None;
     }
@@ -126,7 +126,7 @@ impl Progress {
         self.call.crashed()
     }
 
-    /// The step that it is in; it has lasted zero while the job rests.
+    /// The current step. Its duration is zero while the timeout is suspended.
     pub(crate) fn step(&self) -> Stuck {
         let step = *lock(&self.step);
         Stuck {
@@ -137,14 +137,14 @@ impl Progress {
     }
 
     fn stuck(&self) -> Option<Stuck> {
-        Some(self.step()).filter(|step| step.since >= self.call.patience)
+        Some(self.step()).filter(|step| step.since >= self.call.timeout)
     }
 
-    /// Waits for something that the job does, for as long as the job moves.
+    /// Awaits `event`, but fails as soon as one step of the job exceeds the timeout.
     pub(crate) async fn watch<T>(&self, event: impl Future<Output = T>) -> Result<T, Stuck> {
         tokio::pin!(event);
         loop {
-            let left = self.call.patience.saturating_sub(self.step().since);
+            let left = self.call.timeout.saturating_sub(self.step().since);
             if let Ok(done) = timeout(left, &mut event).await {
                 return Ok(done);
             }
@@ -155,7 +155,7 @@ impl Progress {
     }
 }
 
-/// Work that has begun. Dropping this gives up the answer; the work goes on.
+/// A started job. Dropping it discards the result but does not cancel the work.
 #[derive(Debug)]
 pub(crate) struct Job<T> {
     pub(crate) progress: Arc<Progress>,
@@ -165,19 +165,19 @@ pub(crate) struct Job<T> {
 
 type Run = Box<dyn FnOnce() + Send>;
 
-/// Runs a bounded number of jobs at a time, in the order asked.
+/// Runs a bounded number of jobs concurrently, in FIFO order.
 #[derive(Debug)]
 pub(crate) struct Pool {
     name: &'static str,
     size: usize,
     free: Arc<Semaphore>,
     running: Arc<Mutex<Vec<Arc<Progress>>>>,
-    /// The queue of the thread that stays, once it has started. `None`: each job has a new thread.
+    /// The queue of the long-lived worker thread, which starts on first use. If `None`, each job gets a new thread.
     resident: Option<Mutex<Option<mpsc::Sender<Run>>>>,
 }
 
 impl Pool {
-    /// Each job has a new thread, so it may lower its priority.
+    /// Creates a pool that spawns a thread per job, so that a job can lower its own priority.
     pub(crate) fn new(name: &'static str, size: usize) -> Self {
         Self {
             name,
@@ -188,7 +188,7 @@ impl Pool {
         }
     }
 
-    /// One job at a time on one thread that stays, so that records are written even when no thread can be started.
+    /// Creates a pool with one long-lived thread, so that records can be written even when spawning threads fails.
     pub(crate) fn resident(name: &'static str) -> Self {
         Self {
             resident: Some(Mutex::default()),
@@ -202,7 +202,7 @@ impl Pool {
         running.iter().filter_map(|job| job.stuck()).collect()
     }
 
-    /// Begins `work` once a thread is free. Fails at once while all threads hang.
+    /// Starts `work` once a thread is free. Fails immediately if all threads are hung.
     pub(crate) async fn start<T: Send + 'static>(
         &self,
         call: &Call,
@@ -210,22 +210,21 @@ impl Pool {
     ) -> Result<Job<T>, NotBegun> {
         let slot = self.slot(call).await?;
         let progress = Arc::clone(&slot.progress);
-        let (tell, answer) = oneshot::channel();
+        let (sender, answer) = oneshot::channel();
         self.spawn(Box::new(move || {
             let result = work(&slot.progress);
-            // First the slot, so that whoever gets the answer can go on at once.
+            // Release the slot first, so that the caller can start its next job as soon as it has the result.
             drop(slot);
-            // Fails only if the caller has given up.
-            let _ = tell.send(result);
+            // Fails only if the caller has stopped waiting.
+            let _ = sender.send(result);
         }))?;
         Ok(Job { progress, answer })
     }
 
-    /// Does `work`, which writes nothing, and gives its answer within the deadline.
+    /// Runs the read-only `work` and returns its result within the deadline.
     ///
     /// # Errors
-    /// Those of `work`, [`StoreError::NoAnswer`] after the deadline, and [`StoreError::Busy`] when an earlier call
-    /// hangs.
+    /// Any error from `work`, [`StoreError::NoAnswer`] on timeout, or [`StoreError::Busy`] if an earlier call is hung.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         call: Call,
@@ -235,7 +234,7 @@ impl Pool {
         answer.unwrap_or_else(|| Err(call.no_answer()))
     }
 
-    /// As [`Pool::read`], for what writes: one that has begun and does not answer is [`StoreError::Unclear`].
+    /// Like [`Pool::read`], but for writes: one that starts and then times out returns [`StoreError::Unclear`].
     pub(crate) async fn write<T: Send + 'static>(
         &self,
         call: Call,
@@ -245,7 +244,7 @@ impl Pool {
         answer.unwrap_or_else(|| Err(call.no_answer().unclear(call.op, &call.path)))
     }
 
-    /// `None`: it has begun and is past its deadline.
+    /// Returns `None` if the job started and then timed out.
     async fn answer<T: Send + 'static>(
         &self,
         call: &Call,
@@ -271,7 +270,7 @@ impl Pool {
                 None => NotBegun::Occupied(lock(&self.running).first().map(|job| job.step())),
             });
         };
-        // Timed before the thread starts, so that one that never comes to run counts as hung.
+        // Start the clock before spawning, so that a thread that is never scheduled counts as hung.
         let began = call.queue.map_or(call.asked, |_| Instant::now());
         let progress = Arc::new(Progress {
             call: call.clone(),
@@ -292,7 +291,7 @@ impl Pool {
         let mut resident = lock(resident);
         if resident.is_none() {
             let (jobs, queue) = mpsc::channel::<Run>();
-            // A panic closes its job's answer, which the caller reports.
+            // A panic closes the job's result channel, which the caller reports as a crash.
             let run_all = move || {
                 queue
                     .iter()
@@ -301,7 +300,7 @@ impl Pool {
             self.new_thread(Box::new(run_all))?;
             *resident = Some(jobs);
         }
-        // The thread lives as long as this sender. If it did not, the job's closed answer would say so.
+        // The thread lives as long as this sender. If it had died, the caller would see a closed result channel.
         let _ = resident.as_ref().map(|jobs| jobs.send(run));
         Ok(())
     }
@@ -313,7 +312,7 @@ impl Pool {
     }
 }
 
-/// A place in a pool, held by a job's thread until it ends, also by a panic.
+/// One unit of a pool's capacity. The job's thread holds it until it finishes or panics.
 struct Slot {
     progress: Arc<Progress>,
     running: Arc<Mutex<Vec<Arc<Progress>>>>,

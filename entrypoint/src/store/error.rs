@@ -1,5 +1,4 @@
-//! What can go wrong with the store, as one line each: what, where, what to do. Owns the
-//! translation of operating system errors; decides nothing.
+//! Store errors and their mapping from OS errors. Each message is one line: what failed, where, and what to do.
 
 use std::fmt;
 use std::io;
@@ -9,10 +8,10 @@ use nix::errno::Errno;
 
 use super::BadKey;
 
-/// What was being done.
+/// The store operation that an error refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Op {
-    /// Looking whether the place itself is usable.
+    /// Checking that the store is accessible.
     Open,
     /// [`super::Store::read`]
     Read,
@@ -24,7 +23,7 @@ pub enum Op {
     List,
     /// [`super::Store::remove`]
     Remove,
-    /// Beginning or going on to write a blob, see [`super::BlobWriter`].
+    /// Starting or appending to a blob; see [`super::BlobWriter`].
     Write,
     /// [`super::BlobWriter::finish`]
     Publish,
@@ -45,262 +44,272 @@ impl fmt::Display for Op {
     }
 }
 
-/// An error of the store. `path` is the file or directory where there is one, else the key.
+/// A store error. `path` is the affected file or directory if there is one, otherwise the key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// A name that no store takes.
+    /// The name is not a valid key.
     #[error(transparent)]
     BadKey(#[from] BadKey),
-    /// A file or a symbolic link stands where a directory is needed.
-    #[error("store: {path} is not a directory but a file or a symbolic link; move it away")]
+    /// A file or symlink exists where a directory is expected.
+    #[error(
+        "store: {path} is not a directory but a file or a symbolic link; move it out of the store"
+    )]
     NotADirectory {
-        /// The thing in the way.
+        /// The path of the unexpected entry.
         path: String,
     },
-    /// A directory, a symbolic link or a special file stands where a record is needed.
-    #[error("store: {path} is not a plain file (a directory, link or special file); move it away")]
+    /// A directory, symlink or special file exists where a regular file is expected.
+    #[error(
+        "store: {path} is not a regular file but a directory, link or special file; move it out of the store"
+    )]
     NotAFile {
-        /// The thing in the way.
+        /// The path of the unexpected entry.
         path: String,
     },
     /// The file system is mounted read-only.
-    #[error("store: cannot {op} {path}: the file system is read-only; mount it for writing")]
+    #[error("store: cannot {op} {path}: the file system is read-only; mount it read-write")]
     ReadOnly {
-        /// What was being done.
+        /// The operation that failed.
         op: Op,
-        /// Where.
+        /// The affected path.
         path: String,
     },
-    /// A quota is used up. On EFS that is one of open files or locks, for it has none of space (EFS User Guide,
+    /// A quota is exceeded. EFS has no space quota, so there it means too many open files or locks (EFS User Guide,
     /// "Amazon EFS quotas").
     #[error(
-        "store: cannot {op} {path}: a quota is used up (on EFS: too many open files or locks of this task, or of all); end what holds them, or raise it"
+        "store: cannot {op} {path}: quota exceeded (on EFS: too many open files or locks, in this task or in total); stop the processes that hold them, or raise the quota"
     )]
     Quota {
-        /// What was being done.
+        /// The operation that failed.
         op: Op,
-        /// Where.
+        /// The affected path.
         path: String,
     },
-    /// No space left.
-    #[error("store: cannot {op} {path}: no space left; free some or enlarge it")]
+    /// The volume is out of space.
+    #[error("store: cannot {op} {path}: no space left; free up space or enlarge the volume")]
     Full {
-        /// What was being done.
+        /// The operation that failed.
         op: Op,
-        /// Where.
+        /// The affected path.
         path: String,
     },
-    /// The user of this process may not do it.
+    /// The process's user or the task role lacks permission.
     #[error(
-        "store: cannot {op} {path}: not permitted; give this task's user (or its EFS access point and task role) read and write access"
+        "store: cannot {op} {path}: not permitted; grant this task's user (or its EFS access point and task role) read and write access"
     )]
     Permission {
-        /// What was being done.
+        /// The operation that failed.
         op: Op,
-        /// Where.
+        /// The affected path.
         path: String,
-        /// As the operating system put it.
+        /// The underlying OS or S3 error.
         source: io::Error,
     },
-    /// A value above [`super::MAX_VALUE`], or another limit.
+    /// A record exceeds [`super::MAX_VALUE`] or another size limit.
     #[error(
-        "store: {path} has {size} bytes, above the limit of {limit}; it is no record of ours: look at it and move it away"
+        "store: {path} has {size} bytes, above the limit of {limit}, so it is not a valid record; inspect it and move it out of the store"
     )]
     TooLarge {
-        /// The record.
+        /// The path of the record.
         path: String,
-        /// Its size in bytes; when it grew while being read, what was read so far.
+        /// The size in bytes, or the number of bytes read so far if the file grew during the read.
         size: u64,
-        /// How many it may have.
+        /// The size limit in bytes.
         limit: u64,
     },
-    /// More names than [`super::MAX_LISTED`] (or than the walk allows for foreign ones).
-    #[error("store: too many names below {path}; move away what is not ours")]
+    /// A listing exceeds [`super::MAX_LISTED`] keys, or the higher limit that includes unrelated files.
+    #[error("store: too many entries under {path}; move unrelated files out of the store")]
     TooMany {
-        /// The directory.
+        /// The directory that was listed.
         path: String,
     },
-    /// The place cannot do something that safety needs; nothing weaker is tried instead.
+    /// The file system lacks a feature that exclusive creation needs. There is deliberately no weaker fallback.
     #[error(
-        "store: the file system at {path} refuses {what}, which exclusive records need; use EFS (NFSv4) or a local Unix file system"
+        "store: the file system at {path} does not support {what}, which are needed to create records exclusively; use EFS (NFSv4) or a local Unix file system"
     )]
     Unsupported {
-        /// The operation that is missing.
+        /// The missing feature.
         what: &'static str,
-        /// Where.
+        /// The affected path.
         path: String,
-        /// As the operating system put it.
+        /// The underlying OS error.
         source: io::Error,
     },
-    /// Any other error of the operating system.
+    /// Any other OS error.
     #[error("store: cannot {op} {path}; is the volume mounted and healthy?")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         op: Op,
-        /// Where.
+        /// The affected path.
         path: String,
-        /// As the operating system put it.
+        /// The underlying OS error.
         source: io::Error,
     },
-    /// What the variables of the environment say about a remote store makes no sense.
-    #[error("store: {place} cannot be set up; check the AWS_ variables of this task")]
+    /// The environment variables that configure the S3 client are invalid.
+    #[error(
+        "store: cannot configure the client for {place}; check this task's AWS_* environment variables"
+    )]
     Settings {
-        /// The store.
+        /// The URL of the store.
         place: String,
-        /// As its client put it.
+        /// The underlying S3 client error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A server that is like S3 and replaces what a conditional write must leave alone.
+    /// An S3-compatible server overwrote an object despite a conditional write.
     #[error(
-        "store: the server of {path} does not heed If-None-Match, which exclusive records need; use Amazon S3, or a server that knows conditional writes"
+        "store: the server for {path} ignores If-None-Match, which is needed to create records exclusively; use Amazon S3 or a server that supports conditional writes"
     )]
     Unconditional {
-        /// Where that was tried.
+        /// The URL of the test object.
         path: String,
     },
-    /// The bucket is in another region than we were told.
-    #[error("store: the bucket of {path} is in another region than AWS_REGION says; correct it")]
+    /// The bucket is not in the configured region.
+    #[error(
+        "store: the bucket for {path} is not in the configured region; set AWS_REGION to the bucket's region"
+    )]
     OtherRegion {
-        /// Where something was to be done.
+        /// The URL of the affected object.
         path: String,
-        /// As S3 put it.
+        /// The error that S3 returned.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// ECS gives no credentials.
+    /// ECS did not provide credentials for the task role.
     #[error(
-        "store: no credentials for {path}; does the task definition name a task role, and may ECS take it on?"
+        "store: no credentials for {path}; check that the task definition has a task role and that ECS can assume it"
     )]
     NoCredentials {
-        /// Where something was to be done.
+        /// The URL of the affected object.
         path: String,
-        /// What was answered.
+        /// The error from the credentials endpoint.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// There is no such bucket.
-    #[error("store: the bucket of {path} does not exist; make it, or correct the URL")]
+    /// The bucket does not exist.
+    #[error("store: the bucket for {path} does not exist; create it or correct the store URL")]
     NoBucket {
-        /// Where something was to be done.
+        /// The URL of the affected object.
         path: String,
     },
-    /// A remote store refused, or could not be reached.
-    #[error("store: cannot {op} {path}; is it reachable from this task?")]
+    /// S3 rejected the request or was unreachable.
+    #[error("store: cannot {op} {path}; is S3 reachable from this task?")]
     Remote {
-        /// What was being done.
+        /// The operation that failed.
         op: Op,
-        /// Where.
+        /// The URL of the affected object.
         path: String,
-        /// As its client put it.
+        /// The underlying S3 client error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A blob above what the place takes.
-    #[error("store: {path} has more than {limit} bytes, which this kind of store does not take")]
+    /// A blob exceeds the backend's maximum object size.
+    #[error("store: {path} exceeds {limit} bytes, the maximum file size for this type of store")]
     BlobTooLarge {
-        /// The blob.
+        /// The path of the blob.
         path: String,
         /// The limit in bytes.
         limit: u64,
     },
-    /// A record that was created without an error cannot be found.
-    #[error("store: {path} was created but cannot be seen; was the store emptied?")]
+    /// A record was created successfully but is missing when read back.
+    #[error("store: {path} is missing right after it was created; was the store emptied?")]
     Vanished {
-        /// The record.
+        /// The path of the record.
         path: String,
     },
-    /// A blob was to be published under a key that somebody else has filled.
-    #[error("store: {path} is there already and is never replaced; nothing was written")]
+    /// The key of a new blob is already taken.
+    #[error("store: {path} already exists and is never replaced; nothing was written")]
     AlreadyThere {
-        /// The blob.
+        /// The path of the blob.
         path: String,
     },
-    /// A blob does not have the size that it should.
-    #[error("store: {path} should have {size} bytes and has {found}; did somebody change it?")]
+    /// A blob does not have the expected size.
+    #[error(
+        "store: {path} should have {size} bytes but has {found}; it may have been modified externally"
+    )]
     Incomplete {
-        /// The blob.
+        /// The path of the blob.
         path: String,
-        /// Its size as it was written or as it was when opened.
+        /// The expected size: the number of bytes written, or the size when the blob was opened.
         size: u64,
-        /// What there is; when it is longer, what was read so far.
+        /// The actual size, or the number of bytes read so far if the blob is too long.
         found: u64,
     },
-    /// A write was sent and what became of it could not be established.
+    /// A write was sent, but its outcome could not be determined.
     #[error(
-        "store: {op} of {path} may or may not have taken effect; it must be read before going on"
+        "store: {op} of {path} may or may not have taken effect; the outcome is unknown until it is read back"
     )]
     Unclear {
-        /// What was being done.
+        /// The write operation.
         op: Op,
-        /// Where.
+        /// The affected path.
         path: String,
-        /// What stood in the way.
+        /// The error that left the outcome unknown.
         source: Box<StoreError>,
     },
-    /// No answer within the deadline. A write that ended so never began; one that began gives
-    /// [`super::Write::Pending`] or [`StoreError::Unclear`].
-    #[error("store: no answer to {op} of {path} after {after:?}; is the volume reachable?")]
+    /// The call timed out. For a write, this means that it never started; a write that started and then timed out
+    /// returns [`super::Write::Pending`] or [`StoreError::Unclear`].
+    #[error("store: {op} of {path} timed out after {after:?}; is the volume reachable?")]
     NoAnswer {
-        /// What was being done.
+        /// The operation that timed out.
         op: Op,
         /// The key or prefix.
         path: String,
-        /// How long it was waited for.
+        /// How long the caller waited.
         after: Duration,
     },
-    /// Not tried, since an earlier call still hangs.
+    /// The call was not attempted because an earlier call is still hung.
     #[error(
-        "store: {op} of {path} not tried: {hung} has hung for {since:?}; is the volume reachable?"
+        "store: {op} of {path} not attempted: an earlier {hung} has hung for {since:?}; is the volume reachable?"
     )]
     Busy {
-        /// What was to be done.
+        /// The operation that was not attempted.
         op: Op,
         /// The key or prefix.
         path: String,
-        /// The call that hangs.
+        /// The earlier operation that is hung.
         hung: Op,
-        /// For how long.
+        /// How long the earlier operation has been running.
         since: Duration,
     },
-    /// Not tried, since an earlier write is not decided yet.
+    /// The write was not attempted because an earlier write has not completed.
     #[error(
-        "store: {op} of {path} not tried: {hung} has been pending for {since:?} and comes first"
+        "store: {op} of {path} not attempted: an earlier {hung} has been pending for {since:?} and must complete first"
     )]
     StillPending {
-        /// What was to be done.
+        /// The operation that was not attempted.
         op: Op,
-        /// The key.
+        /// The key that was to be written.
         path: String,
-        /// The write that is pending.
+        /// The earlier write that is pending.
         hung: Op,
-        /// For how long.
+        /// How long the earlier write has been pending.
         since: Duration,
     },
-    /// The call panicked: a defect of this program. What it did is not known.
-    #[error("store: {op} of {path} crashed inside this program; please report it")]
+    /// The call panicked, which is a bug in this program. Its effect on the store is unknown.
+    #[error("store: {op} of {path} panicked; this is a bug, please report it")]
     Crashed {
-        /// What was being done.
+        /// The operation that panicked.
         op: Op,
         /// The key or prefix.
         path: String,
     },
-    /// The backup repository in the store says so.
+    /// An error from the restic repository in the store.
     #[error("store: {0}")]
     Repository(Box<repository::Error>),
-    /// A thread for the store could not be started.
-    #[error("store: cannot start a thread; does the task have memory and process ids left?")]
+    /// A store I/O thread could not be started.
+    #[error("store: cannot start a thread; the task may be out of memory or process IDs")]
     Thread {
-        /// As the operating system put it.
+        /// The underlying OS error.
         source: io::Error,
     },
 }
 
 impl StoreError {
-    /// Whether a write that ended so may have taken effect, now or later. `false`: it did not.
+    /// Whether the failed write may have taken effect or still may. If `false`, it definitely had no effect.
     #[must_use]
     pub const fn is_unclear(&self) -> bool {
         matches!(self, Self::Unclear { .. } | Self::Crashed { .. })
     }
 
-    /// Whether the store is silent (as opposed to answering with an error).
+    /// Whether the store is unresponsive, as opposed to returning an error.
     #[must_use]
     pub const fn is_no_answer(&self) -> bool {
         matches!(
@@ -309,7 +318,7 @@ impl StoreError {
         )
     }
 
-    /// Whether the place cannot be written because it is mounted read-only.
+    /// Whether the write failed because the store is mounted read-only.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         matches!(self.root(), Self::ReadOnly { .. })
@@ -321,7 +330,7 @@ impl StoreError {
         matches!(self.root(), Self::Full { .. } | Self::Quota { .. })
     }
 
-    /// Whether what is there is not what was written, as far as that can be known.
+    /// Whether the error shows that stored data is corrupt.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {
@@ -331,25 +340,24 @@ impl StoreError {
         }
     }
 
-    /// Whether the backup repository was made with another password.
+    /// Whether the backup repository was created with a different password.
     pub(crate) fn is_wrong_password(&self) -> bool {
         matches!(self, Self::Repository(error) if matches!(**error, repository::Error::Password { .. }))
     }
 
-    /// Whether rights are missing.
+    /// Whether access was denied.
     #[must_use]
     pub fn is_permission(&self) -> bool {
         matches!(self.root(), Self::Permission { .. })
     }
 
-    /// Whether a file or directory was replaced on the server while it was being read, so that it must be
-    /// opened anew.
+    /// Whether the error is ESTALE: the file or directory was replaced on the NFS server and must be reopened.
     pub(super) fn is_stale(&self) -> bool {
         let stale = Some(Errno::ESTALE as i32);
         matches!(self, Self::Io { source, .. } if source.raw_os_error() == stale)
     }
 
-    /// The cause below any [`StoreError::Unclear`].
+    /// The underlying error, with any [`StoreError::Unclear`] wrappers removed.
     fn root(&self) -> &Self {
         match self {
             Self::Unclear { source, .. } => source.root(),
@@ -357,7 +365,7 @@ impl StoreError {
         }
     }
 
-    /// Names an operating system error of doing `op` at `path`.
+    /// Maps an OS error from `op` on `path` to the matching variant.
     pub(super) fn of(op: Op, path: impl Into<String>, source: impl Into<io::Error>) -> Self {
         let (path, source) = (path.into(), source.into());
         match source.raw_os_error().map(Errno::from_raw) {
@@ -369,7 +377,7 @@ impl StoreError {
         }
     }
 
-    /// This stood in the way of learning what a write has done.
+    /// Wraps this error as the reason why the outcome of a write is unknown.
     pub(crate) fn unclear(self, op: Op, path: &str) -> Self {
         Self::Unclear {
             op,
@@ -378,8 +386,8 @@ impl StoreError {
         }
     }
 
-    /// Says of a writing step's error whether the write may have happened nevertheless: refusals
-    /// with a name are final, everything else (time-outs, stale handles, I/O errors) is not.
+    /// Classifies an error from a write that was already sent. Explicit refusals are definite failures; any other
+    /// error (timeout, stale handle, I/O error) becomes [`StoreError::Unclear`], because the write may have succeeded.
     pub(super) fn after_sending(self, op: Op) -> Self {
         match self {
             Self::Io { ref path, .. }
@@ -403,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn names_what_the_system_says() {
+    fn classifies_os_errors() {
         assert!(of(Errno::EROFS).is_read_only());
         assert!(of(Errno::ENOSPC).is_full() && of(Errno::EDQUOT).is_full());
         assert!(of(Errno::EACCES).is_permission() && of(Errno::EPERM).is_permission());
@@ -414,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unnamed_errors_leave_a_write_open() {
+    fn only_unclassified_errors_make_a_write_indeterminate() {
         assert!(of(Errno::EIO).after_sending(Op::Put).is_unclear());
         assert!(of(Errno::ETIMEDOUT).after_sending(Op::Put).is_unclear());
         assert!(!of(Errno::EROFS).after_sending(Op::Put).is_unclear());
@@ -422,10 +430,10 @@ mod tests {
     }
 
     #[test]
-    fn a_message_says_what_where_and_what_to_do_and_leaves_the_source_to_the_chain() {
+    fn a_message_names_operation_path_and_remedy_but_not_the_source() {
         let error = of(Errno::EACCES);
         let text = error.to_string();
-        assert!(text.contains("put") && text.contains("members/a.json") && text.contains("give"));
+        assert!(text.contains("put") && text.contains("members/a.json") && text.contains("grant"));
         assert!(!text.contains("denied"), "{text}");
         assert!(
             std::error::Error::source(&error)

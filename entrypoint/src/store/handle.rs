@@ -1,4 +1,4 @@
-//! The store's records for async code: one read and one write at a time, each with a deadline.
+//! Async access to the store's records: one read and one write at a time, each with a deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,8 @@ use super::{Created, Key, Op, Prefix, Store, StoreError};
 
 /// A cheap-to-clone, async view of a [`Store`] in which every call ends within the deadline.
 ///
-/// Reads are done one at a time, in the order asked, and so are
-/// writes. A future that is dropped early gives up the answer, not the call: a write that
-/// had begun goes on.
+/// Reads run one at a time in FIFO order, and so do writes. Dropping a future discards the result but does not cancel
+/// the call: a write that has started continues.
 #[derive(Clone)]
 pub(crate) struct StoreHandle {
     shared: Arc<Shared>,
@@ -27,18 +26,18 @@ struct Shared {
     writer: Pool,
 }
 
-/// How a write stands after its deadline or before.
+/// The state of a write when it completes or its deadline expires.
 #[derive(Debug)]
 #[must_use]
 pub(crate) enum Write<T> {
-    /// It ended, with this.
+    /// The write completed with this result.
     Written(T),
-    /// It did not answer yet and may still take effect, at any time. Until it is decided every
-    /// further write is answered [`StoreError::StillPending`].
+    /// The write has not returned and may still take effect at any time. Until it returns, every further write fails
+    /// with [`StoreError::StillPending`].
     Pending(PendingWrite<T>),
 }
 
-/// A write without an answer. Dropping it forgets the answer but does not stop the write.
+/// A write that has not returned yet. Dropping it discards the result but does not cancel the write.
 #[derive(Debug)]
 pub(crate) struct PendingWrite<T> {
     call: Call,
@@ -46,7 +45,7 @@ pub(crate) struct PendingWrite<T> {
 }
 
 impl StoreHandle {
-    /// Every call will be answered within about `deadline`.
+    /// Wraps `store` so that every call returns within about `deadline`.
     #[must_use]
     pub(crate) fn new(store: Arc<dyn Store>, deadline: Duration) -> Self {
         let shared = Shared {
@@ -61,19 +60,19 @@ impl StoreHandle {
         }
     }
 
-    /// Where the store is ([`Store::describe`]).
+    /// The store's URL, from [`Store::describe`].
     #[must_use]
     pub(crate) fn describe(&self) -> &str {
         &self.shared.place
     }
 
-    /// How long one call may take.
+    /// The timeout for a single call.
     #[must_use]
     pub(crate) fn deadline(&self) -> Duration {
         self.shared.deadline
     }
 
-    /// The calls that are past their deadline now: none, one or two.
+    /// The calls that are past their deadline: at most one read and one write.
     #[cfg(test)]
     fn stuck(&self) -> Vec<super::Stuck> {
         [&self.shared.reader, &self.shared.writer]
@@ -82,52 +81,43 @@ impl StoreHandle {
             .collect()
     }
 
-    /// [`Store::read`].
+    /// Async version of [`Store::read`].
     ///
     /// # Errors
-    /// Those of the store, [`StoreError::NoAnswer`] after the deadline, and [`StoreError::Busy`]
-    /// when an earlier reading call hangs.
+    /// Any store error, [`StoreError::NoAnswer`] on timeout, or [`StoreError::Busy`] if an earlier read is hung.
     pub(crate) async fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         let call = self.call(Op::Read, key.as_str());
         let key = key.clone();
-        self.ask(call, move |store| store.read(&key)).await
+        self.run_read(call, move |store| store.read(&key)).await
     }
 
-    /// [`Store::list`].
-    ///
-    /// # Errors
-    /// As [`StoreHandle::read`].
+    /// Async version of [`Store::list`]. Fails like [`StoreHandle::read`].
     pub(crate) async fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
         let call = self.call(Op::List, &prefix.to_string());
         let prefix = prefix.clone();
-        self.ask(call, move |store| store.list(&prefix)).await
+        self.run_read(call, move |store| store.list(&prefix)).await
     }
 
-    /// [`Store::shows`].
-    ///
-    /// # Errors
-    /// As [`StoreHandle::read`].
+    /// Async version of [`Store::shows`]. Fails like [`StoreHandle::read`].
     pub(crate) async fn shows(&self, key: &Key) -> Result<bool, StoreError> {
         let call = self.call(Op::List, key.as_str());
         let key = key.clone();
-        self.ask(call, move |store| store.shows(&key)).await
+        self.run_read(call, move |store| store.shows(&key)).await
     }
 
-    /// [`Store::folders`].
-    ///
-    /// # Errors
-    /// As [`StoreHandle::read`].
+    /// Async version of [`Store::folders`]. Fails like [`StoreHandle::read`].
     pub(crate) async fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {
         let call = self.call(Op::List, &prefix.to_string());
         let prefix = prefix.clone();
-        self.ask(call, move |store| store.folders(&prefix)).await
+        self.run_read(call, move |store| store.folders(&prefix))
+            .await
     }
 
-    /// [`Store::create`].
+    /// Async version of [`Store::create`].
     ///
     /// # Errors
-    /// Those of the store ([`StoreError::is_unclear`] tells whether it may have taken effect), and
-    /// [`StoreError::StillPending`], not begun, when an earlier write has no answer.
+    /// Any store error; [`StoreError::is_unclear`] indicates whether the write may have taken effect. Returns
+    /// [`StoreError::StillPending`] without starting if an earlier write has not returned.
     pub(crate) async fn create(
         &self,
         key: &Key,
@@ -135,35 +125,30 @@ impl StoreHandle {
     ) -> Result<Write<Created>, StoreError> {
         let call = self.call(Op::Create, key.as_str());
         let key = key.clone();
-        self.send(call, move |store| store.create(&key, &value))
+        self.run_write(call, move |store| store.create(&key, &value))
             .await
     }
 
-    /// [`Store::put`].
-    ///
-    /// # Errors
-    /// As [`StoreHandle::create`].
+    /// Async version of [`Store::put`]. Fails like [`StoreHandle::create`].
     pub(crate) async fn put(&self, key: &Key, value: Vec<u8>) -> Result<Write<()>, StoreError> {
         let call = self.call(Op::Put, key.as_str());
         let key = key.clone();
-        self.send(call, move |store| store.put(&key, &value)).await
+        self.run_write(call, move |store| store.put(&key, &value))
+            .await
     }
 
-    /// [`Store::remove`].
-    ///
-    /// # Errors
-    /// As [`StoreHandle::create`].
+    /// Async version of [`Store::remove`]. Fails like [`StoreHandle::create`].
     pub(crate) async fn remove(&self, key: &Key) -> Result<Write<bool>, StoreError> {
         let call = self.call(Op::Remove, key.as_str());
         let key = key.clone();
-        self.send(call, move |store| store.remove(&key)).await
+        self.run_write(call, move |store| store.remove(&key)).await
     }
 
     fn call(&self, op: Op, path: &str) -> Call {
         Call::new(op, path, self.shared.deadline)
     }
 
-    async fn ask<T: Send + 'static>(
+    async fn run_read<T: Send + 'static>(
         &self,
         call: Call,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
@@ -172,7 +157,7 @@ impl StoreHandle {
         self.shared.reader.read(call, move || work(&*store)).await
     }
 
-    async fn send<T: Send + 'static>(
+    async fn run_write<T: Send + 'static>(
         &self,
         call: Call,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
@@ -205,16 +190,13 @@ impl StoreHandle {
 }
 
 impl<T> PendingWrite<T> {
-    /// The key.
+    /// The key that is being written.
     #[must_use]
     pub(crate) fn path(&self) -> &str {
         &self.call.path
     }
 
-    /// Waits up to `limit` for its end.
-    ///
-    /// # Errors
-    /// Those of the write itself.
+    /// Waits up to `limit` for the write to complete, and returns its result or error.
     pub(crate) async fn wait(mut self, limit: Duration) -> Result<Write<T>, StoreError> {
         match timeout(limit, &mut self.answer).await {
             Ok(Ok(result)) => result.map(Write::Written),

@@ -1,10 +1,9 @@
-//! The store that all tasks of a service share: small records and the large files of backups
-//! (blobs), in a directory or an S3 bucket.
+//! The store that all tasks of a service share: small records and large backup files (blobs), in a directory or an S3
+//! bucket.
 //!
-//! It moves bytes under validated names and says exactly what is known about each call. It must
-//! not know what a record means, decide anything, or retry: that is the planner's. Nothing here
-//! may be called from the async runtime except [`StoreHandle`] (and [`crate::backup::BackupStore`] for big
-//! files), because a call on a hard NFS mount can hang for ever.
+//! It reads and writes bytes under validated keys and reports exactly what is known about the outcome of each call.
+//! Interpreting records and deciding when to retry is left to the planner. A call on a hard NFS mount can hang
+//! forever, so async code must go through [`StoreHandle`], or [`crate::backup::BackupStore`] for large files.
 
 pub(crate) mod authority;
 mod blob;
@@ -32,172 +31,160 @@ pub(crate) use handle::{StoreHandle, Write};
 pub(crate) use open::open;
 pub use s3::S3Store;
 
-/// Largest value in bytes, for writing and for reading. Records are small JSON; anything bigger is
-/// not ours or is damaged, and must not be read into the memory of PID 1.
+/// The maximum record size in bytes, for both writes and reads. Records are small JSON documents, so anything larger is
+/// unrelated or corrupt and must not be loaded into PID 1's memory.
 pub const MAX_VALUE: usize = 64 * 1024;
 
-/// Most keys one [`Store::list`] may find. More is an error and never a shortened answer, because
-/// a record that is missing from a list reads as "does not exist".
+/// The maximum number of keys that [`Store::list`] returns. Exceeding it is an error rather than a truncated list,
+/// because callers treat an unlisted record as nonexistent.
 pub const MAX_LISTED: usize = 4096;
 
-/// Most folders one [`Store::folders`] may find: a replica of the store that keeps deleted backups gains 35,000 a year.
+/// The limit for [`Store::folders`]. A replicated store that retains deleted backups gains 35,000 folders a year.
 pub(crate) const MAX_FOLDERS: usize = 256 * MAX_LISTED;
 
-/// How an exclusive [`Store::create`] ended. Both are final: the record exists and is durable or
-/// belongs to somebody else.
+/// The outcome of an exclusive [`Store::create`]. Both outcomes are final: either our record is stored durably, or
+/// another writer's record holds the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum Created {
-    /// The stored bytes are the ones given. Also the answer when the same bytes are created again,
-    /// so that a writer whose first answer was lost can simply ask again.
+    /// The stored bytes are the ones we wrote. Creating the same bytes again also returns this, so a writer can safely
+    /// retry after a lost response.
     Ours,
-    /// Another record was there first; these are its bytes, as read after the attempt.
+    /// Another record was created first. Holds its bytes, as read after the attempt.
     Exists(Vec<u8>),
 }
 
-/// What a store can do. Every call blocks, possibly for ever; use [`StoreHandle`] from async code.
+/// A storage backend. Every call blocks, possibly forever; use [`StoreHandle`] from async code.
 ///
-/// Errors of the three writing calls are of two kinds. [`StoreError::is_unclear`] says that the
-/// write may have taken effect, or may still: read the key until it is decided. All other errors
-/// say that nothing was written.
+/// If a write fails with an error for which [`StoreError::is_unclear`] is true, it may have taken effect or still may:
+/// read the key to find out. Any other error means that nothing was written.
 ///
-/// A blob appears under its key whole or not at all. While it is written it is invisible to
-/// [`Store::blobs`] and [`Store::blob`].
+/// Blobs are published atomically. An unfinished blob is invisible to [`Store::blobs`] and [`Store::blob`].
 pub trait Store: Send + Sync {
-    /// Where this store is, for messages: `file:///qdrant/snapshots/.cluster`.
+    /// The store's URL for use in messages, such as `file:///qdrant/snapshots/.cluster`.
     fn describe(&self) -> String;
 
-    /// The value now stored under `key`, looked up afresh (no cached answer), or `None` when the
-    /// store says that there is none.
+    /// Reads the current value of `key`, bypassing caches. Returns `None` only if the key definitely does not exist.
     ///
     /// # Errors
-    /// Everything that is neither a value nor a definite "no such key", among it
-    /// [`StoreError::TooLarge`] for a value above [`MAX_VALUE`].
+    /// Any failure to read the key, including [`StoreError::TooLarge`] for a value above [`MAX_VALUE`].
     fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Creates `key` with `value` if nothing is there: of any number of writers exactly one gets
-    /// [`Created::Ours`], provided that each value is unique to its writer (a token inside). The
-    /// answer is taken from what a read after the attempt shows, never from the return code alone.
+    /// Creates `key` with `value` unless it exists. Among concurrent writers exactly one gets [`Created::Ours`],
+    /// provided that each value is unique to its writer (for example, contains a token). The outcome is determined by
+    /// reading the key back, never from the return code alone.
     ///
     /// # Errors
-    /// See [`Store`]; [`StoreError::Unsupported`] when the place cannot create exclusively.
+    /// See [`Store`]. Returns [`StoreError::Unsupported`] if the backend cannot create files exclusively.
     fn create(&self, key: &Key, value: &[u8]) -> Result<Created, StoreError>;
 
-    /// Stores `value` under `key`, replacing what was there; readers see the old or the new value,
-    /// never a mixture. Only for records with a single writer (the lease, a task's own heartbeat).
+    /// Atomically replaces the value of `key`: readers see either the old or the new value. Use it only for records
+    /// with a single writer, such as a lease or a task's own heartbeat.
     ///
     /// # Errors
     /// See [`Store`].
     fn put(&self, key: &Key, value: &[u8]) -> Result<(), StoreError>;
 
-    /// All keys below `prefix`, at any depth, in ascending order. What cannot be a key (temporary
-    /// files, names with a leading dot) is left out. A prefix that does not exist holds nothing.
+    /// Lists all keys under `prefix` recursively, in ascending order. Names that are not valid keys (temporary files,
+    /// names with a leading dot) are omitted. A nonexistent prefix yields an empty list.
     ///
     /// # Errors
-    /// [`StoreError::TooMany`] above [`MAX_LISTED`] keys; an unreadable part is an error too, for a
-    /// list is either complete or not given.
+    /// [`StoreError::TooMany`] above [`MAX_LISTED`] keys. An unreadable directory is also an error, because a partial
+    /// list is never returned.
     fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError>;
 
-    /// Whether a list shows this key, however much lies beside it. One that is shown and that [`Store::read`] does not
-    /// find is there.
+    /// Whether `key` appears in a listing of its folder. A listed key exists even if [`Store::read`] does not find it.
     ///
     /// # Errors
-    /// Those of [`Store`].
+    /// See [`Store`].
     fn shows(&self, key: &Key) -> Result<bool, StoreError>;
 
-    /// The names of the folders directly in `prefix`, in ascending order, told by one look and not
-    /// by walking them. Links, and what cannot be a segment of a key, are left out. A prefix that
-    /// does not exist has none.
+    /// Lists the names of the folders directly under `prefix` in ascending order, without descending into them.
+    /// Symlinks and names that are not valid key segments are omitted. A nonexistent prefix yields an empty list.
     ///
     /// # Errors
-    /// [`StoreError::TooMany`] above a million of them; those of [`Store`].
+    /// [`StoreError::TooMany`] above about a million folders; otherwise see [`Store`].
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError>;
 
-    /// Removes `key`. Gives `false` when it was not there. Only for the record of a task
-    /// that ends or is no more.
+    /// Removes `key` and returns whether it existed. Used only for the record of a task that is stopping or gone.
     ///
     /// # Errors
     /// See [`Store`].
     fn remove(&self, key: &Key) -> Result<bool, StoreError>;
 
-    /// Holds room back for records, where a store can run full. To be called before much is written.
+    /// Reserves space for records on a backend that can fill up. Call it before writing large amounts of data.
     ///
     /// # Errors
-    /// That room is not there.
+    /// Fails if the space cannot be reserved.
     fn reserve(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// For how long a blob that is written or read may rest and is not stuck, where that is longer than a
-    /// record may take.
+    /// How long a blob transfer may stall before it counts as hung, if the backend needs longer than the timeout for
+    /// records.
     fn patience(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Begins to write `key`, which must not exist yet. To be finished with
-    /// [`BlobWriter::finish`]; dropping the writer leaves nothing behind, as far as the store can
-    /// be reached.
+    /// Starts writing a blob to `key`, which must not exist yet. Complete it with [`BlobWriter::finish`]. Dropping the
+    /// writer removes the partial data, provided that the store is reachable.
     ///
     /// # Errors
-    /// [`StoreError::AlreadyThere`], so that nobody streams for an hour in vain, and those of
-    /// [`Store`]; nothing was written.
+    /// [`StoreError::AlreadyThere`] if the key exists, so that a long upload fails before it starts; otherwise see
+    /// [`Store`]. Nothing is written on error.
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError>;
 
-    /// Opens `key` for reading from its beginning, or gives `None` when the store says that there
-    /// is none. What it gives comes from the place itself and not from what this task has just
-    /// written into its cache, as far as the system lets us choose.
+    /// Opens `key` for sequential reading, or returns `None` if it definitely does not exist. As far as the OS allows,
+    /// the data comes from the backend and not from this task's page cache.
     ///
     /// # Errors
-    /// Everything that is neither a blob nor a definite "no such key".
+    /// Any failure to open the blob, other than its absence.
     fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError>;
 
-    /// So many bytes of `key` from `offset` on; `None` when it is not there, or ends before. A file of which
-    /// much else is not wanted is read like this.
+    /// Reads `length` bytes of `key` starting at `offset`. Returns `None` if the blob does not exist or is too short.
     ///
     /// # Errors
-    /// As [`Store::blob`].
+    /// Same as [`Store::blob`].
     fn piece(&self, key: &Key, offset: u64, length: usize) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Shows `each` every key below `prefix` with its size, at any depth, directory by directory
-    /// and in no order to rely on, until it breaks off. What cannot be a key is left out. Nothing
-    /// is shown of an unreadable part: then it is an error, after what was shown already.
+    /// Calls `each`, until it breaks, with every key under `prefix` and its size, recursively and in unspecified order.
+    /// Names that are not valid keys are omitted. An unreadable directory causes an error, possibly after `each` has
+    /// already been called for other keys.
     ///
     /// # Errors
-    /// [`StoreError::TooMany`] when one directory holds too much; those of [`Store`].
+    /// [`StoreError::TooMany`] if a directory has too many entries; otherwise see [`Store`].
     fn blobs(
         &self,
         prefix: &Prefix,
         each: &mut dyn FnMut(Listed) -> ControlFlow<()>,
     ) -> Result<(), StoreError>;
 
-    /// Makes durable what is visible under `key`, as its writer may have died between the two.
-    /// Whether anything is there is not asked.
+    /// Makes `key` durable, in case its writer died after publishing it but before syncing the directory. Does not
+    /// check that the key exists.
     ///
     /// # Errors
     /// See [`Store`].
     fn settle(&self, key: &Key) -> Result<(), StoreError>;
 
-    /// Removes the folder `prefix` when nothing is in it, and those above it for which the same holds
-    /// then: writers that were given up leave them. One that is not empty stays.
+    /// Removes the folder `prefix` if it is empty, and then its empty parents. Aborted writers leave such folders.
     fn prune(&self, prefix: &Prefix);
 
-    /// Removes `key`, and every folder that holds nothing more then: it would be seen by
-    /// [`Store::folders`] for ever. Gives `false` when the blob was not there.
+    /// Removes the blob `key` and returns whether it existed. Also removes folders that become empty, which
+    /// [`Store::folders`] would otherwise list forever.
     ///
     /// # Errors
     /// See [`Store`].
     fn remove_blob(&self, key: &Key) -> Result<bool, StoreError>;
 
-    /// What writers that ended too early left below `prefix`, writers at work included: only their
-    /// age tells them apart. A store that keeps such things out of sight gives nothing.
+    /// Lists the partial files under `prefix`. Only their age distinguishes abandoned files from those of active
+    /// writers. A backend that cannot list unfinished uploads returns an empty list.
     ///
     /// # Errors
     /// See [`Store`].
     fn leftovers(&self, prefix: &Prefix) -> Result<Vec<Leftover>, StoreError>;
 
-    /// Removes what a writer left if it is, looked at again now, still there, by its name ours,
-    /// and was last written to more than `older` ago. A writer that is merely slow would find its
-    /// file gone, fail, and have to begin again. Gives whether it was removed.
+    /// Removes a partial file after rechecking that it exists, follows our naming scheme and was last modified more
+    /// than `older` ago. Returns whether it was removed. If its writer was only slow, it fails and must start again.
     ///
     /// # Errors
     /// See [`Store`].

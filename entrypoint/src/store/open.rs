@@ -1,4 +1,4 @@
-//! The store that the configuration names.
+//! Opens the configured store.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::{DirectoryStore, S3Store, Store, StoreError};
 use crate::config::partition;
 use crate::config::{Aws, Secret, StoreUrl, Word};
 
-/// The store at `url`. Touches nothing, so it may be called anywhere.
+/// Creates the store for `url` without any I/O, so it is safe to call from async code.
 ///
 /// # Errors
 /// [`StoreError::Settings`], for S3 only.
@@ -19,18 +19,18 @@ pub(crate) fn open(url: &StoreUrl, aws: &Aws) -> Result<Arc<dyn Store>, StoreErr
     })
 }
 
-/// What the client of S3 is told: nothing that the documentation of the configuration does not name.
+/// The variables passed to the S3 client, limited to those that the configuration reference documents.
 fn variables(aws: &Aws) -> Vec<(String, String)> {
     let word = |word: &Option<Word>| word.as_ref().map(|word| word.as_str().to_owned());
-    // The client knows one domain of Amazon's.
+    // The client supports only amazonaws.com, so other AWS partitions need an explicit endpoint.
     let region = aws.region.as_ref().map(Word::as_str);
-    let elsewhere = region.filter(|region| partition::domain_of(region).is_some());
+    let other_partition = region.filter(|region| partition::domain_of(region).is_some());
     let endpoint =
-        word(&aws.s3_endpoint).or(elsewhere.map(|region| partition::endpoint("s3", region)));
+        word(&aws.s3_endpoint).or(other_partition.map(|region| partition::endpoint("s3", region)));
     let http = endpoint.as_ref().filter(|url| url.starts_with("http://"));
     let allowed = http.map(|_| "true".to_owned());
     let role = word(&aws.credentials_path);
-    // As for the API of ECS: the keys are for where there is no role.
+    // Static access keys are used only if there is no task role, as in the ECS API client.
     let key = |key: &Option<Secret>| {
         let key = key.as_ref().filter(|_| role.is_none());
         key.map(|key| key.expose().to_owned())
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_is_opened_where_it_says() {
+    fn each_store_url_opens_the_matching_backend() {
         for (url, place) in [
             ("file:///a/", "file:///a"),
             ("s3://bucket", "s3://bucket/"),
@@ -83,28 +83,28 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_documented_reaches_the_client() {
-        let told = |more: &[(&str, &str)]| {
-            let told = variables(&config(more).aws);
-            told.into_iter().collect::<BTreeMap<_, _>>()
+    fn only_documented_variables_reach_the_client() {
+        let client_vars = |more: &[(&str, &str)]| {
+            let client_vars = variables(&config(more).aws);
+            client_vars.into_iter().collect::<BTreeMap<_, _>>()
         };
-        let plain = told(&[("AWS_SKIP_SIGNATURE", "true"), ("AWS_ENDPOINT_URL", "x")]);
+        let plain = client_vars(&[("AWS_SKIP_SIGNATURE", "true"), ("AWS_ENDPOINT_URL", "x")]);
         let names: Vec<_> = plain.keys().map(String::as_str).collect();
         assert_eq!(
             names,
             ["AWS_ACCESS_KEY_ID", "AWS_REGION", "AWS_SECRET_ACCESS_KEY"]
         );
-        let role = told(&[("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/v2/x")]);
+        let role = client_vars(&[("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/v2/x")]);
         let names: Vec<_> = role.keys().map(String::as_str).collect();
         assert_eq!(
             names,
             ["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_REGION"]
         );
-        let china = told(&[("AWS_REGION", "cn-north-1")]);
+        let china = client_vars(&[("AWS_REGION", "cn-north-1")]);
         let url = &china["AWS_ENDPOINT_URL_S3"];
         assert_eq!(url, "https://s3.cn-north-1.amazonaws.com.cn");
         let store = ("ENTRYPOINT_STORE", "s3://bucket");
-        let other = |url| told(&[store, ("AWS_ENDPOINT_URL_S3", url)]);
+        let other = |url| client_vars(&[store, ("AWS_ENDPOINT_URL_S3", url)]);
         let http = other("http://127.0.0.1:9000");
         assert_eq!(http["AWS_ALLOW_HTTP"], "true");
         assert!(!other("https://minio.internal").contains_key("AWS_ALLOW_HTTP"));

@@ -1,9 +1,9 @@
-//! Rules that hold for every kind of store: what a write achieved is read back, and sizes are bounded.
+//! Rules shared by all store backends: writes are verified by reading them back, and sizes are bounded.
 
 use super::{Op, StoreError};
 
-/// What is stored after an attempt to create something exclusively; the caller tells whether that is its own. The
-/// result of the attempt only explains why nothing is there: over NFS and HTTP an error may hide a success.
+/// Returns what was read back after an exclusive create; the caller checks whether it is its own. `attempt` is used
+/// only to explain why nothing was found, because over NFS and HTTP a write can succeed and still report an error.
 pub(crate) fn decide<T>(
     op: Op,
     place: &str,

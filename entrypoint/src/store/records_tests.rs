@@ -1,4 +1,4 @@
-//! The ledger over a real directory store.
+//! Tests `StoreRecords` on a real directory store.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::store::DirectoryStore;
 use planner::ids::{PeerId, Token};
 use planner::records::{ClaimMode, NodeState};
 
-fn ledger(dir: &Path, task: &str) -> StoreRecords {
+fn records(dir: &Path, task: &str) -> StoreRecords {
     let store = DirectoryStore::open(dir).unwrap();
     let handle = StoreHandle::new(Arc::new(store), Duration::from_secs(10));
     StoreRecords::new(handle, task.into())
@@ -36,7 +36,7 @@ fn formed(number: u64, token: &str) -> ClusterIdentity {
     }
 }
 
-/// The claim of the task of this name, whose token is its name.
+/// A claim by `task` that uses the task's name as its token.
 fn claim_of(task: &str) -> Claim {
     Claim {
         format: FORMAT,
@@ -66,8 +66,8 @@ fn member(state: NodeState) -> MemberRecord {
     }
 }
 
-async fn look(ledger: &mut StoreRecords) -> Store {
-    match ledger.look(Depth::Full).await {
+async fn look(records: &mut StoreRecords) -> Store {
+    match records.look(Depth::Full).await {
         Observed::Known(store) => store,
         Observed::Unknown(why) => panic!("{why}"),
     }
@@ -76,30 +76,30 @@ async fn look(ledger: &mut StoreRecords) -> Store {
 #[tokio::test]
 async fn an_unused_store_is_known_to_be_empty() {
     let dir = tempfile::tempdir().unwrap();
-    // That it holds no backups was read, and not supposed.
+    // `Some(false)` means that the absence of backups was checked, not assumed.
     let empty = Store {
         backups: Some(false),
         ended: None,
         ..Store::default()
     };
-    assert_eq!(look(&mut ledger(dir.path(), "a")).await, empty);
+    assert_eq!(look(&mut records(dir.path(), "a")).await, empty);
 }
 
 #[tokio::test]
 async fn one_claim_and_one_outcome_win() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut a, mut b) = (ledger(dir.path(), "a"), ledger(dir.path(), "b"));
+    let (mut a, mut b) = (records(dir.path(), "a"), records(dir.path(), "b"));
     let one = generation(1, "a");
     assert!(a.claim(1, &claim_of("a")).await.unwrap().is_none());
-    // Again, because the first answer may have been lost.
+    // A retry after a lost response also succeeds.
     assert!(a.claim(1, &claim_of("a")).await.unwrap().is_none());
     let other = b.claim(1, &claim_of("b")).await.unwrap();
     assert_eq!(other.unwrap().task, TaskId::from("a"));
     a.renew(&one, 5).await.unwrap();
     assert_eq!(look(&mut b).await.undecided().unwrap().1.lease, Some(5));
     assert!(b.abandon(1, "too slow").await.unwrap().is_none());
-    let there = a.form(&formed(1, "a")).await.unwrap().unwrap();
-    assert!(matches!(there, ClaimOutcome::Abandoned { .. }));
+    let existing = a.form(&formed(1, "a")).await.unwrap().unwrap();
+    assert!(matches!(existing, ClaimOutcome::Abandoned { .. }));
     let seen = look(&mut a).await;
     assert!(seen.formed().is_none() && seen.undecided().is_none());
     assert_eq!(seen.next_number(), 2);
@@ -108,16 +108,16 @@ async fn one_claim_and_one_outcome_win() {
 #[tokio::test]
 async fn the_lease_of_another_token_does_not_count() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut a, mut b) = (ledger(dir.path(), "a"), ledger(dir.path(), "b"));
+    let (mut a, mut b) = (records(dir.path(), "a"), records(dir.path(), "b"));
     a.claim(1, &claim_of("a")).await.unwrap();
     b.renew(&generation(1, "b"), 9).await.unwrap();
     assert_eq!(look(&mut a).await.undecided().unwrap().1.lease, None);
 }
 
 #[tokio::test]
-async fn a_formed_record_is_stored_without_the_flag_of_the_key_map() {
+async fn a_formed_record_is_stored_without_the_complete_flag() {
     let dir = tempfile::tempdir().unwrap();
-    let mut a = ledger(dir.path(), "a");
+    let mut a = records(dir.path(), "a");
     a.claim(1, &claim_of("a")).await.unwrap();
     assert!(a.form(&formed(1, "a")).await.unwrap().is_none());
     assert_eq!(
@@ -130,9 +130,9 @@ async fn a_formed_record_is_stored_without_the_flag_of_the_key_map() {
 }
 
 #[tokio::test]
-async fn a_heartbeat_is_written_when_it_says_something_new_or_is_due() {
+async fn a_heartbeat_is_written_when_it_changes_or_is_due() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut a, mut b) = (ledger(dir.path(), "a"), ledger(dir.path(), "b"));
+    let (mut a, mut b) = (records(dir.path(), "a"), records(dir.path(), "b"));
     let long = Duration::from_secs(3600);
     assert!(!look(&mut a).await.own_heartbeat_seen);
     a.heartbeat(member(NodeState::Empty), long).await.unwrap();
@@ -156,10 +156,10 @@ async fn a_heartbeat_is_written_when_it_says_something_new_or_is_due() {
 }
 
 #[tokio::test]
-async fn an_emptied_store_is_seen_although_records_are_remembered() {
+async fn an_emptied_store_is_detected_despite_cached_records() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("store");
-    let mut a = ledger(&root, "a");
+    let mut a = records(&root, "a");
     a.claim(1, &claim_of("a")).await.unwrap();
     a.form(&formed(1, "a")).await.unwrap();
     assert!(look(&mut a).await.formed().is_some());
@@ -168,26 +168,29 @@ async fn an_emptied_store_is_seen_although_records_are_remembered() {
 }
 
 #[tokio::test]
-async fn damaged_and_newer_records_make_the_store_unknown_and_are_named() {
+async fn corrupt_and_newer_records_make_the_store_unknown_and_are_named() {
     let dir = tempfile::tempdir().unwrap();
-    let mut a = ledger(dir.path(), "a");
+    let mut a = records(dir.path(), "a");
     a.claim(1, &claim_of("a")).await.unwrap();
     let claim = dir.path().join("generations/000001/claim.json");
     let whole = std::fs::read_to_string(&claim).unwrap();
     for (text, word) in [
-        (whole[..whole.len() / 2].to_owned(), "cut off"),
+        (whole[..whole.len() / 2].to_owned(), "truncated"),
         (
             whole.replace("\"format\": 1", "\"format\": 2"),
             "newer version",
         ),
         ("{}".to_owned(), "no format"),
-        (r#"{"format":1}"#.to_owned(), "not what it should be"),
+        (
+            r#"{"format":1}"#.to_owned(),
+            "does not match the expected schema",
+        ),
     ] {
         std::fs::write(&claim, text).unwrap();
-        match ledger(dir.path(), "b").look(Depth::Full).await {
+        match records(dir.path(), "b").look(Depth::Full).await {
             Observed::Unknown(why) => {
                 assert!(why.contains("generations/000001/claim.json"), "{why}");
-                assert!(why.contains(word) && why.contains("by hand"), "{why}");
+                assert!(why.contains(word) && why.contains("manually"), "{why}");
             }
             known => panic!("{known:?}"),
         }
@@ -198,26 +201,26 @@ async fn damaged_and_newer_records_make_the_store_unknown_and_are_named() {
 #[tokio::test]
 async fn a_manifest_is_a_backup_and_a_plan_is_not() {
     let dir = tempfile::tempdir().unwrap();
-    let mut a = ledger(dir.path(), "a");
+    let mut a = records(dir.path(), "a");
     let backup = dir.path().join("sets/20260101T000000Z");
     std::fs::create_dir_all(&backup).unwrap();
     std::fs::write(backup.join("plan.json"), "{}").unwrap();
     assert_eq!(look(&mut a).await.backups, Some(false));
     std::fs::write(backup.join("manifest.json"), "{}").unwrap();
     assert_eq!(look(&mut a).await.backups, Some(true));
-    // Who does not look for them says so.
+    // A shallow read does not check for backups and reports `None`.
     let shallow = a.look(Depth::Generations).await;
     assert_eq!(shallow.known().unwrap().backups, None);
-    // Nor is a backup that cannot be read none.
+    // An unreadable manifest makes the store unknown, instead of counting as no backup.
     std::fs::remove_file(backup.join("manifest.json")).unwrap();
     std::fs::create_dir(backup.join("manifest.json")).unwrap();
     assert!(a.look(Depth::Full).await.known().is_none());
 }
 
 #[tokio::test]
-async fn a_census_tells_our_own_heartbeat_and_the_forgotten_are_gone() {
+async fn a_census_returns_our_heartbeat_and_omits_removed_members() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut us, mut other) = (ledger(dir.path(), "us"), ledger(dir.path(), "other"));
+    let (mut us, mut other) = (records(dir.path(), "us"), records(dir.path(), "other"));
     let mut beside = us.beside();
     assert_eq!(beside.census().await.1, None, "nothing was written yet");
     for heartbeat in 1..=2 {
@@ -234,7 +237,7 @@ async fn a_census_tells_our_own_heartbeat_and_the_forgotten_are_gone() {
     assert!(look(&mut beside).await.members.contains_key(&task));
     beside.forget(&task).await.unwrap();
     assert!(!look(&mut beside).await.members.contains_key(&task));
-    // Whoever lives after all says so with its next heartbeat.
+    // A removed task that is still alive reappears with its next heartbeat.
     other
         .heartbeat(member(NodeState::Member), Duration::ZERO)
         .await
@@ -245,7 +248,7 @@ async fn a_census_tells_our_own_heartbeat_and_the_forgotten_are_gone() {
 #[tokio::test]
 async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     let dir = tempfile::tempdir().unwrap();
-    let mut a = ledger(dir.path(), "a");
+    let mut a = records(dir.path(), "a");
     a.claim(1, &claim_of("a")).await.unwrap();
     a.form(&formed(1, "a")).await.unwrap();
     let end = CleanShutdown {
@@ -257,19 +260,19 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     };
     assert_eq!(look(&mut a).await.ended, None);
     assert_eq!(a.end(&end).await.unwrap(), None);
-    // Again, because the first answer may have been lost; another one comes too late.
+    // A retry after a lost response succeeds, but a different record is rejected.
     assert_eq!(a.end(&end).await.unwrap(), None);
     let other = CleanShutdown {
         peer: PeerId(8),
         ..end.clone()
     };
     assert_eq!(a.end(&other).await.unwrap().as_ref(), Some(&end));
-    let is_newest = async |ledger: &mut StoreRecords| {
-        let ended = look(ledger).await.ended.unwrap();
+    let is_newest = async |records: &mut StoreRecords| {
+        let ended = look(records).await.ended.unwrap();
         assert_eq!(ended.end, end);
         ended.is_newest
     };
-    assert!(!is_newest(&mut a).await, "its backup is not there");
+    assert!(!is_newest(&mut a).await, "its backup does not exist");
     let file = |backup: &str, name: &str| {
         let folder = dir.path().join("sets").join(backup);
         std::fs::create_dir_all(&folder).unwrap();
@@ -277,10 +280,10 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
         folder
     };
     file("20260227T190001Z", "manifest.json");
-    assert!(!is_newest(&mut a).await, "its backup is not there");
+    assert!(!is_newest(&mut a).await, "its backup does not exist");
     file("20260228T190001Z", "manifest.json");
     assert!(is_newest(&mut a).await);
-    // What is not finished is no backup.
+    // An unfinished backup does not count.
     let later = file("20260228T191500Z", "plan.json");
     assert!(is_newest(&mut a).await);
     file("20260228T191500Z", "manifest.json");
@@ -288,17 +291,17 @@ async fn a_clean_shutdown_counts_while_its_backup_is_the_newest_complete_one() {
     std::fs::remove_dir_all(later).unwrap();
     file("20260228T190001Z", "tombstone.json");
     assert!(!is_newest(&mut a).await, "its backup is being deleted");
-    // The clean-shutdown record is the highest formed generation's alone.
+    // Only the clean-shutdown record of the highest formed generation counts.
     a.claim(2, &claim_of("a")).await.unwrap();
     a.form(&formed(2, "a")).await.unwrap();
     assert_eq!(look(&mut a).await.ended, None);
 }
 
-/// As in a bucket after versioning was switched on: what is new is listed, and cannot be read for a while.
+/// Simulates a bucket just after versioning is enabled, where new objects are listed but briefly unreadable.
 #[tokio::test]
-async fn what_is_listed_and_cannot_be_read_is_unknown_and_not_missing() {
+async fn a_listed_but_unreadable_record_is_unknown_not_missing() {
     let dir = tempfile::tempdir().unwrap();
-    let mut writes = ledger(dir.path(), "a");
+    let mut writes = records(dir.path(), "a");
     writes.claim(1, &claim_of("a")).await.unwrap();
     writes.form(&formed(1, "a")).await.unwrap();
     writes
@@ -308,7 +311,7 @@ async fn what_is_listed_and_cannot_be_read_is_unknown_and_not_missing() {
     let backup = dir.path().join("sets/20260228T091500Z");
     std::fs::create_dir_all(&backup).unwrap();
     std::fs::write(backup.join("manifest.json"), "{}").unwrap();
-    // More than one list holds.
+    // Add more files than one listing may return.
     std::fs::create_dir(backup.join("parts")).unwrap();
     for part in 0..=crate::store::MAX_LISTED {
         std::fs::write(backup.join(format!("parts/{part}.json")), "").unwrap();

@@ -1,9 +1,8 @@
-//! Blobs of the directory store: a hidden file in the directory of the key, linked under its name
-//! when it is whole and durable.
+//! Blobs in the directory store. A blob is written to a hidden file next to its key and hard-linked to its final name
+//! once it is complete and durable.
 //!
-//! link(2) and not rename(2): it refuses to replace, and NFS has it. (renameat2 with
-//! `RENAME_NOREPLACE` is refused by the kernel's NFS client with EINVAL; rename(2), section
-//! ERRORS: "The filesystem does not support one of the flags".)
+//! Unlike rename(2), link(2) refuses to replace an existing file, and NFS supports it. The kernel's NFS client rejects
+//! renameat2 with `RENAME_NOREPLACE` with EINVAL (rename(2), ERRORS).
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -23,9 +22,8 @@ use crate::store::{
     BlobReader, BlobWriter, Key, Leftover, Op, Prefix, StoreError, Stored, read_back,
 };
 
-/// After so many bytes the kernel is told to write them out and then to forget them. That keeps the
-/// dirty pages of a long stream few (they count as memory of the task, Qdrant's included) and the
-/// final fsync short.
+/// The number of bytes after which the kernel is asked to flush and evict the file's pages. This keeps the final fsync
+/// short and limits dirty pages, which count against the memory that the task shares with Qdrant.
 const WINDOW: u64 = 8 * 1024 * 1024;
 
 impl DirectoryStore {
@@ -52,7 +50,7 @@ impl DirectoryStore {
             name,
             file: Some(File::from(fd)),
             sum: Sum::default(),
-            told: 0,
+            advised_to: 0,
         }))
     }
 
@@ -66,7 +64,7 @@ impl DirectoryStore {
                 if let Some(target) = Partial::target(&entry.name)
                     && let Ok(key) = entry.parent.join(target)
                 {
-                    found.push((key, entry.name, entry.about));
+                    found.push((key, entry.name, entry.stat));
                 }
                 ControlFlow::Continue(())
             },
@@ -77,11 +75,11 @@ impl DirectoryStore {
         let now = self.server_time(&key.parent())?;
         Ok(found
             .into_iter()
-            .map(|(key, name, about)| Leftover {
+            .map(|(key, name, stat)| Leftover {
                 key,
                 name,
-                size: size_of(&about),
-                age: age(now, &about),
+                size: size_of(&stat),
+                age: age(now, &stat),
             })
             .collect())
     }
@@ -109,7 +107,7 @@ impl DirectoryStore {
         let fail = |errno| StoreError::of(OP, &place, errno);
         let name = leftover.name.as_str();
         match walk::look(&dir, name, OP, &place)? {
-            Some(about) if is_file(&about) && age(now, &about) > older => {}
+            Some(stat) if is_file(&stat) && age(now, &stat) > older => {}
             _ => return Ok(false),
         }
         match unlinkat(&dir, name, UnlinkatFlags::NoRemoveDir) {
@@ -121,8 +119,8 @@ impl DirectoryStore {
         Ok(true)
     }
 
-    /// The time by the clock of the file server, in seconds since 1970, as it marks a file that is
-    /// made now. Clocks of different machines are never compared.
+    /// The file server's current Unix time, taken from the mtime of a new file. This avoids comparing the clocks of
+    /// different machines.
     fn server_time(&self, parent: &Prefix) -> Result<i64, StoreError> {
         const OP: Op = Op::List;
         let path = self.root.join(parent.as_str()).display().to_string();
@@ -132,61 +130,67 @@ impl DirectoryStore {
         let (_probe, now) = Temporary::write(dir, b"", FILE_MODE).map_err(fail)?;
         let now = now.and_then(|now| now.duration_since(SystemTime::UNIX_EPOCH).ok());
         let now = now.and_then(|now| i64::try_from(now.as_secs()).ok());
-        now.ok_or_else(|| fail(io::Error::other("a file made now does not say when")))
+        now.ok_or_else(|| {
+            fail(io::Error::other(
+                "cannot determine the file server's time from a new file",
+            ))
+        })
     }
 }
 
-/// A file that is being written under its hidden name.
+/// Writes a blob under its hidden temporary name.
 struct Writer {
     root: PathBuf,
     key: Key,
     place: String,
     dir: File,
     name: String,
-    /// Gone after an error and when finished.
+    /// `None` after an error and after finishing.
     file: Option<File>,
     sum: Sum,
-    /// Up to where the kernel was told to write out.
-    told: u64,
+    /// The offset up to which the kernel has been asked to flush.
+    advised_to: u64,
 }
 
 impl Writer {
-    /// The file, durable and closed; who it is.
+    /// Syncs and closes the file. Returns its metadata, which identifies the inode.
     fn complete(&mut self) -> Result<FileStat, StoreError> {
         const OP: Op = Op::Publish;
         let fail = |e: io::Error| StoreError::of(OP, &self.place, e);
         let Some(file) = self.file.take() else {
-            return Err(fail(io::Error::other("an earlier write of it failed")));
+            return Err(fail(io::Error::other(
+                "an earlier write to this file failed",
+            )));
         };
         file.sync_all().map_err(fail)?;
-        let about = fstat(&file).map_err(|errno| fail(errno.into()))?;
-        if size_of(&about) != self.sum.size() {
+        let stat = fstat(&file).map_err(|errno| fail(errno.into()))?;
+        if size_of(&stat) != self.sum.size() {
             return Err(StoreError::Incomplete {
                 path: self.place.clone(),
                 size: self.sum.size(),
-                found: size_of(&about),
+                found: size_of(&stat),
             });
         }
-        forget(&file, 0, 0);
-        Ok(about)
+        drop_page_cache(&file, 0, 0);
+        Ok(stat)
     }
 }
 
 impl BlobWriter for Writer {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         let Some(mut file) = self.file.take() else {
-            let error = io::Error::other("an earlier write of it failed");
+            let error = io::Error::other("an earlier write to this file failed");
             return Err(StoreError::of(Op::Write, &self.place, error));
         };
         file.write_all(bytes)
             .map_err(|e| StoreError::of(Op::Write, &self.place, e))?;
         self.sum.add(bytes);
-        if self.sum.size() - self.told >= WINDOW {
-            // The last window is on its way out and the one before it is out, or nearly: it is told
-            // twice, because pages that are still dirty are not forgotten (Linux mm/fadvise.c).
-            let from = self.told.saturating_sub(WINDOW);
-            forget(&file, from, self.sum.size() - from);
-            self.told = self.sum.size();
+        if self.sum.size() - self.advised_to >= WINDOW {
+            // Cover the previous window again: the first fadvise only starts writeback, and the kernel does not
+            // evict pages that are still dirty (Linux mm/fadvise.c).
+            let from = self.advised_to.saturating_sub(WINDOW);
+            drop_page_cache(&file, from, self.sum.size() - from);
+            self.advised_to = self.sum.size();
         }
         self.file = Some(file);
         Ok(())
@@ -204,14 +208,14 @@ impl BlobWriter for Writer {
             AtFlags::empty(),
         )
         .map_err(|errno| link_error(OP, &self.place, errno));
-        // What is there decides, not the return code (link(2), BUGS: over NFS an error may hide a
-        // success). Our hidden name still holds the inode, so its number cannot have been reused.
+        // Check the inode rather than the return code: over NFS, link(2) can succeed and still report an error
+        // (link(2), BUGS). The temporary name still holds our inode, so its number cannot have been reused.
         let seen = walk::open(&self.root, &self.key.parent(), OP).and_then(|dir| match dir {
             Some(dir) => walk::look(&dir, name, OP, &self.place),
             None => Ok(None),
         });
-        verdict(&self.place, &ours, linked, seen)?;
-        // Without this name the link count tells an operator that the file is whole.
+        publish_outcome(&self.place, &ours, linked, seen)?;
+        // Remove the temporary name, so that a link count of 1 shows an operator that the file is finished.
         let _ = unlinkat(&self.dir, self.name.as_str(), UnlinkatFlags::NoRemoveDir);
         sync(&self.dir, OP, &self.place).map_err(|e| e.unclear(OP, &self.place))?;
         Ok(std::mem::take(&mut self.sum).done())
@@ -220,15 +224,15 @@ impl BlobWriter for Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // Closed first: NFS renames a file that is unlinked while open, and would leave that name.
+        // Close before unlinking: NFS renames a file that is unlinked while open to `.nfsXXXX` and may leave it behind.
         self.file = None;
-        // What cannot be removed now is a leftover. After a success there is nothing of that name.
+        // If this fails, the file is cleaned up later as a leftover. After `finish` succeeds, the name is already gone.
         let _ = unlinkat(&self.dir, self.name.as_str(), UnlinkatFlags::NoRemoveDir);
     }
 }
 
-/// What an attempt to publish came to.
-fn verdict(
+/// Succeeds if the published name refers to our inode, whatever link(2) returned.
+fn publish_outcome(
     place: &str,
     ours: &FileStat,
     linked: Result<(), StoreError>,
@@ -241,25 +245,24 @@ fn verdict(
     }
 }
 
-/// Reads `file` from the server, not from what this task has cached of it.
+/// Evicts `file` from the page cache first, so that the data is read from the server.
 pub(super) fn reader(file: File, place: String, size: u64) -> Box<dyn BlobReader> {
-    forget(&file, 0, 0);
+    drop_page_cache(&file, 0, 0);
     Box::new(Reader {
         file,
         place,
         size,
         read: 0,
-        told: 0,
+        advised_to: 0,
     })
 }
 
-/// A file that is being read.
 struct Reader {
     file: File,
     place: String,
     size: u64,
     read: u64,
-    told: u64,
+    advised_to: u64,
 }
 
 impl BlobReader for Reader {
@@ -283,32 +286,32 @@ impl BlobReader for Reader {
                 found: self.read,
             });
         }
-        if self.read - self.told >= WINDOW {
-            forget(&self.file, self.told, self.read - self.told);
-            self.told = self.read;
+        if self.read - self.advised_to >= WINDOW {
+            drop_page_cache(&self.file, self.advised_to, self.read - self.advised_to);
+            self.advised_to = self.read;
         }
         Ok(length)
     }
 }
 
-/// Tells the kernel to write out and drop the cached pages of a range (0 long: to the end). Only
-/// advice: where it is not taken, more memory is used and a read may be answered from the cache.
-pub(super) fn forget(file: &File, from: u64, length: u64) {
+/// Asks the kernel to flush and evict a range of the file (length 0 means to the end). The kernel may ignore this,
+/// in which case more memory is used and reads may be served from the cache.
+pub(super) fn drop_page_cache(file: &File, from: u64, length: u64) {
     if let (Ok(from), Ok(length)) = (i64::try_from(from), i64::try_from(length)) {
         let _ = posix_fadvise(file, from, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
 }
 
-pub(super) fn size_of(about: &FileStat) -> u64 {
-    u64::try_from(about.st_size).unwrap_or(0)
+pub(super) fn size_of(stat: &FileStat) -> u64 {
+    u64::try_from(stat.st_size).unwrap_or(0)
 }
 
-fn is_file(about: &FileStat) -> bool {
-    SFlag::from_bits_truncate(about.st_mode) & SFlag::S_IFMT == SFlag::S_IFREG
+fn is_file(stat: &FileStat) -> bool {
+    SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFREG
 }
 
-fn age(now: i64, about: &FileStat) -> Duration {
-    Duration::from_secs(u64::try_from(now.saturating_sub(about.st_mtime)).unwrap_or(0))
+fn age(now: i64, stat: &FileStat) -> Duration {
+    Duration::from_secs(u64::try_from(now.saturating_sub(stat.st_mtime)).unwrap_or(0))
 }
 
 #[cfg(test)]

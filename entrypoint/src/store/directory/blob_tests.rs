@@ -1,4 +1,4 @@
-//! Blobs against what may lie in a directory, and what becomes of writers that die.
+//! Tests blobs against unexpected directory contents and writers that die.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -13,7 +13,7 @@ use crate::store::{MAX_LISTED, Store as _};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn place() -> (TempDir, DirectoryStore) {
+fn temp_store() -> (TempDir, DirectoryStore) {
     let dir = TempDir::new().unwrap();
     let store = DirectoryStore::new(dir.path().join("snapshots"));
     (dir, store)
@@ -34,7 +34,7 @@ fn names(dir: &std::path::Path) -> Vec<String> {
     names
 }
 
-/// The bytes that this thread has fetched from a disk. On tmpfs there are none.
+/// The number of bytes that this thread has read from disk. Reads from tmpfs do not count.
 fn fetched() -> u64 {
     let io = fs::read_to_string("/proc/thread-self/io").unwrap();
     let mut lines = io.lines();
@@ -43,9 +43,9 @@ fn fetched() -> u64 {
 }
 
 #[test]
-fn a_piece_does_not_stay_in_the_page_cache() {
+fn a_range_read_does_not_stay_in_the_page_cache() {
     const SIZE: usize = 4 << 20;
-    let (_dir, store) = place();
+    let (_dir, store) = temp_store();
     write(&store, "restic/pack", &vec![7; SIZE]).unwrap();
     let fetches = || {
         let before = fetched();
@@ -62,7 +62,7 @@ fn a_piece_does_not_stay_in_the_page_cache() {
 #[test]
 fn files_are_readable_by_the_group_and_have_one_name() {
     use std::os::unix::fs::MetadataExt as _;
-    let (_dir, store) = place();
+    let (_dir, store) = temp_store();
     write(&store, "sets/1/a", b"1").unwrap();
     let about = fs::metadata(store.path().join("sets/1/a")).unwrap();
     assert_eq!(about.permissions().mode() & 0o777, 0o640);
@@ -71,8 +71,8 @@ fn files_are_readable_by_the_group_and_have_one_name() {
 }
 
 #[test]
-fn a_writer_at_work_has_a_hidden_file_beside_the_key() {
-    let (_dir, store) = place();
+fn an_active_writer_has_a_hidden_file_next_to_the_key() {
+    let (_dir, store) = temp_store();
     let mut writer = store.begin(&key("sets/1/a.snapshot")).unwrap();
     writer.write(b"12345").unwrap();
     let seen = names(&store.path().join("sets/1"));
@@ -91,8 +91,8 @@ fn a_writer_at_work_has_a_hidden_file_beside_the_key() {
 }
 
 #[test]
-fn only_old_leftovers_of_our_own_naming_are_removed() {
-    let (_dir, store) = place();
+fn only_old_leftovers_that_match_our_naming_are_removed() {
+    let (_dir, store) = temp_store();
     write(&store, "sets/1/a", b"1").unwrap();
     let dir = store.path().join("sets/1");
     let id = |n: u8| uuid::Uuid::from_bytes([n; 16]).simple().to_string();
@@ -136,10 +136,10 @@ fn only_old_leftovers_of_our_own_naming_are_removed() {
     assert!(!store.remove_leftover(&left[0], HOUR).unwrap());
     assert!(store.remove_leftover(&left[1], HOUR).unwrap());
     assert!(!store.remove_leftover(&left[1], HOUR).unwrap());
-    // One that was written to since it was listed is alive.
+    // A file that was modified after it was listed still has an active writer.
     leave(&old, Duration::ZERO);
     assert!(!store.remove_leftover(&left[1], HOUR).unwrap());
-    // A name that was made up does nothing.
+    // A name that is not a partial file's is never removed.
     let made_up = Leftover {
         name: "a".into(),
         ..left[0].clone()
@@ -153,7 +153,7 @@ fn only_old_leftovers_of_our_own_naming_are_removed() {
 
 #[test]
 fn links_are_never_followed() {
-    let (outside, store) = place();
+    let (outside, store) = temp_store();
     write(&store, "sets/1/a", b"1").unwrap();
     let secret = outside.path().join("secret");
     fs::write(&secret, "outside").unwrap();
@@ -186,8 +186,8 @@ fn links_are_never_followed() {
 }
 
 #[test]
-fn folders_are_real_directories_of_names_that_could_be_ours() {
-    let (outside, store) = place();
+fn folders_lists_only_real_directories_with_valid_names() {
+    let (outside, store) = temp_store();
     write(&store, "sets/1/a", b"1").unwrap();
     let sets = store.path().join("sets");
     for name in [".hidden", "with space", "2"] {
@@ -197,34 +197,34 @@ fn folders_are_real_directories_of_names_that_could_be_ours() {
     fs::write(sets.join("file"), "1").unwrap();
     let prefix = Prefix::new("sets").unwrap();
     assert_eq!(store.folders(&prefix).unwrap(), ["1", "2"]);
-    // A replica of the store that has kept deleted backups for half a year.
+    // Simulate a replicated store that has retained deleted backups for half a year.
     let many = 4 * MAX_LISTED + 1;
     for n in 0..many {
         fs::create_dir(sets.join(format!("more-{n}"))).unwrap();
     }
     assert_eq!(store.folders(&prefix).unwrap().len(), many + 2);
-    // What lies in the way of a folder is said, and not taken for none.
+    // A file in place of the folder is an error, not an empty listing.
     let error = store.folders(&Prefix::new("sets/file").unwrap());
     assert!(matches!(error, Err(StoreError::NotADirectory { .. })));
 }
 
 #[test]
-fn a_folder_with_anything_in_it_stays() {
-    let (_dir, store) = place();
+fn a_non_empty_folder_is_not_removed() {
+    let (_dir, store) = temp_store();
     write(&store, "sets/1/a", b"1").unwrap();
     let theirs = store.path().join("sets/1/.theirs");
     fs::write(&theirs, "1").unwrap();
     assert!(store.remove_blob(&key("sets/1/a")).unwrap());
     assert_eq!(names(&store.path().join("sets/1")), [".theirs"]);
     fs::remove_file(theirs).unwrap();
-    // Asked again, as one does whose answer was lost.
+    // Retry, as a caller would after a lost response.
     assert!(!store.remove_blob(&key("sets/1/a")).unwrap());
     assert_eq!(names(store.path()), [""; 0]);
 }
 
 #[test]
-fn a_link_that_appears_before_the_end_is_not_written_through() {
-    let (outside, store) = place();
+fn a_symlink_created_before_finish_is_not_followed() {
+    let (outside, store) = temp_store();
     let mut writer = store.begin(&key("sets/1/a")).unwrap();
     writer.write(b"ours").unwrap();
     let elsewhere = outside.path().join("elsewhere");
@@ -238,8 +238,8 @@ fn a_link_that_appears_before_the_end_is_not_written_through() {
 }
 
 #[test]
-fn a_writer_whose_file_was_taken_away_says_so() {
-    let (_dir, store) = place();
+fn finish_fails_if_the_temporary_file_was_deleted() {
+    let (_dir, store) = temp_store();
     let mut writer = store.begin(&key("sets/1/a")).unwrap();
     writer.write(b"ours").unwrap();
     let dir = store.path().join("sets/1");
@@ -251,8 +251,8 @@ fn a_writer_whose_file_was_taken_away_says_so() {
 }
 
 #[test]
-fn a_file_that_changes_size_is_not_believed() {
-    let (_dir, store) = place();
+fn a_file_that_changes_size_is_reported_as_incomplete() {
+    let (_dir, store) = temp_store();
     let mut writer = store.begin(&key("sets/1/a")).unwrap();
     writer.write(b"ours").unwrap();
     let dir = store.path().join("sets/1");
@@ -276,8 +276,8 @@ fn a_file_that_changes_size_is_not_believed() {
 }
 
 #[test]
-fn what_is_there_decides_and_not_what_was_returned() {
-    let (dir, _store) = place();
+fn the_inode_decides_the_outcome_not_the_return_code() {
+    let (dir, _store) = temp_store();
     let file = |name: &str| {
         let path = dir.path().join(name);
         fs::write(&path, name).unwrap();
@@ -285,30 +285,30 @@ fn what_is_there_decides_and_not_what_was_returned() {
     };
     let (ours, theirs) = (file("ours"), file("theirs"));
     let failed = |errno| Err(link_error(Op::Publish, "/p", errno));
-    // An error that hid a success, and a success that was somebody else's.
+    // The inode at the key decides who won, whether link(2) reported success or failure.
     for linked in [Ok(()), failed(Errno::EIO), failed(Errno::EEXIST)] {
-        verdict("/p", &ours, linked, Ok(Some(ours))).unwrap();
+        publish_outcome("/p", &ours, linked, Ok(Some(ours))).unwrap();
     }
     for linked in [Ok(()), failed(Errno::EEXIST)] {
-        let error = verdict("/p", &ours, linked, Ok(Some(theirs))).unwrap_err();
+        let error = publish_outcome("/p", &ours, linked, Ok(Some(theirs))).unwrap_err();
         assert!(
             matches!(error, StoreError::AlreadyThere { .. }),
             "{error:?}"
         );
     }
-    // Nothing there: refusals are final, all else stays open.
+    // If the key is absent, an explicit refusal is a definite failure and any other result is indeterminate.
     for linked in [Ok(()), failed(Errno::EIO), failed(Errno::EEXIST)] {
         assert!(
-            verdict("/p", &ours, linked, Ok(None))
+            publish_outcome("/p", &ours, linked, Ok(None))
                 .unwrap_err()
                 .is_unclear()
         );
     }
-    let error = verdict("/p", &ours, failed(Errno::EROFS), Ok(None)).unwrap_err();
+    let error = publish_outcome("/p", &ours, failed(Errno::EROFS), Ok(None)).unwrap_err();
     assert!(error.is_read_only() && !error.is_unclear(), "{error:?}");
     let unread = Err(StoreError::of(Op::Publish, "/p", Errno::ESTALE));
     assert!(
-        verdict("/p", &ours, Ok(()), unread)
+        publish_outcome("/p", &ours, Ok(()), unread)
             .unwrap_err()
             .is_unclear()
     );

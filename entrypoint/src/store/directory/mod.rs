@@ -1,9 +1,8 @@
-//! The store as a directory: EFS, or any local Unix file system.
+//! A store backed by a directory on EFS or any local Unix file system.
 //!
-//! Owns the meaning of each store call in terms of files. Every call walks from the root through
-//! freshly opened directories (see [`walk`]), and what a write achieved is read back, not believed
-//! (open(2), link(2) and rename(2), sections BUGS and NOTES: over NFS an error may hide a success).
-//! File locks are used nowhere: an NFS lease that is lost drops them silently.
+//! Every call reopens each directory from the root down (see [`walk`]). The outcome of a write is determined by
+//! reading it back, because over NFS a call can succeed and still report an error (BUGS and NOTES in open(2), link(2)
+//! and rename(2)). File locks are not used, because they are dropped without notice when an NFS lease is lost.
 
 mod blob;
 mod reserve;
@@ -34,24 +33,24 @@ use super::{
 };
 use crate::config::store_key::is_segment;
 
-/// A directory that holds one file for each key. It is made, with mode 0750, by the first write;
-/// records have mode 0640 (both less the umask): readable by the group, for backup and for people; secrets 0600.
+/// A directory with one file per key, created by the first write. Directories have mode 0750 and records 0640, so that
+/// backup tools and operators in the group can read them; secrets have 0600. The umask applies to all of them.
 #[derive(Debug)]
 pub struct DirectoryStore {
     root: PathBuf,
-    /// Directories whose stale temporary files this process has already looked for.
+    /// Directories that this process has already swept for stale temporary files.
     swept: Mutex<BTreeSet<Prefix>>,
 }
 
 impl DirectoryStore {
-    /// Names the directory and touches nothing, so it may be called anywhere.
+    /// Creates the handle without any I/O, so it is safe to call from async code.
     ///
-    /// Links among the parents of `root` are the operator's own word and are followed; `root`
-    /// itself and all below must be real. A link lying on the shared volume would lead every task
-    /// to a place of its own, and each would found a cluster there.
+    /// Symlinks in the parents of `root` are part of the operator's configuration and are followed. `root` and
+    /// everything under it must not be symlinks: one on the shared volume could resolve to a different location in
+    /// each task, and each task would then bootstrap its own cluster.
     #[must_use]
     pub fn new(root: impl AsRef<Path>) -> Self {
-        // Without the trailing slash that would make the system follow a link.
+        // Strip any trailing slash, which would make the kernel follow a symlink despite O_NOFOLLOW.
         let root = root.as_ref().components().collect();
         Self {
             root,
@@ -59,8 +58,8 @@ impl DirectoryStore {
         }
     }
 
-    /// As [`DirectoryStore::new`], and looks whether the directory can be listed. Blocks as every
-    /// call does. One that is missing is fine: the first write makes it.
+    /// Like [`DirectoryStore::new`], but also checks that the directory can be listed, which may block. A missing
+    /// directory is not an error, because the first write creates it.
     ///
     /// # Errors
     /// [`StoreError::NotADirectory`], [`StoreError::Permission`] and so on.
@@ -72,7 +71,7 @@ impl DirectoryStore {
         Ok(store)
     }
 
-    /// The directory itself.
+    /// The store's root directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.root
@@ -90,13 +89,13 @@ impl DirectoryStore {
     }
 
     fn load(&self, op: Op, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
-        afresh(|| match walk::open(&self.root, &key.parent(), op)? {
+        retry_on_estale(|| match walk::open(&self.root, &key.parent(), op)? {
             Some(dir) => load_from(&dir, key.name(), op, &self.place(key)),
             None => Ok(None),
         })
     }
 
-    /// Opens (and makes) the directory of `key` and writes `value` to a temporary file in it.
+    /// Opens the directory of `key`, creating it if needed, and writes `value` to a temporary file in it.
     fn prepare(&self, op: Op, key: &Key, value: &[u8]) -> Result<(File, Temporary), StoreError> {
         let dir = walk::make(&self.root, &key.parent(), op)?;
         let handle = dir
@@ -132,19 +131,18 @@ impl Store for DirectoryStore {
         const OP: Op = Op::Create;
         let place = self.place(key);
         fits(&place, value.len() as u64, MAX_VALUE)?;
-        // Before anything is written, so that an existing record is found on a full or read-only
-        // volume too.
+        // Read before writing, so that an existing record is found even on a full or read-only volume.
         if let Some(dir) = walk::open(&self.root, &key.parent(), OP)? {
             let seen = load_from(&dir, key.name(), OP, &place)?;
             if seen.is_some() {
-                return verdict(&place, value, Ok(()), || sync(&dir, OP, &place), Ok(seen));
+                return create_outcome(&place, value, Ok(()), || sync(&dir, OP, &place), Ok(seen));
             }
         }
         let (dir, temporary) = self.using_reserve(|| self.prepare(OP, key, value))?;
         let linked = linkat(&dir, temporary.name(), &dir, key.name(), AtFlags::empty())
             .map_err(|errno| link_error(OP, &place, errno));
         drop(temporary);
-        verdict(
+        create_outcome(
             &place,
             value,
             linked,
@@ -159,7 +157,7 @@ impl Store for DirectoryStore {
         fits(&place, value.len() as u64, MAX_VALUE)?;
         let (dir, temporary) = self.using_reserve(|| self.prepare(OP, key, value))?;
         match renameat(&dir, temporary.name(), &dir, key.name()) {
-            Ok(()) => temporary.given_away(),
+            Ok(()) => temporary.disarm(),
             Err(errno) => {
                 let error = match errno {
                     Errno::EISDIR | Errno::ENOTEMPTY | Errno::EEXIST => StoreError::NotAFile {
@@ -177,14 +175,14 @@ impl Store for DirectoryStore {
     }
 
     fn list(&self, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
-        afresh(|| walk::list(&self.root, prefix))
+        retry_on_estale(|| walk::list(&self.root, prefix))
     }
 
     fn shows(&self, key: &Key) -> Result<bool, StoreError> {
         const OP: Op = Op::List;
         let parent = key.parent();
         let path = self.root.join(parent.as_str());
-        let entries = afresh(|| match walk::open(&self.root, &parent, OP)? {
+        let entries = retry_on_estale(|| match walk::open(&self.root, &parent, OP)? {
             Some(dir) => walk::entries(dir, &path, OP),
             None => Ok(Vec::new()),
         })?;
@@ -194,7 +192,7 @@ impl Store for DirectoryStore {
     fn folders(&self, prefix: &Prefix) -> Result<Vec<String>, StoreError> {
         const OP: Op = Op::List;
         let path = self.root.join(prefix.as_str());
-        let entries = afresh(|| match walk::open(&self.root, prefix, OP)? {
+        let entries = retry_on_estale(|| match walk::open(&self.root, prefix, OP)? {
             Some(dir) => walk::entries_where(dir, &path, OP, MAX_FOLDERS, is_segment),
             None => Ok(Vec::new()),
         })?;
@@ -233,8 +231,9 @@ impl Store for DirectoryStore {
     }
 
     fn blob(&self, key: &Key) -> Result<Option<Box<dyn BlobReader>>, StoreError> {
-        let reader =
-            |(file, about): (File, Metadata)| blob::reader(file, self.place(key), about.len());
+        let reader = |(file, metadata): (File, Metadata)| {
+            blob::reader(file, self.place(key), metadata.len())
+        };
         Ok(self.file(Op::Read, key)?.map(reader))
     }
 
@@ -245,9 +244,9 @@ impl Store for DirectoryStore {
         };
         let mut piece = vec![0; length];
         let read = file.read_exact_at(&mut piece, offset);
-        // From the start of the file, because the kernel keeps pages that a range covers only in part.
-        // What it has read ahead stays for the next piece.
-        blob::forget(&file, 0, offset.saturating_add(length as u64));
+        // Evict from the start of the file, because the kernel keeps pages that the range covers only partly.
+        // Read-ahead beyond the range stays cached for the next read.
+        blob::drop_page_cache(&file, 0, offset.saturating_add(length as u64));
         match read {
             Ok(()) => Ok(Some(piece)),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
@@ -264,9 +263,9 @@ impl Store for DirectoryStore {
             match Key::new(found.path()) {
                 Ok(key) => each(Listed {
                     key,
-                    size: blob::size_of(&found.about),
+                    size: blob::size_of(&found.stat),
                 }),
-                // Below the deepest level there can be no keys of ours.
+                // Paths deeper than the key depth limit cannot be ours.
                 Err(_) => ControlFlow::Continue(()),
             }
         })
@@ -274,7 +273,7 @@ impl Store for DirectoryStore {
 
     fn settle(&self, key: &Key) -> Result<(), StoreError> {
         const OP: Op = Op::Publish;
-        // The bytes were durable before they had this name; only the name may not be.
+        // The data was synced before it was linked, so only the directory entry may still need syncing.
         match walk::open(&self.root, &key.parent(), OP)? {
             Some(dir) => sync(&dir, OP, &self.place(key)),
             None => Ok(()),
@@ -300,12 +299,12 @@ impl Store for DirectoryStore {
     }
 }
 
-/// How often something is read that others replace meanwhile.
+/// The maximum number of attempts to read a file that other tasks keep replacing.
 const TRIES: u32 = 30;
 
-/// Reads again what was replaced while it was being read: NFS says that the file which was opened is no more
-/// (ESTALE), and the next one under the same name is whole.
-fn afresh<T>(read: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
+/// Retries a read that failed with ESTALE, which NFS returns when the open file was replaced. The replacement under
+/// the same name is always complete.
+fn retry_on_estale<T>(read: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
     let mut tried = 1;
     loop {
         match read() {
@@ -315,12 +314,12 @@ fn afresh<T>(read: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> 
     }
 }
 
-/// Reads one record of an open directory; everything but a plain file of bounded size is refused.
+/// Reads one record from an open directory. Rejects anything but a regular file within the size limit.
 fn load_from(dir: &File, name: &str, op: Op, place: &str) -> Result<Option<Vec<u8>>, StoreError> {
-    let Some((file, about)) = open_file(dir, name, op, place)? else {
+    let Some((file, metadata)) = open_file(dir, name, op, place)? else {
         return Ok(None);
     };
-    fits(place, about.len(), MAX_VALUE)?;
+    fits(place, metadata.len(), MAX_VALUE)?;
     let mut value = Vec::new();
     file.take(MAX_VALUE as u64 + 1)
         .read_to_end(&mut value)
@@ -329,14 +328,14 @@ fn load_from(dir: &File, name: &str, op: Op, place: &str) -> Result<Option<Vec<u
     Ok(Some(value))
 }
 
-/// Opens a file of an open directory for reading; everything but a plain file is refused.
+/// Opens a file in an open directory for reading. Rejects anything but a regular file.
 fn open_file(
     dir: &File,
     name: &str,
     op: Op,
     place: &str,
 ) -> Result<Option<(File, Metadata)>, StoreError> {
-    // NONBLOCK: a FIFO lying there must not hold us; it has no effect on plain files.
+    // O_NONBLOCK prevents blocking on a FIFO and has no effect on regular files.
     let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let file = match openat(dir, name, flags, Mode::empty()) {
         Ok(fd) => File::from(fd),
@@ -346,16 +345,16 @@ fn open_file(
         }
         Err(errno) => return Err(StoreError::of(op, place, errno)),
     };
-    let about = file.metadata().map_err(|e| StoreError::of(op, place, e))?;
-    if !about.is_file() {
+    let metadata = file.metadata().map_err(|e| StoreError::of(op, place, e))?;
+    if !metadata.is_file() {
         return Err(StoreError::NotAFile { path: place.into() });
     }
-    Ok(Some((file, about)))
+    Ok(Some((file, metadata)))
 }
 
-/// What an attempt to create came to. The bytes that are there decide; the return code of the link
-/// only explains why there are none.
-fn verdict(
+/// Determines the outcome of an exclusive create from the stored bytes. The result of link(2) is used only to explain
+/// why nothing is stored.
+fn create_outcome(
     place: &str,
     value: &[u8],
     linked: Result<(), StoreError>,
@@ -366,16 +365,15 @@ fn verdict(
     if seen != value {
         return Ok(Created::Exists(seen));
     }
-    // Durable before it is called ours, also when an earlier attempt of ours made it.
+    // Sync before reporting success, even if the record comes from one of our earlier attempts.
     sync().map_err(|e| e.unclear(Op::Create, place))?;
     Ok(Created::Ours)
 }
 
 fn link_error(op: Op, place: &str, errno: Errno) -> StoreError {
     match errno {
-        // EPERM is how link(2) reports a file system without hard links. (It is also the answer
-        // of fs.protected_hardlinks for files that one may not read and write, which cannot be
-        // the case for a file that we have just made.)
+        // link(2) returns EPERM on a file system without hard links. fs.protected_hardlinks also causes EPERM, but
+        // only for files that the caller cannot read and write, which cannot apply to a file we just created.
         Errno::EPERM | Errno::EOPNOTSUPP | Errno::ENOSYS => StoreError::Unsupported {
             what: "hard links",
             path: place.into(),

@@ -1,5 +1,5 @@
-//! Room that backups must leave: after a total loss the new tasks have to write their records before they can
-//! restore. It is a file, which goes when a record does not fit.
+//! Reserves space that backups cannot use, because after a total loss new tasks must write their records before they
+//! can restore. The reserve is a placeholder file that is deleted when a record does not fit.
 
 use nix::fcntl::renameat;
 
@@ -7,7 +7,7 @@ use super::temporary::{FILE_MODE, Temporary};
 use super::{DirectoryStore, walk};
 use crate::store::{Op, Prefix, StoreError};
 
-/// The leading dot keeps it out of the space of keys.
+/// The leading dot ensures that the name is not a valid key.
 const NAME: &str = ".reserve";
 const BYTES: usize = 4 << 20;
 
@@ -22,13 +22,13 @@ impl DirectoryStore {
         let made = dir.try_clone().and_then(|handle| {
             let (file, _) = Temporary::write(handle, &vec![0; BYTES], FILE_MODE)?;
             renameat(&dir, file.name(), &dir, NAME)?;
-            file.given_away();
+            file.disarm();
             Ok(())
         });
         made.map_err(|error| StoreError::of(OP, place, error))
     }
 
-    /// Writes once more, without the reserve, what has not fitted.
+    /// Runs `write`. If the store is full, deletes the reserve and retries once.
     pub(super) fn using_reserve<T>(
         &self,
         write: impl Fn() -> Result<T, StoreError>,
@@ -36,7 +36,7 @@ impl DirectoryStore {
         match write() {
             Err(full) if full.is_full() => match std::fs::remove_file(self.root.join(NAME)) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(full),
-                // Or another task has just removed it.
+                // Also retry if another task has just deleted the reserve.
                 _ => write(),
             },
             written => written,
@@ -52,7 +52,7 @@ mod tests {
     use crate::store::{Key, Store};
 
     #[test]
-    fn a_full_store_takes_records_and_no_backups() {
+    fn a_full_store_accepts_records_but_not_backups() {
         let dir = tempfile::tempdir().unwrap();
         let mount = Command::new("mount")
             .args(["-t", "tmpfs", "-o", "size=6m", "tmpfs"])

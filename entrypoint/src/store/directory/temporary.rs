@@ -1,5 +1,5 @@
-//! Temporary files of the directory store. Owns their names, their removal, and the sweep of those
-//! that a killed writer left behind; touches no other file.
+//! Names and removes the directory store's temporary files, including those left by a killed writer. No other files
+//! are touched.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -13,36 +13,34 @@ use uuid::Uuid;
 
 use crate::config::store_key::is_segment;
 
-/// The leading dot keeps them out of the space of keys.
-const BEFORE: &str = ".entrypoint-";
-const AFTER: &str = ".tmp";
-/// For the owner writing, for the group reading.
+/// The leading dot ensures that a temporary name is never a valid key.
+const PREFIX: &str = ".entrypoint-";
+const SUFFIX: &str = ".tmp";
 pub(super) const FILE_MODE: u32 = 0o640;
-/// For the owner alone.
 pub(super) const SECRET_MODE: u32 = 0o600;
-/// One that has lain this long has no writer any more; a writer that slept longer finds its file
-/// gone, gets an error and begins again.
+/// The age at which a temporary file is considered abandoned. A writer that was paused for longer finds its file
+/// missing, gets an error and starts again.
 const STALE: Duration = Duration::from_secs(60 * 60);
-/// Most entries looked at and most files removed by one sweep, so that it stays short on EFS.
-const SWEEP_LOOKS: usize = 1024;
+/// Limits on the entries scanned and the files removed per sweep, to keep a sweep fast on EFS.
+const SWEEP_ENTRIES: usize = 1024;
 const SWEEP_REMOVALS: usize = 32;
 
-/// Names of blobs that are being written: `.NAME.ID.partial` beside `NAME`.
+/// The naming scheme for unfinished blobs: `.NAME.ID.partial` next to `NAME`.
 pub(super) struct Partial;
 
 impl Partial {
-    const AFTER: &str = ".partial";
+    const SUFFIX: &str = ".partial";
 
-    /// A new one, hidden from the space of keys by its leading dot.
+    /// Returns a unique temporary name for `target`. The leading dot ensures that it is not a valid key.
     pub(super) fn name_for(target: &str) -> String {
-        format!(".{target}.{}{}", Uuid::new_v4().simple(), Self::AFTER)
+        format!(".{target}.{}{}", Uuid::new_v4().simple(), Self::SUFFIX)
     }
 
-    /// The name that such a file is meant for; `None` when it is not one of ours.
+    /// Returns the final name for a partial file, or `None` if `name` does not follow the scheme.
     pub(super) fn target(name: &str) -> Option<&str> {
         let (target, id) = name
             .strip_prefix('.')?
-            .strip_suffix(Self::AFTER)?
+            .strip_suffix(Self::SUFFIX)?
             .rsplit_once('.')?;
         (is_segment(target) && id.len() == 32 && Uuid::try_parse(id).is_ok()).then_some(target)
     }
@@ -52,30 +50,33 @@ impl Partial {
 pub(super) struct Temporary {
     dir: File,
     name: String,
-    there: bool,
+    remove_on_drop: bool,
 }
 
 impl Temporary {
-    /// Writes `value` to a new file in `dir`, down to the disk. Gives with it the time of that
-    /// write by the clock of the file server.
+    /// Writes `value` to a new file in `dir` and syncs it. Also returns the file's mtime, which is the current time on
+    /// the file server.
     pub(super) fn write(
         dir: File,
         value: &[u8],
         mode: u32,
     ) -> io::Result<(Self, Option<SystemTime>)> {
-        let name = format!("{BEFORE}{}{AFTER}", Uuid::new_v4().simple());
+        let name = format!("{PREFIX}{}{SUFFIX}", Uuid::new_v4().simple());
         let flags =
             OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let fd = openat(&dir, name.as_str(), flags, Mode::from_bits_truncate(mode))?;
         let temporary = Self {
             dir,
             name,
-            there: true,
+            remove_on_drop: true,
         };
         let mut file = File::from(fd);
         file.write_all(value)?;
         file.sync_all()?;
-        let now = file.metadata().and_then(|about| about.modified()).ok();
+        let now = file
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok();
         Ok((temporary, now))
     }
 
@@ -83,24 +84,23 @@ impl Temporary {
         self.name.as_str()
     }
 
-    /// Says that the name was given away by a rename.
-    pub(super) fn given_away(mut self) {
-        self.there = false;
+    /// Skips the removal on drop, after the file has been renamed.
+    pub(super) fn disarm(mut self) {
+        self.remove_on_drop = false;
     }
 }
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        if self.there {
-            // What cannot be removed now is swept later.
+        if self.remove_on_drop {
+            // If this fails, a later sweep removes the file.
             let _ = unlinkat(&self.dir, self.name.as_str(), UnlinkatFlags::NoRemoveDir);
         }
     }
 }
 
-/// Removes temporary files of this store in `dir` that are stale at `now`. Both times come from
-/// the file server, so clocks of different machines are never compared. Errors are of no
-/// consequence: the next process tries again.
+/// Removes this store's temporary files in `dir` that are stale at `now`. Both `now` and the mtimes come from the file
+/// server, so clock skew does not matter. Errors are ignored, because the next process sweeps again.
 pub(super) fn sweep(dir: &File, now: Option<SystemTime>) {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     let Some(now) = now else { return };
@@ -109,7 +109,7 @@ pub(super) fn sweep(dir: &File, now: Option<SystemTime>) {
     };
     let stale = entries
         .iter()
-        .take(SWEEP_LOOKS)
+        .take(SWEEP_ENTRIES)
         .filter_map(|entry| entry.ok()?.file_name().to_str().ok().map(str::to_owned))
         .filter(|name| is_ours(name) && is_stale(dir, name, now))
         .take(SWEEP_REMOVALS);
@@ -119,19 +119,19 @@ pub(super) fn sweep(dir: &File, now: Option<SystemTime>) {
 }
 
 fn is_ours(name: &str) -> bool {
-    name.strip_prefix(BEFORE)
-        .and_then(|rest| rest.strip_suffix(AFTER))
+    name.strip_prefix(PREFIX)
+        .and_then(|rest| rest.strip_suffix(SUFFIX))
         .is_some_and(|id| Uuid::try_parse(id).is_ok())
 }
 
 fn is_stale(dir: &File, name: &str, now: SystemTime) -> bool {
     let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let age = || -> io::Result<Option<Duration>> {
-        let about = File::from(openat(dir, name, flags, Mode::empty())?).metadata()?;
+        let metadata = File::from(openat(dir, name, flags, Mode::empty())?).metadata()?;
         Ok(now
-            .duration_since(about.modified()?)
+            .duration_since(metadata.modified()?)
             .ok()
-            .filter(|_| about.is_file()))
+            .filter(|_| metadata.is_file()))
     };
     age().is_ok_and(|age| age.is_some_and(|age| age > STALE))
 }

@@ -1,4 +1,4 @@
-//! The directory store against the conformance suite and against what may lie in a directory.
+//! Tests the directory store with the conformance suite and with unexpected directory contents.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -12,7 +12,7 @@ use super::*;
 use crate::store::MAX_LISTED;
 use crate::store::testing::{conformance, key};
 
-fn place() -> (TempDir, DirectoryStore) {
+fn temp_store() -> (TempDir, DirectoryStore) {
     let dir = TempDir::new().unwrap();
     let store = DirectoryStore::new(dir.path().join("snapshots/.cluster"));
     (dir, store)
@@ -36,8 +36,8 @@ fn conforms() {
 }
 
 #[test]
-fn makes_directories_and_files_readable_by_the_group_and_leaves_no_temporaries() {
-    let (_dir, store) = place();
+fn creates_group_readable_files_and_leaves_no_temporaries() {
+    let (_dir, store) = temp_store();
     assert_eq!(
         DirectoryStore::open(store.path())
             .unwrap()
@@ -45,7 +45,10 @@ fn makes_directories_and_files_readable_by_the_group_and_leaves_no_temporaries()
             .unwrap(),
         []
     );
-    assert!(!store.path().exists(), "reading makes nothing");
+    assert!(
+        !store.path().exists(),
+        "reading must not create the directory"
+    );
     assert_eq!(
         store
             .create(&key("generations/000001/claim.json"), b"1")
@@ -59,7 +62,7 @@ fn makes_directories_and_files_readable_by_the_group_and_leaves_no_temporaries()
             .permissions()
             .mode()
     };
-    // The umask of the test may take away more, never give.
+    // The umask can only remove permission bits, so check that there are no extra ones.
     assert_eq!(mode("") & !0o750 & 0o777, 0);
     assert_eq!(mode("generations/000001/claim.json") & !0o640 & 0o777, 0);
     assert_eq!(mode("generations/000001/claim.json") & 0o600, 0o600);
@@ -71,15 +74,15 @@ fn makes_directories_and_files_readable_by_the_group_and_leaves_no_temporaries()
 }
 
 #[test]
-fn a_file_in_place_of_a_directory_is_named() {
-    let (dir, store) = place();
+fn a_file_in_place_of_a_directory_is_reported() {
+    let (dir, store) = temp_store();
     fs::write(dir.path().join("snapshots"), "").unwrap();
     let error = DirectoryStore::open(store.path()).unwrap_err();
     assert!(
         matches!(error, StoreError::NotADirectory { .. }),
         "{error:?}"
     );
-    let (_dir, store) = place();
+    let (_dir, store) = temp_store();
     assert_eq!(store.create(&key("members"), b"1").unwrap(), Created::Ours);
     for error in [
         store.read(&key("members/a")).map(drop).unwrap_err(),
@@ -100,7 +103,7 @@ fn a_file_in_place_of_a_directory_is_named() {
 
 #[test]
 fn links_are_refused_everywhere_below_and_at_the_root() {
-    let (dir, store) = place();
+    let (dir, store) = temp_store();
     let elsewhere = dir.path().join("elsewhere");
     fs::create_dir(&elsewhere).unwrap();
     fs::write(elsewhere.join("a.json"), "theirs").unwrap();
@@ -151,8 +154,8 @@ fn links_are_refused_everywhere_below_and_at_the_root() {
 }
 
 #[test]
-fn what_is_no_record_is_refused_without_hanging() {
-    let (_dir, store) = place();
+fn special_files_are_rejected_without_hanging() {
+    let (_dir, store) = temp_store();
     store.put(&key("members/a.json"), b"1").unwrap();
     fs::create_dir(store.path().join("claim.json")).unwrap();
     nix::unistd::mkfifo(&store.path().join("fifo.json"), Mode::S_IRWXU).unwrap();
@@ -181,8 +184,8 @@ fn what_is_no_record_is_refused_without_hanging() {
 }
 
 #[test]
-fn oversized_files_are_refused_and_truncated_ones_given_as_they_are() {
-    let (_dir, store) = place();
+fn oversized_files_are_rejected_and_truncated_ones_returned_unchanged() {
+    let (_dir, store) = temp_store();
     store.put(&key("a"), b"1").unwrap();
     fs::write(store.path().join("big"), vec![0; MAX_VALUE + 1]).unwrap();
     fs::write(store.path().join("cut"), "{\"tok").unwrap();
@@ -211,7 +214,7 @@ fn oversized_files_are_refused_and_truncated_ones_given_as_they_are() {
 
 #[test]
 fn foreign_names_are_ignored_and_too_many_keys_are_an_error() {
-    let (_dir, store) = place();
+    let (_dir, store) = temp_store();
     store.put(&key("members/a"), b"1").unwrap();
     fs::write(store.path().join(".nfs0001"), "").unwrap();
     fs::write(store.path().join("read me.txt"), "").unwrap();
@@ -230,7 +233,7 @@ fn foreign_names_are_ignored_and_too_many_keys_are_an_error() {
 
 #[test]
 fn leftovers_of_a_killed_writer_are_ignored_and_swept_when_stale() {
-    let (_dir, store) = place();
+    let (_dir, store) = temp_store();
     store.put(&key("members/a"), b"1").unwrap();
     let members = store.path().join("members");
     let leave = |name: &str, age: Duration| {
@@ -244,7 +247,7 @@ fn leftovers_of_a_killed_writer_are_ignored_and_swept_when_stale() {
     leave(".entrypoint-mine.tmp", hour);
     leave(".somebody.tmp", hour);
     assert_eq!(store.list(&Prefix::root()).unwrap(), [key("members/a")]);
-    // This process has swept already; the next one does it with its first write.
+    // Each store instance sweeps a directory only on its first write, so only a new instance removes the stale file.
     store.put(&key("members/a"), b"2").unwrap();
     assert_eq!(names(&members).len(), 5);
     DirectoryStore::new(store.path())
@@ -258,10 +261,10 @@ fn leftovers_of_a_killed_writer_are_ignored_and_swept_when_stale() {
 }
 
 #[test]
-fn the_verdict_is_what_is_there_and_not_what_was_returned() {
+fn the_stored_bytes_decide_the_outcome_not_the_return_code() {
     let failed = |errno: Errno| link_error(Op::Create, "/p", errno);
     let judge = |linked, seen: Result<Option<&[u8]>, StoreError>| {
-        verdict(
+        create_outcome(
             "/p",
             b"ours",
             linked,
@@ -269,7 +272,7 @@ fn the_verdict_is_what_is_there_and_not_what_was_returned() {
             seen.map(|seen| seen.map(<[u8]>::to_vec)),
         )
     };
-    // An error that hid a success, and a success that was somebody else's.
+    // The stored bytes decide who won, whether link(2) reported success or failure.
     assert_eq!(
         judge(Err(failed(Errno::EIO)), Ok(Some(b"ours"))).unwrap(),
         Created::Ours
@@ -284,7 +287,7 @@ fn the_verdict_is_what_is_there_and_not_what_was_returned() {
         judge(Err(failed(Errno::EEXIST)), Ok(Some(b"theirs"))).unwrap(),
         theirs
     );
-    // Nothing there: refusals are final, all else stays open.
+    // If the key is absent, an explicit refusal is a definite failure and any other result is indeterminate.
     assert!(judge(Ok(()), Ok(None)).unwrap_err().is_unclear());
     assert!(
         judge(Err(failed(Errno::EIO)), Ok(None))
@@ -304,22 +307,26 @@ fn the_verdict_is_what_is_there_and_not_what_was_returned() {
     for errno in [Errno::EPERM, Errno::EOPNOTSUPP, Errno::ENOSYS] {
         let error = judge(Err(failed(errno)), Ok(None)).unwrap_err();
         assert!(matches!(error, StoreError::Unsupported { .. }), "{error:?}");
-        assert!(error.to_string().contains("refuses hard links"), "{error}");
+        assert!(
+            error.to_string().contains("does not support hard links"),
+            "{error}"
+        );
     }
-    // Not readable, or not durable: open.
+    // The outcome is also indeterminate if the read-back or the sync fails.
     let unread = StoreError::of(Op::Create, "/p", Errno::ESTALE);
     assert!(judge(Ok(()), Err(unread)).unwrap_err().is_unclear());
     let unsynced = || Err(StoreError::of(Op::Create, "/p", Errno::ENOSPC));
-    let error = verdict("/p", b"ours", Ok(()), unsynced, Ok(Some(b"ours".to_vec()))).unwrap_err();
+    let error =
+        create_outcome("/p", b"ours", Ok(()), unsynced, Ok(Some(b"ours".to_vec()))).unwrap_err();
     assert!(error.is_unclear() && error.is_full(), "{error:?}");
 }
 
 #[test]
-fn what_was_replaced_while_it_was_read_is_read_again() {
+fn a_read_is_retried_on_estale() {
     let stale = || Err(StoreError::of(Op::Read, "/p", Errno::ESTALE));
     let reads = std::cell::Cell::new(0);
     let read = |good_at: u32| {
-        afresh(|| {
+        retry_on_estale(|| {
             reads.set(reads.get() + 1);
             match reads.get() == good_at {
                 true => Ok(good_at),
@@ -331,6 +338,6 @@ fn what_was_replaced_while_it_was_read_is_read_again() {
     reads.set(0);
     assert!(read(TRIES + 1).unwrap_err().is_stale());
     assert_eq!(reads.get(), TRIES);
-    let other: Result<(), _> = afresh(|| Err(StoreError::of(Op::Read, "/p", Errno::EIO)));
+    let other: Result<(), _> = retry_on_estale(|| Err(StoreError::of(Op::Read, "/p", Errno::EIO)));
     assert!(!other.unwrap_err().is_stale());
 }

@@ -1,11 +1,9 @@
-//! Opening, making and listing the directories of the store. Owns the walk from the root; knows
-//! nothing of what the files contain.
+//! Opens, creates and lists the store's directories, without interpreting the files in them.
 //!
-//! Every directory on the way is opened anew on each call, one segment at a time and never through
-//! a link. Besides refusing links this is what makes a read current on NFS: opening a directory
-//! forces its attributes to be fetched (Linux fs/nfs/dir.c, nfs_lookup_verify_inode), and only that
-//! ends a cached "no such file", which a plain open by path may repeat for up to 60 s (acdirmax;
-//! ECS lets nobody set mount options).
+//! Each call reopens every directory on the path, one segment at a time and without following symlinks. This also
+//! keeps reads fresh on NFS: opening a directory revalidates its attributes (Linux fs/nfs/dir.c,
+//! nfs_lookup_verify_inode), which is the only way to invalidate a cached negative lookup. A plain open by path can
+//! keep returning ENOENT for up to 60 s (acdirmax), and ECS does not allow setting mount options.
 
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -23,21 +21,20 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 use crate::config::store_key::{MAX_DEPTH, is_segment};
 use crate::store::{Key, MAX_LISTED, Op, Prefix, StoreError};
 
-/// For the owner everything, for the group looking.
 const DIRECTORY_MODE: u32 = 0o750;
 
-/// Most entries of one directory that are looked at, foreign names and temporary files included.
+/// The maximum number of entries scanned per directory, including unrelated and temporary files.
 const MAX_ENTRIES: usize = 4 * MAX_LISTED;
 
-/// The same where files are visited. Between two prunes each changed shard of each backup adds an index file to one
-/// directory, and nothing is backed up, restored or pruned without listing it.
+/// The entry limit for [`visit`]. It is higher because, between prunes, every changed shard of every backup adds an
+/// index file to a single directory, and backup, restore and prune all need to list it.
 const MAX_VISITED: usize = 64 * MAX_LISTED;
 
 fn flags() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC
 }
 
-/// Opens the directory of `prefix`; `None` when it, or anything above it, does not exist.
+/// Opens the directory of `prefix`. Returns `None` if it or any of its parents does not exist.
 pub(super) fn open(root: &Path, prefix: &Prefix, op: Op) -> Result<Option<File>, StoreError> {
     let Some(mut dir) = opened(open_root(root), root, op)? else {
         return Ok(None);
@@ -53,26 +50,26 @@ pub(super) fn open(root: &Path, prefix: &Prefix, op: Op) -> Result<Option<File>,
     Ok(Some(dir))
 }
 
-/// Opens the root. When it is missing, the one above it is opened first: that ends what the system remembers of it,
-/// and another task may have made the root meanwhile.
+/// Opens the root. If it appears to be missing, retries through its parent to invalidate the NFS lookup cache, because
+/// another task may have just created it.
 fn open_root(root: &Path) -> nix::Result<OwnedFd> {
     let missing = match open_path(root, flags(), Mode::empty()) {
         Err(Errno::ENOENT) => Err(Errno::ENOENT),
         opened => return opened,
     };
-    let (Some(above), Some(name)) = (root.parent(), root.file_name()) else {
+    let (Some(parent), Some(name)) = (root.parent(), root.file_name()) else {
         return missing;
     };
-    // Links above the root are the operator's own word.
-    match open_path(above, flags().difference(OFlag::O_NOFOLLOW), Mode::empty()) {
-        Ok(above) => openat(&above, name, flags(), Mode::empty()),
-        // Somebody may use the root who may not list what is above it.
+    // Symlinks above the root are part of the operator's configuration, so follow them.
+    match open_path(parent, flags().difference(OFlag::O_NOFOLLOW), Mode::empty()) {
+        Ok(parent) => openat(&parent, name, flags(), Mode::empty()),
+        // The user may have access to the root without permission to list its parent.
         Err(Errno::EACCES) => missing,
         Err(error) => Err(error),
     }
 }
 
-/// Opens the directory of `prefix` and makes, durably, what is missing of it.
+/// Opens the directory of `prefix`, creating and syncing any missing directories on the way.
 pub(super) fn make(root: &Path, prefix: &Prefix, op: Op) -> Result<File, StoreError> {
     let fail = |path: &Path, e: io::Error| StoreError::of(op, path.display().to_string(), e);
     let gone = |path: &Path| fail(path, Errno::ENOENT.into());
@@ -90,7 +87,7 @@ pub(super) fn make(root: &Path, prefix: &Prefix, op: Op) -> Result<File, StoreEr
             Some(next) => next,
             None => {
                 match mkdirat(&dir, segment, Mode::from_bits_truncate(DIRECTORY_MODE)) {
-                    // Another task was quicker; its directory must be durable for us as well.
+                    // If another task created it first, still sync below, because we depend on it being durable.
                     Ok(()) | Err(Errno::EEXIST) => {}
                     Err(errno) => return Err(fail(&path, errno.into())),
                 }
@@ -104,11 +101,11 @@ pub(super) fn make(root: &Path, prefix: &Prefix, op: Op) -> Result<File, StoreEr
     Ok(dir)
 }
 
-/// Makes the root and its missing parents, each durable in the one above.
+/// Creates the root and its missing parents, syncing each parent directory.
 fn make_root(path: &Path) -> io::Result<()> {
-    let above = match path.parent() {
-        Some(above) if above.as_os_str().is_empty() => Path::new("."),
-        Some(above) => above,
+    let parent = match path.parent() {
+        Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
+        Some(parent) => parent,
         None => return Ok(()),
     };
     let builder = {
@@ -118,49 +115,49 @@ fn make_root(path: &Path) -> io::Result<()> {
     };
     let made = match builder.create(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            make_root(above)?;
+            make_root(parent)?;
             builder.create(path)
         }
         made => made,
     };
     match made {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
-        _ => File::open(above)?.sync_all(),
+        _ => File::open(parent)?.sync_all(),
     }
 }
 
-/// Removes the directory of `prefix` if it is empty, and then the one above it, but never the root.
-/// One that cannot be removed stays: what lies in it is not ours to judge, and an empty one does no
-/// harm. Whoever is about to make a file in it is told that it is gone, and has written nothing.
+/// Removes the directory of `prefix` if it is empty, then its empty parents, but never the root. Failures are ignored:
+/// the contents may not be ours, and an empty directory is harmless. A concurrent writer that was about to create a
+/// file there gets ENOENT and has written nothing.
 pub(super) fn prune(root: &Path, prefix: &Prefix) {
-    // The root is no key.
+    // The root is not a valid key, which ends the loop.
     let mut folder = Key::new(prefix.as_str());
     while let Ok(key) = folder {
-        let above = key.parent();
-        let removed = match open(root, &above, Op::Remove) {
+        let parent = key.parent();
+        let removed = match open(root, &parent, Op::Remove) {
             Ok(Some(dir)) => unlinkat(&dir, key.name(), UnlinkatFlags::RemoveDir).is_ok(),
             Ok(None) | Err(_) => false,
         };
         if !removed {
             return;
         }
-        folder = Key::new(above.as_str());
+        folder = Key::new(parent.as_str());
     }
 }
 
-/// Every key below `prefix`, complete or an error.
+/// Lists every key under `prefix`. Returns an error rather than a partial list.
 pub(super) fn list(root: &Path, prefix: &Prefix) -> Result<Vec<Key>, StoreError> {
     let mut keys = Vec::new();
-    let mut ahead = vec![prefix.clone()];
+    let mut pending = vec![prefix.clone()];
     let mut directories = 0;
-    while let Some(prefix) = ahead.pop() {
-        // One that vanished since it was seen holds nothing.
+    while let Some(prefix) = pending.pop() {
+        // The directory may have been removed since its parent was listed.
         let Some(dir) = open(root, &prefix, Op::List)? else {
             continue;
         };
         let path = root.join(prefix.as_str());
         for (name, kind) in entries(dir, &path, Op::List)? {
-            // Below the deepest level there can be no keys of ours.
+            // Paths deeper than the key depth limit cannot be ours.
             let Ok(key) = prefix.join(&name) else {
                 continue;
             };
@@ -169,17 +166,19 @@ pub(super) fn list(root: &Path, prefix: &Prefix) -> Result<Vec<Key>, StoreError>
                 Kind::Directory if prefix.segments().count() + 1 >= MAX_DEPTH => {}
                 Kind::Directory => {
                     directories += 1;
-                    ahead.push(Prefix::new(key.as_str())?);
+                    pending.push(Prefix::new(key.as_str())?);
                 }
-                // Ignoring it could hide a record, so it is said instead.
+                // Fail rather than skip: a symlink or special file could hide a record.
                 Kind::Other => {
                     return Err(StoreError::NotAFile {
-                        path: shown(&path.join(name)),
+                        path: display(&path.join(name)),
                     });
                 }
             }
             if keys.len() > MAX_LISTED || directories > MAX_LISTED {
-                return Err(StoreError::TooMany { path: shown(root) });
+                return Err(StoreError::TooMany {
+                    path: display(root),
+                });
             }
         }
     }
@@ -187,18 +186,15 @@ pub(super) fn list(root: &Path, prefix: &Prefix) -> Result<Vec<Key>, StoreError>
     Ok(keys)
 }
 
-/// One file that [`visit`] met.
+/// A file found by [`visit`].
 pub(super) struct Found {
-    /// The directory that it lies in.
     pub(super) parent: Prefix,
-    /// Its name there.
     pub(super) name: String,
-    /// What the system says about it.
-    pub(super) about: FileStat,
+    pub(super) stat: FileStat,
 }
 
 impl Found {
-    /// Its path below the root.
+    /// The path relative to the store root.
     pub(super) fn path(&self) -> String {
         match self.parent.as_str() {
             "" => self.name.clone(),
@@ -207,66 +203,60 @@ impl Found {
     }
 }
 
-/// Shows `each` every plain file below `prefix` whose name could be a segment of a key, or is
-/// `hidden`, until it breaks off. Holds one directory at a time in memory, and the names of those
-/// ahead.
+/// Calls `each`, until it breaks, for every regular file under `prefix` whose name is a valid key segment or matches
+/// `hidden`. Only one directory listing and the names of the unvisited directories are kept in memory.
 pub(super) fn visit(
     root: &Path,
     prefix: &Prefix,
     hidden: fn(&str) -> bool,
     each: &mut dyn FnMut(Found) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
-    let mut ahead = vec![prefix.clone()];
-    while let Some(parent) = ahead.pop() {
+    let mut pending = vec![prefix.clone()];
+    while let Some(parent) = pending.pop() {
         let Some(dir) = open(root, &parent, Op::List)? else {
             continue;
         };
         let path = root.join(parent.as_str());
-        let look_in = dir
+        let dir_handle = dir
             .try_clone()
-            .map_err(|e| StoreError::of(Op::List, shown(&path), e))?;
+            .map_err(|e| StoreError::of(Op::List, display(&path), e))?;
         let wanted = |name: &str| is_segment(name) || hidden(name);
         for (name, kind) in entries_where(dir, &path, Op::List, MAX_VISITED, wanted)? {
             match kind {
                 Kind::Directory => match parent.join(&name) {
                     Ok(key) if parent.segments().count() + 1 < MAX_DEPTH => {
-                        ahead.push(Prefix::new(key.as_str())?);
+                        pending.push(Prefix::new(key.as_str())?);
                     }
                     _ => {}
                 },
-                // Ignoring it could hide a file of ours, so it is said instead.
+                // Fail rather than skip: a symlink or special file could hide one of our files.
                 Kind::Other => {
                     return Err(StoreError::NotAFile {
-                        path: shown(&path.join(name)),
+                        path: display(&path.join(name)),
                     });
                 }
                 Kind::File => {
-                    let place = shown(&path.join(&name));
-                    // One that vanished since it was seen is none.
-                    if let Some(about) = look(&look_in, &name, Op::List, &place)? {
+                    let place = display(&path.join(&name));
+                    // Skip a file that was removed after the directory was listed.
+                    if let Some(stat) = look(&dir_handle, &name, Op::List, &place)? {
                         let parent = parent.clone();
-                        if each(Found {
-                            parent,
-                            name,
-                            about,
-                        })
-                        .is_break()
-                        {
+                        if each(Found { parent, name, stat }).is_break() {
                             return Ok(());
                         }
                     }
                 }
             }
         }
-        if ahead.len() > MAX_LISTED {
-            return Err(StoreError::TooMany { path: shown(&path) });
+        if pending.len() > MAX_LISTED {
+            return Err(StoreError::TooMany {
+                path: display(&path),
+            });
         }
     }
     Ok(())
 }
 
-/// What the system says about a name in an open directory, links not followed; `None` when there
-/// is nothing.
+/// Stats `name` in an open directory without following symlinks. Returns `None` if it does not exist.
 pub(super) fn look(
     dir: &File,
     name: &str,
@@ -274,13 +264,13 @@ pub(super) fn look(
     place: &str,
 ) -> Result<Option<FileStat>, StoreError> {
     match fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
-        Ok(about) => Ok(Some(about)),
+        Ok(stat) => Ok(Some(stat)),
         Err(Errno::ENOENT) => Ok(None),
         Err(errno) => Err(StoreError::of(op, place, errno)),
     }
 }
 
-/// What lies under a name.
+/// The type of a directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     File,
@@ -288,7 +278,7 @@ pub(super) enum Kind {
     Other,
 }
 
-/// The entries of a directory whose names could be segments of a key; all others are not ours.
+/// Lists the directory entries whose names are valid key segments. All other entries are not ours.
 pub(super) fn entries(dir: File, path: &Path, op: Op) -> Result<Vec<(String, Kind)>, StoreError> {
     entries_where(dir, path, op, MAX_ENTRIES, is_segment)
 }
@@ -297,19 +287,21 @@ pub(super) fn entries_where(
     dir: File,
     path: &Path,
     op: Op,
-    most: usize,
+    limit: usize,
     wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<(String, Kind)>, StoreError> {
-    let fail = |errno: Errno| StoreError::of(op, shown(path), errno);
-    let look = dir
+    let fail = |errno: Errno| StoreError::of(op, display(path), errno);
+    let dir_handle = dir
         .try_clone()
-        .map_err(|e| StoreError::of(op, shown(path), e))?;
+        .map_err(|e| StoreError::of(op, display(path), e))?;
     let mut dir = Dir::from_fd(dir.into()).map_err(fail)?;
     let mut found = Vec::new();
     for (seen, entry) in dir.iter().enumerate() {
         let entry = entry.map_err(fail)?;
-        if seen > most {
-            return Err(StoreError::TooMany { path: shown(path) });
+        if seen > limit {
+            return Err(StoreError::TooMany {
+                path: display(path),
+            });
         }
         let Ok(name) = entry.file_name().to_str() else {
             continue;
@@ -321,9 +313,9 @@ pub(super) fn entries_where(
             Some(Type::File) => Kind::File,
             Some(Type::Directory) => Kind::Directory,
             Some(_) => Kind::Other,
-            // NFS may leave the type out.
-            None => match fstatat(&look, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
-                Ok(about) => kind_of(SFlag::from_bits_truncate(about.st_mode)),
+            // NFS may omit the file type from directory entries.
+            None => match fstatat(&dir_handle, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
+                Ok(stat) => kind_of(SFlag::from_bits_truncate(stat.st_mode)),
                 Err(Errno::ENOENT) => continue,
                 Err(errno) => return Err(fail(errno)),
             },
@@ -349,11 +341,13 @@ fn opened(
     match fd {
         Ok(fd) => Ok(Some(File::from(fd))),
         Err(Errno::ENOENT) => Ok(None),
-        Err(Errno::ENOTDIR | Errno::ELOOP) => Err(StoreError::NotADirectory { path: shown(path) }),
-        Err(errno) => Err(StoreError::of(op, shown(path), errno)),
+        Err(Errno::ENOTDIR | Errno::ELOOP) => Err(StoreError::NotADirectory {
+            path: display(path),
+        }),
+        Err(errno) => Err(StoreError::of(op, display(path), errno)),
     }
 }
 
-fn shown(path: &Path) -> String {
+fn display(path: &Path) -> String {
     path.display().to_string()
 }

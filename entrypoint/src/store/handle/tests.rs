@@ -1,4 +1,4 @@
-//! The handle against a store that hangs, is slow, panics and recovers.
+//! Tests the handle against a store that hangs, is slow, panics and recovers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,17 +12,17 @@ use crate::store::testing::{Fault, FaultyStore, Gate, key};
 const SHORT: Duration = Duration::from_millis(60);
 const LONG: Duration = Duration::from_secs(20);
 
-struct Bench {
+struct Fixture {
     _dir: TempDir,
     store: Arc<FaultyStore>,
     handle: StoreHandle,
 }
 
-fn bench(deadline: Duration) -> Bench {
+fn fixture(deadline: Duration) -> Fixture {
     let dir = TempDir::new().unwrap();
     let store = FaultyStore::new(Arc::new(DirectoryStore::new(dir.path())));
     let handle = StoreHandle::new(Arc::clone(&store) as Arc<dyn Store>, deadline);
-    Bench {
+    Fixture {
         _dir: dir,
         store,
         handle,
@@ -52,8 +52,8 @@ async fn until_free(handle: &StoreHandle) {
     }
 }
 
-/// Reads with patience, for the deadline of a bench may be short for a busy machine.
-async fn settled(handle: &StoreHandle, key: &Key) -> Option<Vec<u8>> {
+/// Retries reads that time out, because the fixture's deadline may be too short on a busy machine.
+async fn read_with_retry(handle: &StoreHandle, key: &Key) -> Option<Vec<u8>> {
     let end = Instant::now() + LONG;
     loop {
         match handle.read(key).await {
@@ -67,8 +67,8 @@ async fn settled(handle: &StoreHandle, key: &Key) -> Option<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn passes_every_call_on() {
-    let Bench { _dir, handle, .. } = bench(LONG);
+async fn forwards_every_call() {
+    let Fixture { _dir, handle, .. } = fixture(LONG);
     let heartbeat = key("members/a.json");
     assert_eq!(handle.read(&heartbeat).await.unwrap(), None);
     assert_eq!(
@@ -92,12 +92,12 @@ async fn passes_every_call_on() {
 }
 
 #[tokio::test]
-async fn calls_at_the_same_time_wait_for_each_other() {
-    let Bench {
+async fn concurrent_calls_are_serialized() {
+    let Fixture {
         _dir,
         store,
         handle,
-    } = bench(LONG);
+    } = fixture(LONG);
     store.inject(Op::Read, Fault::Delay(Duration::from_millis(30)));
     store.inject(Op::Put, Fault::Delay(Duration::from_millis(30)));
     let (a, b) = (key("a"), key("b"));
@@ -115,12 +115,12 @@ async fn calls_at_the_same_time_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn a_hung_read_is_given_up_and_later_recovers() {
-    let Bench {
+async fn a_hung_read_times_out_and_later_reads_recover() {
+    let Fixture {
         _dir,
         store,
         handle,
-    } = bench(SHORT);
+    } = fixture(SHORT);
     let gate = Gate::default();
     store.inject(Op::Read, Fault::Hang(gate.clone()));
     let error = handle.read(&key("a")).await.unwrap_err();
@@ -134,7 +134,7 @@ async fn a_hung_read_is_given_up_and_later_recovers() {
     };
     assert!(path == "a" && after >= SHORT && error.is_no_answer());
     gate.wait_for_arrival();
-    // Not one of many further calls starts anything.
+    // Further reads fail immediately, without reaching the store.
     for _ in 0..100 {
         let error = handle.list(&Prefix::root()).await.unwrap_err();
         let StoreError::Busy {
@@ -158,17 +158,20 @@ async fn a_hung_read_is_given_up_and_later_recovers() {
     });
     gate.open();
     until_free(&handle).await;
-    assert_eq!(settled(&handle, &key("a")).await, Some(b"1".to_vec()));
+    assert_eq!(
+        read_with_retry(&handle, &key("a")).await,
+        Some(b"1".to_vec())
+    );
     assert!(store.most_inside() <= 2);
 }
 
 #[tokio::test]
-async fn a_hung_write_is_pending_until_it_is_decided() {
-    let Bench {
+async fn a_hung_write_is_pending_until_it_returns() {
+    let Fixture {
         _dir,
         store,
         handle,
-    } = bench(SHORT);
+    } = fixture(SHORT);
     let gate = Gate::default();
     store.inject(Op::Create, Fault::Hang(gate.clone()));
     let claim = key("claim.json");
@@ -192,34 +195,40 @@ async fn a_hung_write_is_pending_until_it_is_decided() {
             panic!("{error:?}");
         };
     }
-    assert_eq!(settled(&handle, &claim).await, None);
+    assert_eq!(read_with_retry(&handle, &claim).await, None);
     let claimed = pending(claimed.wait(Duration::ZERO).await);
     let claimed = pending(claimed.wait(Duration::from_millis(1)).await);
     gate.open();
     assert_eq!(written(claimed.wait(LONG).await), Created::Ours);
-    // Free at once: whoever has the outcome may go on.
+    // The writer thread is free as soon as the caller has the result.
     assert!(
         !handle.stuck().iter().any(|stuck| stuck.op == Op::Create),
         "{:?}",
         handle.stuck()
     );
-    assert_eq!(settled(&handle, &claim).await, Some(b"one".to_vec()));
+    assert_eq!(
+        read_with_retry(&handle, &claim).await,
+        Some(b"one".to_vec())
+    );
     assert!(store.most_inside() <= 2);
 }
 
 #[tokio::test]
-async fn a_pending_write_tells_its_error_and_may_be_forgotten() {
-    let Bench {
+async fn a_pending_write_reports_its_error_and_can_be_dropped() {
+    let Fixture {
         _dir,
         store,
         handle,
-    } = bench(SHORT);
+    } = fixture(SHORT);
     let gate = Gate::default();
     store.inject(Op::Put, Fault::Hang(gate.clone()));
     drop(pending(handle.put(&key("a"), b"1".to_vec()).await));
     gate.open();
     until_free(&handle).await;
-    assert_eq!(settled(&handle, &key("a")).await, Some(b"1".to_vec()));
+    assert_eq!(
+        read_with_retry(&handle, &key("a")).await,
+        Some(b"1".to_vec())
+    );
 
     let gate = Gate::default();
     store.inject(Op::Put, Fault::Hang(gate.clone()));
@@ -234,12 +243,12 @@ async fn a_pending_write_tells_its_error_and_may_be_forgotten() {
 }
 
 #[tokio::test]
-async fn a_write_that_waited_in_vain_for_its_turn_was_never_begun() {
-    let Bench {
+async fn a_write_that_times_out_in_the_queue_is_never_started() {
+    let Fixture {
         _dir,
         store,
         handle,
-    } = bench(SHORT);
+    } = fixture(SHORT);
     let gate = Gate::default();
     store.inject(Op::Create, Fault::Hang(gate.clone()));
     let (claim, lease) = (key("claim"), key("lease"));
@@ -254,16 +263,16 @@ async fn a_write_that_waited_in_vain_for_its_turn_was_never_begun() {
     );
     gate.open();
     assert_eq!(written(claimed.wait(LONG).await), Created::Ours);
-    assert_eq!(settled(&handle, &lease).await, None);
+    assert_eq!(read_with_retry(&handle, &lease).await, None);
 }
 
 #[tokio::test]
-async fn a_dropped_future_gives_up_the_answer_and_not_the_write() {
-    let Bench {
+async fn dropping_the_future_does_not_cancel_the_write() {
+    let Fixture {
         _dir,
         store,
         handle,
-    } = bench(LONG);
+    } = fixture(LONG);
     let gate = Gate::default();
     store.inject(Op::Put, Fault::Hang(gate.clone()));
     let key = key("a");
@@ -271,19 +280,19 @@ async fn a_dropped_future_gives_up_the_answer_and_not_the_write() {
     assert!(dropped.is_err(), "{dropped:?}");
     gate.wait_for_arrival();
     gate.open();
-    // The next one waits for it, and comes after it.
+    // The next write waits for the dropped one and is applied after it.
     written(handle.put(&key, b"2".to_vec()).await);
-    assert_eq!(settled(&handle, &key).await, Some(b"2".to_vec()));
+    assert_eq!(read_with_retry(&handle, &key).await, Some(b"2".to_vec()));
     assert_eq!(store.most_inside(), 1);
 }
 
 #[tokio::test]
 async fn a_panic_in_the_store_is_an_unclear_error_and_later_calls_work() {
-    let Bench {
+    let Fixture {
         _dir,
         store,
         handle,
-    } = bench(LONG);
+    } = fixture(LONG);
     store.inject(Op::Put, Fault::Panic);
     store.inject(Op::Read, Fault::Panic);
     let error = handle.put(&key("a"), b"1".to_vec()).await.unwrap_err();
@@ -293,21 +302,23 @@ async fn a_panic_in_the_store_is_an_unclear_error_and_later_calls_work() {
     );
     handle.read(&key("a")).await.unwrap_err();
     written(handle.put(&key("a"), b"2".to_vec()).await);
-    assert_eq!(settled(&handle, &key("a")).await, Some(b"2".to_vec()));
+    assert_eq!(
+        read_with_retry(&handle, &key("a")).await,
+        Some(b"2".to_vec())
+    );
 }
 
-/// Runs itself again as a child, which leaves both threads hung.
+/// Re-runs this test in a child process that leaves both store threads hung.
 #[tokio::test]
-async fn the_end_of_the_process_does_not_wait_for_hung_threads() {
-    const NAME: &str =
-        "store::handle::tests::the_end_of_the_process_does_not_wait_for_hung_threads";
+async fn process_exit_does_not_wait_for_hung_threads() {
+    const NAME: &str = "store::handle::tests::process_exit_does_not_wait_for_hung_threads";
     const CHILD: &str = "STORE_TEST_CHILD";
     if std::env::var_os(CHILD).is_some() {
-        let Bench {
+        let Fixture {
             _dir,
             store,
             handle,
-        } = bench(SHORT);
+        } = fixture(SHORT);
         store.inject(Op::Read, Fault::Hang(Gate::default()));
         store.inject(Op::Put, Fault::Hang(Gate::default()));
         let error = handle.read(&key("a")).await.unwrap_err();
@@ -325,10 +336,12 @@ async fn the_end_of_the_process_does_not_wait_for_hung_threads() {
         .env(CHILD, "1")
         .kill_on_drop(true);
     let ended = timeout(LONG, child.output()).await;
-    let output = ended.expect("it ends while two threads hang").unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let output = ended
+        .expect("the child exits although two threads are hung")
+        .unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(
-        output.status.success() && said.contains("1 passed"),
-        "{said}"
+        output.status.success() && stdout.contains("1 passed"),
+        "{stdout}"
     );
 }

@@ -1,10 +1,10 @@
-//! Blobs of the S3 store: multipart uploads.
+//! Blobs in the S3 store, written as multipart uploads.
 //!
-//! Whose object is there after an attempt to finish is told by a token in its metadata that every
-//! writer makes for itself, so that neither a lost answer nor a repeated request can mislead.
+//! Each writer puts a unique token in the object's metadata and reads it back to learn whether its upload won. This
+//! stays correct when responses are lost or requests are retried.
 //!
-//! Uploads that a killed writer left are invisible and cost money until a lifecycle rule ends them
-//! (`AbortIncompleteMultipartUpload`): the bucket needs one. This client cannot list them.
+//! This client cannot list the incomplete uploads of killed writers, and they are billed until removed. The bucket
+//! therefore needs an `AbortIncompleteMultipartUpload` lifecycle rule.
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -23,22 +23,25 @@ use super::http::Network;
 use crate::store::blob::Sum;
 use crate::store::{BlobReader, BlobWriter, Key, Op, StoreError, Stored, read_back};
 
-/// One part is held in memory, and there may be 10,000 of them (S3 User Guide, "Amazon S3 multipart
-/// upload limits"; all but the last of 5 MiB at least). So they begin with the smallest, and each
-/// quarter is of parts twice as large: 183 GiB in all, with more than 5 MiB of memory only above 12 GiB.
+/// S3 allows 10,000 parts, each at least 5 MiB except the last (S3 User Guide, "Amazon S3 multipart upload limits").
+/// One part is buffered in memory, so the part size starts at 5 MiB and doubles every 2,500 parts. That allows 183 GiB
+/// in total, and only blobs above 12 GiB need a buffer larger than 5 MiB.
 const PARTS: usize = 10_000;
 const PART: usize = 5 * 1024 * 1024;
 const QUARTER: usize = PARTS / 4;
 
-/// The metadata that names the writer.
+/// The object metadata key that holds the writer's token.
 const WRITER: &str = "entrypoint-writer";
 
 impl S3Store {
     pub(super) fn upload(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
         let path = self.path(key.as_str());
         let place = self.place(key.as_str());
-        if let Some(other) = self.network.wait(who(self, &path, Op::Write, &place))? {
-            tracing::debug!("{place} is there already, written by {other:?}");
+        if let Some(other) = self
+            .network
+            .wait(head_writer(self, &path, Op::Write, &place))?
+        {
+            tracing::debug!("{place} already exists (writer and size: {other:?})");
             return Err(StoreError::AlreadyThere { path: place });
         }
         Ok(Box::new(Upload {
@@ -72,8 +75,8 @@ impl S3Store {
     }
 }
 
-/// The writer and the size of what is there; the writer is empty when somebody else made it.
-async fn who(
+/// Returns the object's writer token and size, if it exists. The token is empty if another program wrote the object.
+async fn head_writer(
     store: &S3Store,
     path: &Path,
     op: Op,
@@ -94,13 +97,12 @@ async fn who(
     }
 }
 
-/// A blob that is being uploaded.
 struct Upload {
     store: S3Store,
     path: Path,
     place: String,
     token: String,
-    /// The upload, once there is more than one part; it must be ended or aborted.
+    /// The multipart upload, started once there is more than one part. It must be completed or aborted.
     id: Option<MultipartId>,
     parts: Vec<PartId>,
     buffer: Vec<u8>,
@@ -166,8 +168,8 @@ impl Upload {
         Ok(())
     }
 
-    /// Makes the object appear; what that came to is asked afterwards.
-    fn appear(&mut self) -> Result<(), StoreError> {
+    /// Tries to publish the object. The caller determines the outcome by reading it back.
+    fn publish(&mut self) -> Result<(), StoreError> {
         const OP: Op = Op::Publish;
         if self.id.is_some() && !self.buffer.is_empty() {
             self.send(OP)?;
@@ -185,11 +187,11 @@ impl Upload {
                 .map(drop)
                 .map_err(|e| translate(OP, self.place.clone(), e));
         };
-        // For places that are like S3 and do not know the condition that the wire adds.
+        // Check first, for S3-compatible servers that ignore the If-None-Match header that our HTTP layer adds.
         if self
             .store
             .network
-            .wait(who(&self.store, path, OP, &self.place))?
+            .wait(head_writer(&self.store, path, OP, &self.place))?
             .is_some()
         {
             return Ok(());
@@ -207,7 +209,7 @@ impl Upload {
 impl BlobWriter for Upload {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.usable(Op::Write)?;
-        // Until it has gone well.
+        // Stays set if `fill` fails, so that the writer cannot be used again.
         self.broken = true;
         self.fill(bytes)?;
         self.sum.add(bytes);
@@ -218,17 +220,17 @@ impl BlobWriter for Upload {
     fn finish(mut self: Box<Self>) -> Result<Stored, StoreError> {
         const OP: Op = Op::Publish;
         self.usable(OP)?;
-        let appeared = self.appear();
+        let published = self.publish();
         let place = self.place.clone();
         let seen = self
             .store
             .network
-            .wait(who(&self.store, &self.path, OP, &place));
-        let (writer, found) = read_back::decide(OP, &place, appeared, seen)?;
+            .wait(head_writer(&self.store, &self.path, OP, &place));
+        let (writer, found) = read_back::decide(OP, &place, published, seen)?;
         if writer != self.token {
             return Err(StoreError::AlreadyThere { path: place });
         }
-        // Ended: there is nothing to abort any more.
+        // The upload is complete, so `drop` must not abort it.
         self.id = None;
         let stored = std::mem::take(&mut self.sum).done();
         if found != stored.size {
@@ -245,7 +247,7 @@ impl BlobWriter for Upload {
 impl Upload {
     fn usable(&self, op: Op) -> Result<(), StoreError> {
         if self.broken {
-            let error = std::io::Error::other("an earlier write of it failed");
+            let error = std::io::Error::other("an earlier write to this file failed");
             return Err(StoreError::of(op, &self.place, error));
         }
         Ok(())
@@ -256,16 +258,15 @@ impl Drop for Upload {
     fn drop(&mut self) {
         let Some(id) = self.id.take() else { return };
         let (s3, path) = (self.store.s3.clone(), self.path.clone());
-        // What cannot be aborted now is ended by the bucket's lifecycle rule.
+        // If the abort fails, the bucket's lifecycle rule removes the upload.
         self.store.network.run(async move {
             if let Err(error) = s3.abort_multipart(&path, &id).await {
-                tracing::debug!("The upload of {path} was not aborted: {error}");
+                tracing::debug!("Cannot abort the multipart upload of {path}: {error}");
             }
         });
     }
 }
 
-/// A blob that is being downloaded.
 struct Download {
     place: String,
     size: u64,

@@ -1,4 +1,4 @@
-//! What the S3 client's errors mean for the store.
+//! Maps S3 client errors to store errors.
 
 use std::error::Error as _;
 use std::io;
@@ -9,42 +9,42 @@ use crate::store::{Op, StoreError};
 
 /// Where ECS serves the credentials of a task role (ECS Developer Guide, "Task IAM role").
 const CREDENTIALS_HOST: &str = "//169.254.170.2/";
-/// Longest reason that is passed on: what a server says is not ours to bound.
-const LONGEST: usize = 400;
-/// What S3 answers from another region (S3 API reference, "Error responses"), and the client's word for
-/// an answer to HEAD, which has no code.
-const ELSEWHERE: &[&str] = &[
+/// Reasons are truncated to this length, because a server's error message can be arbitrarily long.
+const MAX_REASON_CHARS: usize = 400;
+/// The error codes that S3 returns for a bucket in another region (S3 API reference, "Error responses"), and the
+/// client's own text for a HEAD response, which has no error code.
+const WRONG_REGION: &[&str] = &[
     "<Code>AuthorizationHeaderMalformed</Code>",
     "<Code>PermanentRedirect</Code>",
     "<Code>IllegalLocationConstraintException</Code>",
     "incorrectly configured region",
 ];
 
-/// Whether S3 says that the object does not exist, and not that the bucket does not.
+/// Whether the object does not exist, as opposed to the whole bucket.
 pub(super) fn is_absent(error: &Error) -> bool {
-    // The same status, told apart by the code in the answer (S3 API reference, "Error responses").
-    // HEAD has none; whoever needs to know asks with GET.
-    matches!(error, Error::NotFound { .. }) && !is_bucketless(error)
+    // Both cases return 404 and differ only in the error code (S3 API reference, "Error responses"). A HEAD response
+    // has no code, so callers that need the distinction must use GET.
+    matches!(error, Error::NotFound { .. }) && !is_missing_bucket(error)
 }
 
-/// Whether an object ends before the piece that was asked for.
+/// Whether the requested range starts beyond the end of the object.
 pub(super) fn is_beyond(error: &Error) -> bool {
     chain(error).contains("<Code>InvalidRange</Code>")
 }
 
-fn is_bucketless(error: &Error) -> bool {
-    // A list reports it as an error of no kind.
+fn is_missing_bucket(error: &Error) -> bool {
+    // For list requests, the client reports a missing bucket as a generic error.
     matches!(error, Error::NotFound { .. } | Error::Generic { .. })
         && chain(error).contains("<Code>NoSuchBucket</Code>")
 }
 
-/// Names an error of doing `op` at `path`.
+/// Maps a client error from `op` on `path` to the matching store error.
 pub(super) fn translate(op: Op, path: String, error: Error) -> StoreError {
     let text = chain(&error);
     let reason = Reason::of(&text, &error);
     match error {
-        error if is_bucketless(&error) => StoreError::NoBucket { path },
-        _ if ELSEWHERE.iter().any(|word| text.contains(word)) => StoreError::OtherRegion {
+        error if is_missing_bucket(&error) => StoreError::NoBucket { path },
+        _ if WRONG_REGION.iter().any(|word| text.contains(word)) => StoreError::OtherRegion {
             path,
             source: Box::new(reason),
         },
@@ -65,32 +65,37 @@ pub(super) fn translate(op: Op, path: String, error: Error) -> StoreError {
     }
 }
 
-/// Why, in one line: the server's code and message where it gave them, else the last cause. The client's
-/// own text repeats each cause in the one above it, and holds pages of XML.
+/// A one-line cause: the server's error code and message if present, otherwise the root cause. The client's own text
+/// repeats every nested cause and can contain pages of XML.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Reason(String);
 
 impl Reason {
     fn of(text: &str, error: &Error) -> Self {
-        let said = match (tag(text, "Code"), tag(text, "Message")) {
-            (Some(code), Some(message)) => format!("S3 says {code}: {message}"),
-            (Some(code), None) => format!("S3 says {code}"),
-            (None, _) => last(error),
+        let reason = match (tag(text, "Code"), tag(text, "Message")) {
+            (Some(code), Some(message)) => format!("S3 returned {code}: {message}"),
+            (Some(code), None) => format!("S3 returned {code}"),
+            (None, _) => root_cause(error),
         };
         let printable = |c: char| if c.is_control() { ' ' } else { c };
-        Self(said.chars().map(printable).take(LONGEST).collect())
+        Self(
+            reason
+                .chars()
+                .map(printable)
+                .take(MAX_REASON_CHARS)
+                .collect(),
+        )
     }
 }
 
-/// What stands between `<name>` and `</name>` the first time.
+/// The text between the first `<name>` and the following `</name>`.
 fn tag<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0)
 }
 
-/// The innermost cause.
-fn last(error: &Error) -> String {
+fn root_cause(error: &Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(error) = source {
@@ -100,7 +105,7 @@ fn last(error: &Error) -> String {
     text
 }
 
-/// All of an error's text, its sources included.
+/// The concatenated text of the error and all its sources.
 fn chain(error: &Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -116,7 +121,7 @@ mod tests {
     use super::*;
     use crate::log;
 
-    fn named(text: &str) -> StoreError {
+    fn translated(text: &str) -> StoreError {
         let source = Box::new(io::Error::other(text.to_owned()));
         let error = Error::Generic {
             store: "S3",
@@ -126,32 +131,32 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_one_line_of_what_the_server_said() {
+    fn an_error_response_becomes_one_line_with_code_and_message() {
         let answer = "400: <?xml?>\n<Error>\n<Code>ExpiredToken</Code>\n<Message>The token has\
                       \nexpired.</Message><X>y</X></Error>";
-        let line = log::chain(&named(answer));
+        let line = log::chain(&translated(answer));
         assert!(
-            line.ends_with(": S3 says ExpiredToken: The token has expired."),
+            line.ends_with(": S3 returned ExpiredToken: The token has expired."),
             "{line}"
         );
     }
 
     #[test]
-    fn another_region_and_missing_credentials_have_names() {
+    fn a_wrong_region_and_missing_credentials_are_recognized() {
         let answer = "<Code>AuthorizationHeaderMalformed</Code><Message>expecting eu</Message>";
         for text in [
             answer,
             "normally indicates an incorrectly configured region",
         ] {
-            let error = named(text);
+            let error = translated(text);
             assert!(matches!(error, StoreError::OtherRegion { .. }), "{error:?}");
         }
-        let error = named("Error performing GET http://169.254.170.2/v2/x: timeout");
+        let error = translated("Error performing GET http://169.254.170.2/v2/x: timeout");
         assert!(
             matches!(error, StoreError::NoCredentials { .. }),
             "{error:?}"
         );
-        let error = named("timeout");
+        let error = translated("timeout");
         assert!(matches!(error, StoreError::Remote { .. }), "{error:?}");
     }
 }

@@ -22,19 +22,19 @@ use tokio::time::timeout;
 
 const CONNECTIONS: Connections = Connections {
     connect: Duration::from_secs(5),
-    // A request that finds its connection closed has failed and may not be repeated. S3 closes idle ones, by
-    // observation, after 5 s or more.
+    // A request on a connection that the server has closed fails and may not be retryable. S3 has been observed to
+    // close idle connections after 5 s or more.
     idle: Duration::from_secs(3),
     spare: 4,
     http2: false,
 };
-/// How long an answer, or the next piece of one, may take.
-const SILENCE: Duration = Duration::from_secs(30);
-/// An upload gets a second more for so many bytes: the largest part then ends within the patience for files.
+/// The timeout for a response, and for each chunk of its body.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// An upload's timeout grows by one second per this many bytes. The largest part still fits within the blob timeout.
 const BYTES_PER_SECOND: u64 = 512 * 1024;
 
-/// The thread that drives the connections of one store, so that large transfers never delay the main runtime. It
-/// ends with the last clone.
+/// A dedicated thread that drives one store's connections, so that large transfers never delay the main runtime. It
+/// exits when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub(super) struct Network {
     runtime: Handle,
@@ -44,7 +44,7 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn start() -> io::Result<Self> {
         let (alive, dropped) = oneshot::channel();
-        let (tell, started) = mpsc::channel();
+        let (sender, started) = mpsc::channel();
         std::thread::Builder::new()
             .name("s3".to_owned())
             .spawn(move || {
@@ -52,13 +52,13 @@ impl Network {
                     .enable_io()
                     .enable_time()
                     .build();
-                // The receiver waits below.
+                // Sending cannot fail, because the receiver is waiting below.
                 match runtime {
                     Ok(runtime) => {
-                        let _ = tell.send(Ok(runtime.handle().clone()));
+                        let _ = sender.send(Ok(runtime.handle().clone()));
                         let _ = runtime.block_on(dropped);
                     }
-                    Err(error) => drop(tell.send(Err(error))),
+                    Err(error) => drop(sender.send(Err(error))),
                 }
             })?;
         Ok(Self {
@@ -67,12 +67,12 @@ impl Network {
         })
     }
 
-    /// Runs one call to its end on the calling thread, which must not be that of an async runtime.
+    /// Blocks until `call` completes. Must not be called from an async runtime thread.
     pub(super) fn wait<T>(&self, call: impl Future<Output = T>) -> T {
         self.runtime.block_on(call)
     }
 
-    /// The same from any thread, for destructors.
+    /// Like `wait`, but can be called from any thread. Intended for destructors.
     pub(super) fn run(&self, call: impl Future<Output = ()> + Send + 'static) {
         let (running, ended) = mpsc::channel::<()>();
         self.runtime.spawn(async move {
@@ -84,8 +84,8 @@ impl Network {
     }
 }
 
-/// Makes HTTP clients for the S3 client. They use no proxy: credentials of the task role are served on this machine,
-/// and S3 is reached through the gateway endpoint of the VPC.
+/// Creates HTTP clients for the S3 client. They bypass any proxy, because task role credentials are served locally and
+/// S3 is reached through the VPC's gateway endpoint.
 #[derive(Debug)]
 pub(super) struct Connector;
 
@@ -118,45 +118,44 @@ impl HttpService for Service {
             return Err(HttpError::new(HttpErrorKind::Unknown, error));
         }
         let uploads = |query: &str| query.split('&').any(|pair| pair.starts_with("uploadId="));
-        // The end of a multipart upload. The client ends them so that they replace what is there
-        // (object_store 0.14 has the other way only for copies), and a blob is never replaced.
-        // The header is not signed, nor does it have to be: SigV4 demands it of `host` and
-        // `x-amz-*` only.
+        // Make CompleteMultipartUpload conditional, because a blob must never be replaced and object_store 0.14
+        // supports that only for copies. The header does not need to be signed: SigV4 requires that only for `host`
+        // and `x-amz-*`.
         if parts.method == Method::POST && parts.uri.query().is_some_and(uploads) {
             parts
                 .headers
                 .insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
         }
-        // Copies nothing when it is one piece already, as the parts of uploads are.
+        // This does not copy a body that is already a single buffer, as upload parts are.
         let body = body.collect().await?.to_bytes();
         if [Method::POST, Method::PUT].contains(&parts.method) {
-            // S3 demands it, and hyper leaves it out for an empty body.
+            // S3 requires Content-Length, and hyper omits it for an empty body.
             parts.headers.insert(CONTENT_LENGTH, body.len().into());
         }
-        let within = SILENCE + Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND);
+        let within = READ_TIMEOUT + Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND);
         let answer = self
             .wire
             .send(Request::from_parts(parts, body), within)
             .await;
-        let answer = answer.map_err(named)?.without_end();
+        let answer = answer.map_err(classify)?.without_end();
         Ok(Response::from_parts(answer.head(), streamed(answer)))
     }
 }
 
-/// The body of `answer`, read as it is asked for.
+/// Streams the response body on demand.
 fn streamed(answer: Answer) -> HttpResponseBody {
     let pieces = stream::try_unfold(answer, |mut answer| async {
-        let piece = timeout(SILENCE, answer.piece()).await;
-        let piece = piece.unwrap_or(Err(Broken::Late)).map_err(named)?;
+        let piece = timeout(READ_TIMEOUT, answer.piece()).await;
+        let piece = piece.unwrap_or(Err(Broken::Late)).map_err(classify)?;
         Ok(piece.map(|piece| (Frame::data(piece), answer)))
     });
     HttpResponseBody::new(StreamBody::new(pieces))
 }
 
-/// What became of a request, in the words that decide whether the client repeats it.
-fn named(error: Broken) -> HttpError {
+/// Maps a transport error to the error kind that determines whether the S3 client retries.
+fn classify(error: Broken) -> HttpError {
     let kind = match &error {
-        // A certificate that is refused will be refused again.
+        // Retrying does not help if the server's certificate was rejected.
         Broken::Connect(_) if error.is_io(ErrorKind::InvalidData) => HttpErrorKind::Unknown,
         Broken::Connect(_) => HttpErrorKind::Connect,
         Broken::Late => HttpErrorKind::Timeout,

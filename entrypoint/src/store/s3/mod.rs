@@ -1,13 +1,11 @@
-//! The store as a prefix of an S3 bucket.
+//! A store backed by a prefix of an S3 bucket.
 //!
-//! Owns the meaning of each store call in terms of requests. Exclusive creation is S3's own
-//! (`If-None-Match: *`, Amazon S3 User Guide, "Conditional writes"), and S3 is strongly consistent
-//! (the same, "Amazon S3 data consistency model"), so that a read after an attempt decides, as in
-//! a directory. Credentials come from where AWS puts them: the task role, or variables.
+//! Exclusive creation uses `If-None-Match: *` (Amazon S3 User Guide, "Conditional writes"). S3 is strongly consistent
+//! (same guide, "Amazon S3 data consistency model"), so reading a key back determines the outcome of a write, as in
+//! the directory store. Credentials come from the task role or the standard AWS environment variables.
 //!
-//! The task role needs `s3:GetObject`, `s3:PutObject`, `s3:DeleteObject` and
-//! `s3:AbortMultipartUpload` below the prefix, and `s3:ListBucket`: without the last S3 answers 403
-//! for what is not there.
+//! The task role needs `s3:GetObject`, `s3:PutObject`, `s3:DeleteObject` and `s3:AbortMultipartUpload` under the
+//! prefix. It also needs `s3:ListBucket`, without which S3 returns 403 instead of 404 for a missing object.
 
 mod blob;
 mod error;
@@ -39,17 +37,17 @@ use super::{
 };
 use crate::config::store_key::is_segment;
 
-/// How often a creation is tried that S3 refuses while nothing is there: 409 means that another
-/// request for the key was under way, and asks to try again ("Conditional writes").
+/// The maximum number of attempts when S3 rejects a create although the key does not exist. S3 returns 409 if another
+/// request for the key is in flight, and expects a retry (Amazon S3 User Guide, "Conditional writes").
 const TRIES: u32 = 4;
 
-/// Most objects that one list of records looks at, foreign ones included.
+/// The maximum number of objects scanned by one listing of records, including unrelated objects.
 const MAX_OBJECTS: usize = 4 * MAX_LISTED;
 
-/// A part is one request, and so is the end of an upload, which S3 may need minutes for.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Uploading a part and completing an upload are single requests, and S3 can take minutes for the latter.
+const BLOB_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Where it is tried whether the server creates exclusively.
+/// The prefix of the temporary objects that test the server's support for conditional writes.
 const PROBES: &str = ".probe";
 
 /// A prefix in a bucket that holds one object for each key.
@@ -59,17 +57,17 @@ pub struct S3Store {
     network: Network,
     bucket: String,
     root: Prefix,
-    /// Set when the server was seen to refuse a second creation.
+    /// Set once the server has been verified to reject a second create of the same key.
     exclusive: Arc<OnceLock<()>>,
 }
 
 impl S3Store {
-    /// Names the place and asks nobody, so it may be called anywhere. `variables` are those of the
-    /// environment: region, endpoint and credentials are taken from the `AWS_…` ones, with the
-    /// names that AWS's own tools use, and from those that ECS sets for a task role.
+    /// Creates the client without sending a request, so it is safe to call from async code. Region, endpoint and
+    /// credentials are taken from the standard `AWS_*` entries of `variables`, including those that ECS sets for a task
+    /// role.
     ///
     /// # Errors
-    /// [`StoreError::Settings`] when they contradict each other or cannot be read.
+    /// [`StoreError::Settings`] if the variables are invalid or inconsistent.
     pub fn new(
         bucket: &str,
         root: Prefix,
@@ -87,9 +85,9 @@ impl S3Store {
         let builder = AmazonS3Builder::new()
             .with_http_connector(http::Connector)
             .with_retry(retries)
-            // One request for one object: nothing here removes many at once.
+            // Objects are only ever deleted one at a time, so the bulk API is not needed.
             .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
-            // A bucket with Object Lock takes nothing without one.
+            // A bucket with Object Lock rejects uploads that have no checksum.
             .with_checksum_algorithm(Checksum::SHA256);
         let builder = variables
             .into_iter()
@@ -116,14 +114,14 @@ impl S3Store {
         })
     }
 
-    /// Before the first creation: does the server keep its word? One that does not know conditional
-    /// writes answers each of two founders that it was the first.
-    async fn proves_exclusive(&self) -> Result<(), StoreError> {
+    /// Verifies, before the first create, that the server honors conditional writes. Otherwise two tasks could both
+    /// win the same claim and bootstrap separate clusters.
+    async fn check_conditional_writes(&self) -> Result<(), StoreError> {
         const OP: Op = Op::Create;
         if self.exclusive.get().is_some() {
             return Ok(());
         }
-        // A name that no key has, and no list shows.
+        // The leading dot makes this an invalid key, so it never appears in listings.
         let below = format!("{PROBES}/{}", Uuid::new_v4().simple());
         let (path, place) = (self.path(&below), self.place(&below));
         let fail = |e| translate(OP, place.clone(), e);
@@ -140,9 +138,9 @@ impl S3Store {
             Ok(_) => return Err(StoreError::Unconditional { path: place }),
             Err(error) => return Err(fail(error)),
         }
-        // Whoever may not remove anything should hear it before there is much.
+        // Report a missing delete permission now, before much data has accumulated.
         removed.map_err(|e| translate(Op::Remove, place.clone(), e))?;
-        // Two that prove it at once have proven it.
+        // A concurrent check may have set it already, which is fine.
         let _ = self.exclusive.set(());
         Ok(())
     }
@@ -155,7 +153,7 @@ impl S3Store {
         format!("s3://{}/{}", self.bucket, self.path(below))
     }
 
-    /// The key of an object below the root; `None` for what is not ours.
+    /// The key of an object relative to the root, or `None` if the object is not ours.
     fn key_of(&self, object: &ObjectMeta) -> Option<Key> {
         let path = object.location.as_ref();
         let below = match self.root.as_str() {
@@ -165,7 +163,7 @@ impl S3Store {
         Key::new(below).ok()
     }
 
-    /// The value under `key`, never more of it in memory than a record may have.
+    /// Reads the value of `key`, checking the record size limit before downloading it.
     async fn load(&self, op: Op, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         let place = || self.place(key.as_str());
         let found = match self.s3.get(&self.path(key.as_str())).await {
@@ -211,9 +209,9 @@ impl Store for S3Store {
         fits(&place, value.len() as u64, MAX_VALUE)?;
         self.network.wait(async {
             if let Some(seen) = self.load(OP, key).await? {
-                return verdict(&place, value, Ok(()), Ok(Some(seen)));
+                return create_outcome(&place, value, Ok(()), Ok(Some(seen)));
             }
-            self.proves_exclusive().await?;
+            self.check_conditional_writes().await?;
             let mut tried = 1;
             loop {
                 let options = PutOptions::from(PutMode::Create);
@@ -229,7 +227,7 @@ impl Store for S3Store {
                     continue;
                 }
                 let sent = sent.map(drop).map_err(|e| translate(OP, place.clone(), e));
-                return verdict(&place, value, sent, seen);
+                return create_outcome(&place, value, sent, seen);
             }
         })
     }
@@ -269,7 +267,7 @@ impl Store for S3Store {
 
     fn shows(&self, key: &Key) -> Result<bool, StoreError> {
         let path = self.path(key.as_str());
-        // Of all that begin with it, it is the first.
+        // The key itself sorts first among all names that start with it, so one result is enough.
         let options = PaginatedListOptions {
             max_keys: Some(1),
             ..PaginatedListOptions::default()
@@ -286,8 +284,8 @@ impl Store for S3Store {
         self.network.wait(folders(self, prefix))
     }
 
-    /// Two requests, since S3 does not say whether there was anything to delete; of two that
-    /// remove the same key at once, both may hear that it was there.
+    /// Takes two requests, because S3 does not report whether a deleted object existed. Two concurrent removals of the
+    /// same key may both return `true`.
     fn remove(&self, key: &Key) -> Result<bool, StoreError> {
         const OP: Op = Op::Remove;
         let path = self.path(key.as_str());
@@ -307,7 +305,7 @@ impl Store for S3Store {
     }
 
     fn patience(&self) -> Duration {
-        PATIENCE
+        BLOB_TIMEOUT
     }
 
     fn begin(&self, key: &Key) -> Result<Box<dyn BlobWriter>, StoreError> {
@@ -347,7 +345,7 @@ impl Store for S3Store {
     }
 
     fn settle(&self, _: &Key) -> Result<(), StoreError> {
-        // What can be seen in S3 is durable.
+        // In S3, a visible object is already durable.
         Ok(())
     }
 
@@ -368,8 +366,8 @@ impl Store for S3Store {
     }
 }
 
-/// What an attempt to create came to: the bytes that are there decide.
-fn verdict(
+/// Determines the outcome of an exclusive create from the stored bytes.
+fn create_outcome(
     place: &str,
     value: &[u8],
     sent: Result<(), StoreError>,
@@ -382,7 +380,7 @@ fn verdict(
     })
 }
 
-/// [`Store::folders`], page by page, so that a foreign crowd of objects is never in memory.
+/// Implements [`Store::folders`] page by page, so that large numbers of unrelated objects are never held in memory.
 async fn folders(store: &S3Store, prefix: &Prefix) -> Result<Vec<String>, StoreError> {
     let place = || store.place(prefix.as_str());
     let below = match store.path(prefix.as_str()).as_ref() {

@@ -1,4 +1,4 @@
-//! The S3 store against a real server, see [`Moto`].
+//! Tests the S3 store against a real server; see [`Moto`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,7 +8,7 @@ use crate::store::testing::moto::Moto;
 use crate::store::testing::{conformance, key};
 use crate::store::{Store, read_through};
 
-/// A server, or the word that there is none.
+/// Starts a server, or prints why the test is skipped.
 fn moto() -> Option<Moto> {
     Moto::start()
         .map_err(|why| println!("skipped: there is no S3 server: {why}"))
@@ -52,7 +52,7 @@ fn a_missing_bucket_is_an_error_and_not_an_empty_store() {
 }
 
 #[test]
-fn what_others_keep_in_the_bucket_is_left_alone() {
+fn unrelated_objects_in_the_bucket_are_ignored() {
     let Some(moto) = moto() else { return };
     let bucket = moto.bucket().unwrap();
     let theirs = store(&moto, &bucket, "cluster-other");
@@ -67,7 +67,7 @@ fn what_others_keep_in_the_bucket_is_left_alone() {
     ours.put(&key("b"), b"ours").unwrap();
     assert_eq!(ours.list(&Prefix::root()).unwrap(), [key("b")]);
     assert_eq!(ours.read(&key("a")).unwrap(), None);
-    // The root of the bucket holds them all.
+    // A store at the bucket root sees the keys of both prefixes.
     let all = [key("cluster-other/a"), key("cluster/b")];
     assert_eq!(whole.list(&Prefix::root()).unwrap(), all);
     assert_eq!(
@@ -76,10 +76,10 @@ fn what_others_keep_in_the_bucket_is_left_alone() {
     );
 }
 
-/// The client's own way to end an upload replaces; the header that the wire adds must hold without
-/// the look before it.
+/// By default the client overwrites when it completes an upload. The header that our HTTP layer adds must prevent
+/// that even without the preceding existence check.
 #[test]
-fn the_end_of_an_upload_is_conditional() {
+fn completing_an_upload_is_conditional() {
     use object_store::multipart::MultipartStore as _;
     let Some(moto) = moto() else { return };
     let store = store(&moto, &moto.bucket().unwrap(), "a");
@@ -104,9 +104,9 @@ fn the_end_of_an_upload_is_conditional() {
     );
 }
 
-/// It would tell each of two founders that it was the first.
+/// Such a server would let two tasks win the same claim and bootstrap separate clusters.
 #[test]
-fn a_server_that_overlooks_conditions_gets_no_records() {
+fn a_server_that_ignores_conditions_gets_no_records() {
     let Some(moto) = moto() else { return };
     let careless = store(&moto, &moto.another("careless").unwrap(), "a");
     for _ in 0..2 {
@@ -120,7 +120,7 @@ fn a_server_that_overlooks_conditions_gets_no_records() {
     assert_eq!(careless.read(&key("x")).unwrap(), None);
     let whole = Prefix::root();
     assert!(careless.list(&whole).unwrap().is_empty());
-    // What was tried has been taken away again, there and where it went well.
+    // The probe objects are removed whether the check fails or passes.
     let good = store(&moto, &moto.bucket().unwrap(), "a");
     assert_eq!(good.create(&key("x"), b"1").unwrap(), Created::Ours);
     for store in [careless, good] {
@@ -138,7 +138,7 @@ fn a_server_that_overlooks_conditions_gets_no_records() {
 }
 
 #[test]
-fn a_server_that_is_gone_leaves_writes_open() {
+fn writes_to_an_unreachable_server_are_indeterminate() {
     let Some(moto) = moto() else { return };
     let bucket = moto.bucket().unwrap();
     let store = store(&moto, &bucket, "a");
@@ -165,7 +165,7 @@ fn plain_http_must_be_allowed() {
     assert!(refused.is_err(), "{refused:?}");
 }
 
-/// A bucket with Object Lock refuses what comes without one.
+/// A bucket with Object Lock rejects uploads that have no checksum.
 #[test]
 fn every_record_carries_a_checksum() {
     use std::io::{BufRead as _, BufReader, Write as _};
@@ -198,9 +198,9 @@ fn every_record_carries_a_checksum() {
     assert!(head.iter().any(|line| line == sum), "{head:?}");
 }
 
-/// What is read is what was written, through a store that only knows the trait.
+/// Writes and reads back a multipart blob through the `Store` trait.
 #[test]
-fn a_large_blob_comes_back() {
+fn a_large_blob_round_trips() {
     let Some(moto) = moto() else { return };
     let store: Arc<dyn Store> = Arc::new(store(&moto, &moto.bucket().unwrap(), "a"));
     let mut writer = store.begin(&key("big")).unwrap();
@@ -214,7 +214,7 @@ fn a_large_blob_comes_back() {
     assert_eq!(read.size, 40_000_000);
 }
 
-/// A task of the async runtime may end while it holds them.
+/// An async task may be canceled while it holds a reader or writer, which drops it on a runtime thread.
 #[tokio::test]
 async fn writers_and_readers_may_be_dropped_anywhere() {
     let Some(moto) = moto() else { return };

@@ -1,4 +1,4 @@
-//! A store with faults: it passes calls on to a real one, except where a test has said otherwise.
+//! A store decorator that forwards calls to a real store and injects faults on request.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,31 +11,30 @@ use crate::store::{
     BlobReader, BlobWriter, Created, Key, Leftover, Listed, Op, Prefix, Store, StoreError, Stored,
 };
 
-/// How long a test waits for a gate before it fails with the state it saw.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long a test waits at a gate before it fails and prints the gate's state.
+const GATE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What goes wrong with one call.
+/// A fault to inject into one call.
 #[derive(Debug, Clone)]
 pub(crate) enum Fault {
-    /// Nothing: the fault that follows is for a later call.
+    /// No fault. Use it to defer the next queued fault to a later call.
     Pass,
-    /// It fails and nothing happened.
+    /// The call fails without taking effect.
     ErrorBefore,
-    /// It happens, and the answer is an error.
+    /// The call takes effect but returns an error.
     ErrorAfter,
-    /// It happens later than asked.
+    /// The call runs after a delay.
     Delay(Duration),
-    /// It hangs until the gate opens, then happens and answers.
+    /// The call blocks until the gate opens, then runs normally.
     Hang(Gate),
-    /// It answers with an error at once, and happens when the gate opens (writes only).
+    /// The call returns an error immediately but takes effect when the gate opens (writes only).
     LandsLate(Gate),
-    /// There is no space left.
+    /// The call fails because the store is out of space.
     Full,
-    /// It panics.
     Panic,
 }
 
-/// Something that calls wait at.
+/// A latch that blocks store calls until the test opens it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Gate(Arc<(Mutex<GateState>, Condvar)>);
 
@@ -47,7 +46,7 @@ struct GateState {
 }
 
 impl Gate {
-    /// Lets everything through, now and later.
+    /// Releases all current and future calls.
     pub(crate) fn open(&self) {
         self.0.0.lock().unwrap().open = true;
         self.0.1.notify_all();
@@ -58,9 +57,9 @@ impl Gate {
         self.wait_until("a call arrives", |state| state.arrived > 0);
     }
 
-    /// Returns when a late write has happened.
+    /// Blocks until a call that was held at the gate has completed.
     pub(crate) fn wait_for_passage(&self) {
-        self.wait_until("a call is through", |state| state.passed > 0);
+        self.wait_until("a call has passed the gate", |state| state.passed > 0);
     }
 
     fn wait_until(&self, what: &str, done: impl Fn(&GateState) -> bool) {
@@ -68,11 +67,11 @@ impl Gate {
         let (state, late) = self
             .0
             .1
-            .wait_timeout_while(state, PATIENCE, |s| !done(s))
+            .wait_timeout_while(state, GATE_TIMEOUT, |s| !done(s))
             .unwrap();
         assert!(
             !late.timed_out(),
-            "waited in vain until {what}; last: {state:?}"
+            "timed out waiting until {what}; last state: {state:?}"
         );
     }
 
@@ -89,9 +88,8 @@ impl Gate {
     }
 }
 
-/// The decorator. Faults are used up in the order given, each by the next call of its kind. Of blobs
-/// each piece that is written is a call, and the opening of one that is read; the pieces that are read
-/// of shards have faults of their own.
+/// A store that injects queued faults in order, each into the next call of the matching operation. Every blob write
+/// counts as a call, as does opening a blob for reading. Chunk reads from shard files have a separate fault queue.
 #[derive(Clone)]
 pub(crate) struct FaultyStore {
     real: Arc<dyn Store>,
@@ -123,27 +121,27 @@ impl FaultyStore {
         })
     }
 
-    /// The next call of kind `op` that has no fault yet suffers `fault`.
+    /// Queues `fault` for the next call of kind `op` that has no fault yet.
     pub(crate) fn inject(&self, op: Op, fault: Fault) {
         self.state.faults.lock().unwrap().push_back((op, fault));
     }
 
-    /// The next piece that is read of a shard and has no fault yet suffers `fault`.
+    /// Queues `fault` for the next chunk read from a shard file that has no fault yet.
     pub(crate) fn inject_piece(&self, fault: Fault) {
         self.state.pieces.lock().unwrap().push_back(fault);
     }
 
-    /// Records whose key ends like this are listed, and read as absent.
+    /// Makes records whose key ends in `suffix` read as absent while they remain listed.
     pub(crate) fn hide(&self, suffix: &'static str) {
         *self.state.hidden.lock().unwrap() = Some(suffix);
     }
 
-    /// Refuses all writes, or no longer.
+    /// Sets whether all writes fail as on a read-only file system.
     pub(crate) fn set_read_only(&self, yes: bool) {
         self.state.read_only.store(yes, Ordering::SeqCst);
     }
 
-    /// The largest number of calls that were under way at one moment.
+    /// The peak number of concurrent calls.
     pub(crate) fn most_inside(&self) -> usize {
         self.state.most_inside.load(Ordering::SeqCst)
     }
@@ -364,7 +362,7 @@ impl Store for FaultyStore {
 
 struct FaultyReader {
     size: u64,
-    /// Gone when a fault has taken it.
+    /// `None` after a failed read.
     real: Option<Box<dyn BlobReader>>,
     key: Key,
     store: FaultyStore,
@@ -398,7 +396,7 @@ impl BlobReader for FaultyReader {
 }
 
 struct FaultyWriter {
-    /// Gone when a fault has taken it.
+    /// `None` after a failed write.
     real: Option<Box<dyn BlobWriter>>,
     key: Key,
     store: FaultyStore,

@@ -1,5 +1,4 @@
-//! What tests of stores share: the conformance suite that every [`super::Store`] passes, and a
-//! decorator that misbehaves on demand.
+//! Shared test support for stores: the conformance suite for every [`super::Store`], and a fault-injecting decorator.
 
 pub(crate) mod conformance;
 mod faulty;
@@ -9,7 +8,7 @@ pub(crate) use faulty::{Fault, FaultyStore, Gate};
 
 use super::Key;
 
-/// A key written down in a test.
+/// Builds a key from a literal, panicking if it is invalid.
 pub(crate) fn key(text: &str) -> Key {
     Key::new(text).unwrap()
 }

@@ -1,5 +1,5 @@
-//! A real S3 server for tests and rehearsals: moto's, from PyPI, installed once under `target/` and
-//! started by whoever wants it. Where that cannot be done the test is skipped, and says why.
+//! Runs moto, an S3 server from PyPI, for tests and rehearsals. It is installed once under `target/` and started on
+//! demand. If that fails, the test is skipped and prints the reason.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -13,14 +13,13 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Pinned, so that tests do not change by themselves.
+/// The version is pinned to keep the tests reproducible.
 const MOTO: &str = "moto[server]==5.2.5";
 
-/// Serves one request after the other on a free port, which it prints, until its input ends: that
-/// happens also when the test is killed. One at a time because moto looks and then stores, in two
-/// steps; S3 does that in one, and with threads two creations could both succeed. A signal makes it
-/// refuse everything, another one ends that; in buckets with a name of their own it overlooks conditions,
-/// as servers do that do not know them.
+/// Serves on a free port, which it prints, until stdin closes, so it also exits when the test is killed. It is
+/// single-threaded because moto's conditional write is not atomic, and two concurrent creates could both succeed.
+/// SIGUSR1 makes it return 503 for every request until SIGUSR2. Buckets named `careless-*` ignore `If-None-Match`,
+/// like servers without conditional writes.
 const SERVE: &str = "
 import os, signal, sys, threading
 from werkzeug.serving import make_server, WSGIRequestHandler
@@ -49,7 +48,7 @@ sys.stdin.read()
 os._exit(0)
 ";
 
-/// The server; it ends with this.
+/// A running moto server, killed on drop.
 pub(crate) struct Moto {
     child: Child,
     port: u16,
@@ -57,7 +56,7 @@ pub(crate) struct Moto {
 }
 
 impl Moto {
-    /// Installs and starts it.
+    /// Installs moto if necessary and starts it.
     pub(crate) fn start() -> Result<Self> {
         let python = installed()?;
         let mut child = Command::new(python)
@@ -72,7 +71,7 @@ impl Moto {
         BufReader::new(output).read_line(&mut line)?;
         let Ok(port) = line.trim().parse() else {
             let _ = child.kill();
-            bail!("moto does not serve, it said {line:?}");
+            bail!("moto did not print a port, but {line:?}");
         };
         Ok(Self {
             child,
@@ -81,12 +80,12 @@ impl Moto {
         })
     }
 
-    /// Makes a new bucket and gives its name.
+    /// Creates a bucket and returns its name.
     pub(crate) fn bucket(&self) -> Result<String> {
         self.another("bucket")
     }
 
-    /// The same, with another name before its number.
+    /// Creates a bucket named `<before>-<number>` and returns its name.
     pub(crate) fn another(&self, before: &str) -> Result<String> {
         let n = self.buckets.fetch_add(1, Ordering::SeqCst);
         let name = format!("{before}-{n}");
@@ -98,19 +97,19 @@ impl Moto {
         )?;
         let answer = std::io::read_to_string(server)?;
         if answer.split(' ').nth(1) != Some("200") {
-            bail!("moto does not create the bucket {name}: {answer}");
+            bail!("moto failed to create the bucket {name}: {answer}");
         }
         Ok(name)
     }
 
-    /// Sends it a signal: it is stopped, goes on, refuses (`SIGUSR1`), or serves again (`SIGUSR2`).
-    #[allow(dead_code, reason = "it is for rehearsals")]
+    /// Signals the server to pause (`SIGSTOP`), resume (`SIGCONT`), reject requests (`SIGUSR1`) or serve (`SIGUSR2`).
+    #[allow(dead_code, reason = "used only by the rehearsal crate")]
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         let id = i32::try_from(self.child.id())?;
         Ok(kill(Pid::from_raw(id), signal)?)
     }
 
-    /// The variables under which it is reached.
+    /// The environment variables that point an S3 client at this server.
     pub(crate) fn variables(&self) -> Vec<(String, String)> {
         let endpoint = format!("http://127.0.0.1:{}", self.port);
         [
@@ -132,21 +131,21 @@ impl Drop for Moto {
     }
 }
 
-/// Python with moto, under the build directory that this test lies in. Several tests may ask at
-/// once; one installs.
+/// Returns a Python interpreter with moto, installed under this test's build directory. A file lock ensures that only
+/// one of several concurrent tests installs it.
 fn installed() -> Result<PathBuf> {
     let this = std::env::current_exe()?;
     let built = |dir: &&Path| dir.join("deps").is_dir();
     let cache = this
         .ancestors()
         .find(built)
-        // A copy of the program has it beside itself.
+        // If the executable was copied out of the build directory, install next to it.
         .or(this.parent())
         .context("no build directory")?
         .join("moto");
     fs::create_dir_all(&cache)?;
     let lock = File::create(cache.join("lock"))?;
-    let _alone = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, e)| e)?;
+    let _lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, e)| e)?;
     let (venv, ready) = (cache.join("venv"), cache.join("ready"));
     let python = venv.join("bin/python");
     if fs::read_to_string(&ready).is_ok_and(|what| what == MOTO) {
@@ -156,7 +155,7 @@ fn installed() -> Result<PathBuf> {
         let run = Command::new(program).args(words).arg(&venv).output();
         let run = run.map_err(|e| anyhow!("{} cannot be run: {e}", program.display()))?;
         let why = String::from_utf8_lossy(&run.stderr);
-        let why = why.lines().last().unwrap_or("no word of it").to_owned();
+        let why = why.lines().last().unwrap_or("no error output").to_owned();
         run.status.success().then_some(()).context(why)
     };
     run(Path::new("python3"), &["-m", "venv", "--clear"])?;

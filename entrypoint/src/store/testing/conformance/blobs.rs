@@ -1,4 +1,4 @@
-//! The part of the suite about blobs.
+//! The blob cases of the conformance suite.
 
 use std::ops::ControlFlow;
 use std::sync::Barrier;
@@ -11,25 +11,25 @@ use crate::store::{
 };
 
 pub(super) const CASES: &[(&str, Case)] = &[
-    ("no blob is there at first", nothing_at_first),
-    ("what was written is read by all", written_is_read_by_all),
+    ("a new store has no blobs", nothing_at_first),
+    ("every handle reads a written blob", written_is_read_by_all),
     (
-        "a blob is invisible until it is whole",
-        invisible_until_whole,
+        "a blob is invisible until it is finished",
+        invisible_until_finished,
     ),
-    ("a piece is what the whole has there", pieces_of_it),
+    ("a range read returns the right bytes", range_reads),
     ("a dropped writer leaves nothing", dropped_leaves_nothing),
     ("a blob is never replaced", never_replaced),
     ("one winner of 6 writers of one blob", one_winner),
     ("blobs are listed with their sizes", listed_with_sizes),
-    ("folders are told by one look", folders_of_one_level),
+    ("folders are listed one level deep", folders_of_one_level),
     ("a removed blob is gone", removed_is_gone),
-    ("a folder that holds nothing is none", emptied_is_none),
-    ("what is there can be settled", settled),
-    ("records and blobs share their names", one_space_of_names),
+    ("an emptied folder disappears", emptied_folder_disappears),
+    ("settle succeeds with or without a blob", settled),
+    ("records and blobs share one namespace", shared_namespace),
 ];
 
-/// Bytes that differ everywhere, so that none can be swapped or missing unnoticed.
+/// Pseudo-random bytes, so that reordered or missing data is detected.
 fn bytes(length: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_u32;
     let next = |_| {
@@ -41,7 +41,7 @@ fn bytes(length: usize) -> Vec<u8> {
 
 fn write(store: &dyn Store, name: &str, content: &[u8]) -> Result<Stored, StoreError> {
     let mut writer = store.begin(&key(name))?;
-    // Of an odd length, so that no boundary of the store falls on one of ours.
+    // Use an odd chunk size, so that writes do not align with the store's part or window boundaries.
     for part in content.chunks(70_001) {
         writer.write(part)?;
     }
@@ -100,13 +100,13 @@ fn written_is_read_by_all(open: &Opener) {
         for store in [&one, &two] {
             let (again, read) = read(store.as_ref(), &name).unwrap();
             assert_eq!(again, stored, "{name}");
-            assert!(read == content, "{name}: other bytes");
+            assert!(read == content, "{name}: contents differ");
         }
     }
     assert_eq!(one.leftovers(&Prefix::root()).unwrap(), []);
 }
 
-fn invisible_until_whole(open: &Opener) {
+fn invisible_until_finished(open: &Opener) {
     let (one, two) = (open(), open());
     let mut writer = one.begin(&key("sets/1/a")).unwrap();
     writer.write(&bytes(9_000_000)).unwrap();
@@ -120,14 +120,17 @@ fn invisible_until_whole(open: &Opener) {
     assert_eq!(two.list(&Prefix::root()).unwrap(), [key("sets/1/a")]);
 }
 
-fn pieces_of_it(open: &Opener) {
+fn range_reads(open: &Opener) {
     let store = open();
     let content = bytes(9_000_000);
     write(store.as_ref(), "sets/1/a", &content).unwrap();
     let piece = |offset, length| store.piece(&key("sets/1/a"), offset, length).unwrap();
     for (offset, length) in [(0, 1), (8_388_607, 2), (0, 9_000_000), (8_999_999, 1)] {
-        let there = &content[offset..offset + length];
-        assert!(piece(offset as u64, length).unwrap() == there, "{offset}");
+        let expected = &content[offset..offset + length];
+        assert!(
+            piece(offset as u64, length).unwrap() == expected,
+            "{offset}"
+        );
     }
     assert_eq!(piece(8_999_999, 2), None);
     assert_eq!(piece(9_000_000, 1), None);
@@ -254,7 +257,7 @@ fn folders_of_one_level(open: &Opener) {
     assert_eq!(folders(store.as_ref(), "set"), [""; 0]);
 }
 
-fn emptied_is_none(open: &Opener) {
+fn emptied_folder_disappears(open: &Opener) {
     let store = open();
     for name in ["sets/1/a", "sets/1/deep/b", "sets/2/a"] {
         write(store.as_ref(), name, b"1").unwrap();
@@ -288,7 +291,7 @@ fn removed_is_gone(open: &Opener) {
     assert_eq!(read(one.as_ref(), "sets/1/a").unwrap().1, b"2");
 }
 
-fn one_space_of_names(open: &Opener) {
+fn shared_namespace(open: &Opener) {
     let store = open();
     assert_eq!(store.create(&key("a"), b"record").unwrap(), Created::Ours);
     let error = store.begin(&key("a")).map(drop).unwrap_err();

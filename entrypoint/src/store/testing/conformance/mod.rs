@@ -1,5 +1,5 @@
-//! The conformance suite: what every [`Store`] and [`Store`] must do, whatever it stands on. A
-//! new kind of store calls [`suite`] with a function that opens the same place again and again.
+//! The conformance suite that every [`Store`] backend must pass. A new backend calls [`suite`] with a function that
+//! can open the same location repeatedly.
 
 mod blobs;
 
@@ -11,42 +11,45 @@ use std::thread;
 use super::{Fault, FaultyStore, Gate, key};
 use crate::store::{Created, MAX_VALUE, Op, Prefix, Store, StoreError};
 
-/// Opens another handle to one and the same place, which was empty at first.
+/// Opens another handle to the same, initially empty store.
 pub(crate) type Opener = dyn Fn() -> Arc<dyn Store> + Send + Sync;
 
 type Case = fn(&Opener);
 
-/// Runs every case, each at a place of its own that `fresh` makes.
+/// Runs every case against its own empty store, created by `fresh`.
 pub(crate) fn suite(fresh: impl Fn() -> Box<Opener>) {
     let cases: &[(&str, Case)] = &[
-        ("nothing is there at first", nothing_at_first),
-        ("created is read by all", created_is_read_by_all),
-        ("the first creator wins for ever", first_creator_wins),
+        ("a new store is empty", nothing_at_first),
+        (
+            "every handle reads a created record",
+            created_is_read_by_all,
+        ),
+        ("the first creator always wins", first_creator_wins),
         (
             "one winner of 16 threads for each of 50 keys",
             one_winner_each,
         ),
         ("put replaces and is visible", put_replaces),
         ("readers never see half a value", never_half_a_value),
-        ("list gives exactly what lies below", lists_below),
-        ("values are bounded", values_are_bounded),
-        ("removed is gone", removed_is_gone),
         (
-            "an error that hid a success is undone by asking again",
+            "list returns exactly the keys under the prefix",
+            lists_below,
+        ),
+        ("values are bounded", values_are_bounded),
+        ("a removed record is gone", removed_is_gone),
+        (
+            "a retry reveals a write that succeeded despite an error",
             hidden_success,
         ),
         (
-            "an error without effect leaves the place free",
+            "an error without effect leaves the key free",
             error_without_effect,
         ),
         (
             "a late write does not displace the winner",
             late_write_loses,
         ),
-        (
-            "a late write that finds the place free is found",
-            late_write_lands,
-        ),
+        ("a late write to a free key takes effect", late_write_lands),
         ("a read-only store still reads", read_only_reads),
     ];
     for (name, case) in cases.iter().chain(blobs::CASES) {
@@ -85,13 +88,13 @@ fn first_creator_wins(open: &Opener) {
         two.create(&claim, b"two").unwrap(),
         Created::Exists(b"one".to_vec())
     );
-    // Asked again, because an answer may have been lost.
+    // Retries after a lost response return the same outcome.
     assert_eq!(one.create(&claim, b"one").unwrap(), Created::Ours);
     assert_eq!(
         two.create(&claim, b"two").unwrap(),
         Created::Exists(b"one".to_vec())
     );
-    // Also against an empty value and the beginning of one.
+    // An empty value, or a prefix of the stored value, must not count as a match.
     assert_eq!(
         two.create(&claim, b"").unwrap(),
         Created::Exists(b"one".to_vec())
@@ -175,7 +178,7 @@ fn put_replaces(open: &Opener) {
 fn never_half_a_value(open: &Opener) {
     let (writer, reader) = (open(), open());
     let heartbeat = key("members/task-1.json");
-    // Of different lengths, so that a mixture cannot look whole.
+    // The values differ in length, so that a torn read cannot match any of them.
     let values: Vec<Vec<u8>> = (1..=4_u8).map(|n| vec![n; usize::from(n) * 9000]).collect();
     writer.put(&heartbeat, &values[0]).unwrap();
     let done = AtomicBool::new(false);
@@ -225,14 +228,14 @@ fn lists_below(open: &Opener) {
     assert_eq!(list("members"), ["members/a.json", "members/b.json"]);
     assert_eq!(list("m/n"), ["m/n/o/p/q/r/s/t"]);
     assert_eq!(list("memb"), [""; 0]);
-    for (name, is_there) in [
+    for (name, exists) in [
         ("members/a.json", true),
         ("m/n/o/p/q/r/s/t", true),
         ("members/a.jso", false),
         ("members-old/a.json", false),
         ("nobody/a.json", false),
     ] {
-        assert_eq!(open().shows(&key(name)).unwrap(), is_there, "{name}");
+        assert_eq!(open().shows(&key(name)).unwrap(), exists, "{name}");
     }
 }
 
