@@ -1,12 +1,12 @@
-//! How many files and connections this process and those it starts may have open at once.
+//! The limit on open file descriptors for this process and its children.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Takes all that is allowed: engines start containers with a soft limit of 1,024, which is less than a Qdrant with some
-/// hundred segments needs, and leave the hard one to who asks. Processes that are started inherit it.
+/// Raises the soft limit to the hard limit, which child processes inherit. Container engines default to a soft limit
+/// of 1,024, which is too low for a Qdrant with a few hundred segments.
 ///
 /// # Errors
-/// The system refuses, which it does not below the hard limit.
+/// Fails if the system call does, which is not expected for a value within the hard limit.
 pub(crate) fn take_all() -> nix::Result<()> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft < hard {

@@ -1,8 +1,9 @@
-//! This task's own disk: its data label beside Qdrant's files, and the two ways to free it.
+//! The task's local disk: the data label next to Qdrant's files, and the two ways to free the disk (delete or
+//! quarantine).
 //!
-//! `<storage>/.entrypoint/` is ours: `stamp.json` says which generation the data belongs to,
-//! `aside/` holds data of earlier ones. Everything else under the storage directory is Qdrant's.
-//! Whether a disk may be freed is not decided here (`planner::destruction`).
+//! The entrypoint owns `<storage>/.entrypoint/`, where `stamp.json` records which generation the data belongs to and
+//! `aside/` holds quarantined data. Everything else in the storage directory is Qdrant's. `planner::destruction`
+//! decides whether a disk may be freed.
 
 mod lock;
 mod raft;
@@ -20,111 +21,99 @@ use planner::records::{DataLabel, FORMAT, Stage};
 
 pub(crate) use lock::Held;
 
-const OURS: &str = ".entrypoint";
+const STATE_DIR: &str = ".entrypoint";
 const LABEL: &str = "stamp.json";
-/// The task that was ready with this disk.
+/// A marker file with the ID of the task that became ready on this disk.
 const SERVED: &str = "served";
-/// The peer id, for a process that starts on a damaged Raft state.
+/// Holds the peer ID, so that it is still known if Qdrant's Raft state is corrupt.
 const PEER: &str = "peer";
 const QUARANTINE: &str = "aside";
-/// While this file exists, Qdrant's files are being removed or renamed; nothing else is done with
-/// the disk before that is finished ([`Disk::finish`]).
+/// A marker file that exists while Qdrant's files are being deleted or quarantined. That must complete
+/// ([`Disk::finish`]) before the disk is used for anything else.
 const FREEING: &str = "freeing";
-/// The largest data label that is read; one has some hundred bytes.
+/// The size limit for reading a data label. A real one has a few hundred bytes.
 const LABEL_LIMIT: u64 = 64 << 10;
 
-/// What went wrong with the local disk.
+/// An error on the task's local disk.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiskError {
     /// A system call failed.
-    #[error("{doing} {path}")]
+    #[error("cannot {action} {path}")]
     Io {
-        /// What was being done.
-        doing: &'static str,
-        /// With which file.
+        /// The failed operation, as a verb phrase for the message.
+        action: &'static str,
         path: PathBuf,
-        /// The system's reason.
         #[source]
         source: io::Error,
     },
-    /// A record cannot be understood; nothing is changed.
+    /// A state file is corrupt or has an unsupported format. Nothing was changed.
     #[error(
-        "{path} cannot be read ({why}): the task does nothing with this disk until it is repaired or empty"
+        "{path} cannot be read ({why}); the task will not use this disk until the file is repaired or the disk is emptied"
     )]
-    Record {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// Another task runs on the same directory.
+    Record { path: PathBuf, why: String },
+    /// Another task holds the lock on the storage directory.
     #[error(
-        "{path} is in use by task {by}, and each task needs a storage directory of its own: mount no shared volume there (on Fargate none at all); what all tasks share belongs into the store, see ENTRYPOINT_STORE"
+        "{path} is in use by task {by}, but each task needs its own storage directory; do not mount a shared volume there (on Fargate, mount no volume there at all), and use ENTRYPOINT_STORE for shared storage"
     )]
     Shared {
         /// The storage directory.
         path: PathBuf,
-        /// Who has it.
+        /// The ID of the task that holds the lock.
         by: String,
     },
-    /// Its peers would not understand it, or it them.
+    /// This peer's TLS setting differs from that of the other peers, so they could not communicate.
     #[error(
-        "the data in {path} belongs to a cluster whose peers are reached at {theirs}, and this one would be at {ours}: TLS between peers is switched only while the other peers run, in three rollouts with ENTRYPOINT_MIXED_TLS; set QDRANT__CLUSTER__P2P__ENABLE_TLS as it was"
+        "the data in {path} belongs to a cluster with a peer at {theirs}, but this peer would use {ours}; restore the previous value of QDRANT__CLUSTER__P2P__ENABLE_TLS, because TLS between peers can only be changed in a running cluster, in three rolling updates with ENTRYPOINT_MIXED_TLS"
     )]
     Mixed {
         /// The storage directory.
         path: PathBuf,
-        /// Another peer.
+        /// The URI of another peer.
         theirs: String,
-        /// This one.
+        /// The URI that this peer would use.
         ours: String,
     },
-    /// Whether another task runs there is not known.
+    /// Locking failed, so it is unknown whether another task uses the directory.
     #[error(
-        "lock {path}: without that nobody knows whether another task uses this directory, so nothing is started; see to the file system, or mount another one"
+        "cannot lock {path}: another task may be using this directory, so Qdrant is not started; check the file system or mount a different one"
     )]
     Lock {
-        /// The lock.
         path: PathBuf,
-        /// The system's reason.
         #[source]
         source: io::Error,
     },
-    /// This user may not write there.
+    /// The process's user cannot write to the storage directory.
     #[error(
-        "{path} belongs to another user, and this program runs as {user}:{group}: give the directory that is mounted there to it (chown -R {user}:{group}), or mount a named volume"
+        "{path} belongs to another user, but this program runs as {user}:{group}; change the owner of the mounted directory (chown -R {user}:{group}) or mount a named volume"
     )]
     Forbidden {
         /// The storage directory.
         path: PathBuf,
-        /// Our user id.
         user: u32,
-        /// Our group id.
         group: u32,
-        /// The system's reason.
         #[source]
         source: io::Error,
     },
-    /// Somebody's mount is among Qdrant's files: it may hold what all tasks share.
+    /// A file system is mounted among Qdrant's files. It is left alone because it may hold the shared store.
     #[error(
-        "{0} is another file system below the storage directory, which would go with this disk: nothing was moved or removed; mount it elsewhere"
+        "{0} is another file system mounted inside the storage directory, so the disk cannot be cleared safely; nothing was moved or removed; mount it elsewhere"
     )]
     Mounted(PathBuf),
-    /// Collections are never removed, whatever an old mark asks for.
+    /// A deletion was requested, possibly by a stale marker file, but the disk holds collections.
     #[error(
-        "{0} holds collections, which are never removed: nothing was touched; move the file freeing away to keep them"
+        "{0} holds collections, which are never removed, so the disk was not cleared; to keep using them, remove the marker file .entrypoint/freeing from the storage directory"
     )]
     Collections(PathBuf),
 }
 
 trait At<T> {
-    fn at(self, doing: &'static str, path: &Path) -> Result<T, DiskError>;
+    fn at(self, action: &'static str, path: &Path) -> Result<T, DiskError>;
 }
 
 impl<T> At<T> for io::Result<T> {
-    fn at(self, doing: &'static str, path: &Path) -> Result<T, DiskError> {
+    fn at(self, action: &'static str, path: &Path) -> Result<T, DiskError> {
         self.map_err(|source| DiskError::Io {
-            doing,
+            action,
             path: path.to_owned(),
             source,
         })
@@ -140,49 +129,50 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// The disk with this storage directory, which is created when it is missing.
+    /// Opens the storage directory, creating it if necessary.
     pub(crate) fn open(storage: PathBuf) -> Result<Self, DiskError> {
         let disk = Self {
             storage,
             last_raft: Arc::default(),
         };
-        let ours = disk.ours();
-        fs::create_dir_all(&ours).map_err(|source| refused(&disk.storage, &ours, source))?;
+        let state_dir = disk.state_dir();
+        fs::create_dir_all(&state_dir)
+            .map_err(|source| open_error(&disk.storage, &state_dir, source))?;
         sync_dir(&disk.storage)?;
         Ok(disk)
     }
 
-    /// Keeps every other task off this disk until the value is dropped; see [`lock`].
+    /// Locks the disk against other tasks until the returned guard is dropped; see [`lock`].
     ///
     /// # Errors
-    /// [`DiskError::Shared`] when another one stays on it for longer than `patience`.
-    pub(crate) async fn hold(&self, task: &str, patience: Duration) -> Result<Held, DiskError> {
-        lock::hold(&self.ours(), &self.storage, task, patience).await
+    /// [`DiskError::Shared`] if another task still holds the lock after `timeout`.
+    pub(crate) async fn hold(&self, task: &str, timeout: Duration) -> Result<Held, DiskError> {
+        lock::hold(&self.state_dir(), &self.storage, task, timeout).await
     }
 
-    /// Where the peer on this disk is the only one of its cluster, it is found at `uri` from now on. Qdrant itself asks
-    /// the other peers to take note of a new address, and does not start where there are none.
+    /// Updates the peer's address to `uri` in the Raft state if it is the cluster's only peer. Qdrant itself announces
+    /// a new address through the other peers, and fails to start if there are none.
     pub(crate) fn follow_address(&self, uri: &str) -> Result<(), DiskError> {
         raft::follow_address(&self.storage, uri)
     }
 
-    /// Finishes a freeing that was interrupted, by a crash or by an error; gives whether there was
-    /// one. To be called before every look: a mark that is left must not meet the next data.
+    /// Completes a deletion or quarantine that a crash or error interrupted, and returns whether there was one. Call it
+    /// before every observation of the disk, so that a stale marker is never applied to newer data.
     pub(crate) fn finish(&self) -> Result<bool, DiskError> {
-        let Some(target) = read_if_there(&self.ours().join(FREEING), 4096)? else {
+        let Some(target) = read_if_exists(&self.state_dir().join(FREEING), 4096)? else {
             return Ok(false);
         };
         let target = String::from_utf8_lossy(&target);
-        self.ours_alone(target.trim())?;
+        self.check_safe_to_free(target.trim())?;
         self.free(target.trim())?;
         Ok(true)
     }
 
-    fn ours(&self) -> PathBuf {
-        self.storage.join(OURS)
+    fn state_dir(&self) -> PathBuf {
+        self.storage.join(STATE_DIR)
     }
 
-    /// What is on the disk now.
+    /// Reads the current state of the disk.
     pub(crate) fn look(&self) -> Result<View, DiskError> {
         let label = self.label()?;
         let member = (label.as_ref()).is_some_and(|label| label.stage == Stage::Member);
@@ -216,7 +206,7 @@ impl Disk {
             address: raft.as_ref().and_then(|raft| raft.address),
             joined: raft.as_ref().is_some_and(|raft| raft.term > 0),
             collections: has_entries(&self.storage.join("collections"))?,
-            quarantined: has_entries(&self.ours().join(QUARANTINE))?,
+            quarantined: has_entries(&self.state_dir().join(QUARANTINE))?,
             served: self.served()?,
             commit: raft.as_ref().map(|raft| raft.commit),
             term: raft.as_ref().map_or(0, |raft| raft.term),
@@ -228,7 +218,7 @@ impl Disk {
     }
 
     fn recorded_peer(&self) -> Result<Option<PeerId>, DiskError> {
-        let bytes = read_if_there(&self.ours().join(PEER), LABEL_LIMIT)?;
+        let bytes = read_if_exists(&self.state_dir().join(PEER), LABEL_LIMIT)?;
         Ok(bytes.and_then(|bytes| str::from_utf8(&bytes).ok()?.parse().ok().map(PeerId)))
     }
 
@@ -239,35 +229,35 @@ impl Disk {
         }
     }
 
-    /// A mark of another task that once had this disk means nothing; to be called before the first look.
+    /// Removes the readiness marker if a different task wrote it. Call it before first observing the disk.
     pub(crate) fn belongs_to(&self, task: &str) -> Result<(), DiskError> {
-        let path = self.ours().join(SERVED);
-        match read_if_there(&path, LABEL_LIMIT)? {
+        let path = self.state_dir().join(SERVED);
+        match read_if_exists(&path, LABEL_LIMIT)? {
             Some(mark) if mark != task.as_bytes() => self.unmark_served(),
             _ => Ok(()),
         }
     }
 
-    /// What this task was ready with is here no more.
+    /// Removes the readiness marker, because the data with which this task became ready is gone.
     pub(crate) fn unmark_served(&self) -> Result<(), DiskError> {
-        let path = self.ours().join(SERVED);
+        let path = self.state_dir().join(SERVED);
         fs::remove_file(&path).at("remove", &path)?;
-        sync_dir(&self.ours())
+        sync_dir(&self.state_dir())
     }
 
-    /// This task was ready: a process that starts later upon this disk is ready at once, or ECS would
-    /// end the task, and with it the disk.
+    /// Records that this task became ready, so that a restarted process reports ready immediately. Otherwise ECS would
+    /// stop the task and its disk would be lost.
     pub(crate) fn mark_served(&self, task: &str) -> Result<(), DiskError> {
         self.write(SERVED, task.as_bytes())
     }
 
     fn served(&self) -> Result<bool, DiskError> {
-        Ok(read_if_there(&self.ours().join(SERVED), LABEL_LIMIT)?.is_some())
+        Ok(read_if_exists(&self.state_dir().join(SERVED), LABEL_LIMIT)?.is_some())
     }
 
     fn label(&self) -> Result<Option<DataLabel>, DiskError> {
-        let path = self.ours().join(LABEL);
-        let Some(bytes) = read_if_there(&path, LABEL_LIMIT)? else {
+        let path = self.state_dir().join(LABEL);
+        let Some(bytes) = read_if_exists(&path, LABEL_LIMIT)? else {
             return Ok(None);
         };
         let record = |why: String| DiskError::Record {
@@ -278,17 +268,16 @@ impl Disk {
             serde_json::from_slice(&bytes).map_err(|error| record(error.to_string()))?;
         if label.format > FORMAT {
             return Err(record(format!(
-                "format {} is newer than {FORMAT}, the newest this version reads",
+                "its format {} is newer than format {FORMAT}, the latest that this version supports",
                 label.format
             )));
         }
         Ok(Some(label))
     }
 
-    /// Writes our data label so that it survives a crash: temporary file, fsync, rename, fsync of
-    /// the directory.
+    /// Writes the data label atomically and durably.
     pub(crate) fn write_label(&self, label: &DataLabel) -> Result<(), DiskError> {
-        let path = self.ours().join(LABEL);
+        let path = self.state_dir().join(LABEL);
         let bytes = serde_json::to_vec(label).map_err(|error| DiskError::Record {
             path: path.clone(),
             why: error.to_string(),
@@ -297,53 +286,51 @@ impl Disk {
     }
 
     fn write(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        replace(&self.ours(), name, bytes)
+        replace(&self.state_dir(), name, bytes)
     }
 
-    /// Raises the term in Qdrant's Raft state to at least this one, so that no peer of the old
-    /// generation is heard any more. The caller has asked
-    /// [`planner::destruction::may_reinit`] just now.
+    /// Raises the term in Qdrant's Raft state to at least `least`, so that messages from peers of the old generation
+    /// are ignored. The caller must check [`planner::destruction::may_reinit`] immediately before.
     pub(crate) fn raise_term(&self, least: u64) -> Result<(), DiskError> {
         raft::raise_term(&self.storage, least)
     }
 
-    /// Deletes Qdrant's files and our data label. The caller has asked `planner::destruction` just
-    /// now.
+    /// Deletes Qdrant's files and the data label. The caller must check `planner::destruction` immediately before.
     pub(crate) fn discard(&self) -> Result<(), DiskError> {
         self.finish()?;
         self.begin_freeing("")
     }
 
-    /// Renames Qdrant's files to `.entrypoint/aside/<name>` and removes our data label. The caller
-    /// has asked `planner::destruction` just now.
+    /// Moves Qdrant's files to `.entrypoint/aside/<name>` and removes the data label. The caller must check
+    /// `planner::destruction` immediately before.
     pub(crate) fn quarantine(&self, name: &str) -> Result<(), DiskError> {
         if self.finish()? {
             return Ok(());
         }
-        let mut free = name.to_owned();
+        let mut unique = name.to_owned();
         let mut n = 1;
-        while self.ours().join(QUARANTINE).join(&free).exists() {
+        while self.state_dir().join(QUARANTINE).join(&unique).exists() {
             n += 1;
-            free = format!("{name}.{n}");
+            unique = format!("{name}.{n}");
         }
-        self.begin_freeing(&free)
+        self.begin_freeing(&unique)
     }
 
     fn begin_freeing(&self, target: &str) -> Result<(), DiskError> {
-        self.ours_alone(target)?;
+        self.check_safe_to_free(target)?;
         self.write(FREEING, target.as_bytes())?;
         self.free(target)
     }
 
-    /// Moves (or, without a target, removes) every file of Qdrant's, then our data label, then the
-    /// mark that this is going on. Each step can be repeated after a crash. [`Disk::ours_alone`]
-    /// was asked just before.
+    /// Quarantines Qdrant's files under `target`, or deletes them if it is empty, then removes the data label and
+    /// finally the marker file. Every step is safe to repeat after a crash. Call [`Disk::check_safe_to_free`] first.
     fn free(&self, target: &str) -> Result<(), DiskError> {
-        let quarantined = (!target.is_empty()).then(|| self.ours().join(QUARANTINE).join(target));
+        let quarantined =
+            (!target.is_empty()).then(|| self.state_dir().join(QUARANTINE).join(target));
         if let Some(quarantined) = &quarantined {
             fs::create_dir_all(quarantined).at("create directory", quarantined)?;
         }
-        for path in self.qdrants_files()? {
+        for path in self.qdrant_files()? {
             match (&quarantined, path.file_name()) {
                 (Some(quarantined), Some(name)) => {
                     fs::rename(&path, quarantined.join(name)).at("quarantine", &path)?;
@@ -355,39 +342,39 @@ impl Disk {
             }
         }
         if let Some(quarantined) = &quarantined {
-            if let Some(label) = read_if_there(&self.ours().join(LABEL), LABEL_LIMIT)? {
+            if let Some(label) = read_if_exists(&self.state_dir().join(LABEL), LABEL_LIMIT)? {
                 let copy = quarantined.join(LABEL);
                 let mut file = File::create(&copy).at("create", &copy)?;
                 file.write_all(&label).at("write", &copy)?;
                 file.sync_all().at("flush", &copy)?;
             }
             sync_dir(quarantined)?;
-            sync_dir(&self.ours().join(QUARANTINE))?;
+            sync_dir(&self.state_dir().join(QUARANTINE))?;
         }
         sync_dir(&self.storage)?;
-        remove_if_there(&self.ours().join(LABEL))?;
-        sync_dir(&self.ours())?;
-        remove_if_there(&self.ours().join(FREEING))?;
-        sync_dir(&self.ours())
+        remove_if_exists(&self.state_dir().join(LABEL))?;
+        sync_dir(&self.state_dir())?;
+        remove_if_exists(&self.state_dir().join(FREEING))?;
+        sync_dir(&self.state_dir())
     }
 
-    /// Everything in the storage directory but what is ours or the file system's.
-    fn qdrants_files(&self) -> Result<Vec<PathBuf>, DiskError> {
+    /// Everything in the storage directory except `.entrypoint` and `lost+found`.
+    fn qdrant_files(&self) -> Result<Vec<PathBuf>, DiskError> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.storage).at("list", &self.storage)? {
             let entry = entry.at("list", &self.storage)?;
-            if entry.file_name() != OURS && entry.file_name() != "lost+found" {
+            if entry.file_name() != STATE_DIR && entry.file_name() != "lost+found" {
                 files.push(entry.path());
             }
         }
         Ok(files)
     }
 
-    /// Looks, before anything is touched, whether it is this disk's alone to move or remove.
-    fn ours_alone(&self, target: &str) -> Result<(), DiskError> {
-        let device = |path: &Path| fs::symlink_metadata(path).at("look at", path);
+    /// Fails if freeing the disk would touch another mounted file system or delete collections.
+    fn check_safe_to_free(&self, target: &str) -> Result<(), DiskError> {
+        let device = |path: &Path| fs::symlink_metadata(path).at("stat", path);
         let own = device(&self.storage)?.dev();
-        for path in self.qdrants_files()? {
+        for path in self.qdrant_files()? {
             if device(&path)?.dev() != own {
                 return Err(DiskError::Mounted(path));
             }
@@ -400,8 +387,8 @@ impl Disk {
     }
 }
 
-/// Why the storage directory cannot be used.
-fn refused(storage: &Path, ours: &Path, source: io::Error) -> DiskError {
+/// Maps a failure to create the state directory to an actionable error.
+fn open_error(storage: &Path, state_dir: &Path, source: io::Error) -> DiskError {
     match source.kind() {
         io::ErrorKind::PermissionDenied => DiskError::Forbidden {
             path: storage.to_owned(),
@@ -410,8 +397,8 @@ fn refused(storage: &Path, ours: &Path, source: io::Error) -> DiskError {
             source,
         },
         _ => DiskError::Io {
-            doing: "create directory",
-            path: ours.to_owned(),
+            action: "create directory",
+            path: state_dir.to_owned(),
             source,
         },
     }
@@ -425,7 +412,7 @@ fn has_entries(path: &Path) -> Result<bool, DiskError> {
     }
 }
 
-fn read_if_there(path: &Path, limit: u64) -> Result<Option<Vec<u8>>, DiskError> {
+fn read_if_exists(path: &Path, limit: u64) -> Result<Option<Vec<u8>>, DiskError> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -444,7 +431,7 @@ fn read_if_there(path: &Path, limit: u64) -> Result<Option<Vec<u8>>, DiskError> 
     Ok(Some(bytes))
 }
 
-fn remove_if_there(path: &Path) -> Result<(), DiskError> {
+fn remove_if_exists(path: &Path) -> Result<(), DiskError> {
     match fs::remove_file(path) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -452,16 +439,16 @@ fn remove_if_there(path: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// A folder among ours that no other user can look into.
+/// Creates a subdirectory of `.entrypoint` that only this user can access.
 pub(crate) fn private(storage: &Path, name: &str) -> Result<PathBuf, DiskError> {
-    let path = storage.join(OURS).join(name);
+    let path = storage.join(STATE_DIR).join(name);
     let mut folder = fs::DirBuilder::new();
     let made = folder.recursive(true).mode(0o700).create(&path);
     made.at("create directory", &path)?;
     Ok(path)
 }
 
-/// Replaces a file so that a crash leaves the old one or the new one.
+/// Replaces a file atomically, so that a crash leaves either the old or the new contents.
 pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let path = dir.join(name);
     let partial = dir.join(format!("{name}.partial"));

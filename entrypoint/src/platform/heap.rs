@@ -1,8 +1,8 @@
-//! Gives back the memory that a backup has used. Left alone, glibc keeps it in one heap for each thread.
+//! Returns the memory used by a backup to the OS. By default glibc retains freed memory in per-thread arenas.
 
-/// Has all threads share the one heap that [`give_back`] can shrink. Call it before the first thread starts.
+/// Makes all threads share one arena, which [`give_back`] can shrink. Call it before the first thread starts.
 pub(crate) fn share() {
-    // SAFETY: it sets a number in the allocator. If that is refused, only more memory is kept.
+    // SAFETY: mallopt only sets an allocator parameter. If it fails, the process just retains more memory.
     #[cfg(target_env = "gnu")]
     #[allow(unsafe_code, reason = "the crate nix does not offer this call")]
     unsafe {
@@ -12,7 +12,7 @@ pub(crate) fn share() {
 
 /// Returns the free pages of the heap to the kernel.
 pub(crate) fn give_back() {
-    // SAFETY: it takes the allocator's lock and touches only what is free.
+    // SAFETY: malloc_trim takes the allocator's lock and touches only free memory.
     #[cfg(target_env = "gnu")]
     #[allow(unsafe_code, reason = "the crate nix does not offer this call")]
     unsafe {

@@ -1,4 +1,4 @@
-//! The machine, the network and AWS around a task.
+//! The task's environment: the local machine, the network and AWS.
 
 pub(crate) mod aws;
 pub(crate) mod descriptors;

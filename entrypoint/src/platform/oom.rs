@@ -1,28 +1,28 @@
-//! Whether the kernel killed a process of our cgroup for lack of memory. Reads two files, no more.
+//! Detects whether the kernel's OOM killer has killed a process in our cgroup.
 //!
-//! Both counters name kills of this cgroup's own processes by *any* out-of-memory killer, so a limit
-//! set on the whole ECS task (a parent cgroup) is seen as well. `memory.failcnt` is not used: it counts
-//! only our own cgroup's limit and also moves when nobody dies.
+//! The `oom_kill` counters of cgroup v1 and v2 count kills by any OOM killer, so they also cover a limit on the whole
+//! ECS task (a parent cgroup). `memory.failcnt` is not used, because it covers only our own cgroup's limit and also
+//! increases when nothing is killed.
 
 use std::{
     fs,
     path::{Component, Path, PathBuf},
 };
 
-/// Whether a child was killed for lack of memory.
+/// Whether a child process was killed by the OOM killer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Oom {
-    /// The cgroup's count of out-of-memory kills rose while the child lived, and SIGKILL ended it.
+    /// The child died from SIGKILL, and the cgroup's OOM kill counter increased during its lifetime.
     Yes,
-    /// Another cause.
+    /// The child exited for another reason.
     No,
-    /// It was killed, but the cgroup's counter could not be read.
+    /// The child was killed, but the cgroup's counter could not be read.
     Unknown,
 }
 
 impl Oom {
-    /// Judges a child from the counters read before its start and after its end. `killed`: SIGKILL
-    /// ended it and we did not send it.
+    /// Classifies a child's exit from the OOM kill counter before it started and after it exited. `killed` means that
+    /// it died from a SIGKILL that we did not send.
     pub fn judge(killed: bool, before: Option<u64>, after: Option<u64>) -> Self {
         match (killed, before, after) {
             (false, ..) => Self::No,
@@ -33,12 +33,12 @@ impl Oom {
     }
 }
 
-/// Where to look; other than the default only in tests.
+/// The locations of the cgroup files. Only tests override the defaults.
 #[derive(Debug, Clone)]
 pub struct CgroupPaths {
-    /// Names our cgroups: `/proc/self/cgroup`.
+    /// The file that lists this process's cgroups: `/proc/self/cgroup`.
     pub membership: PathBuf,
-    /// Where they are mounted: `/sys/fs/cgroup`.
+    /// The cgroup mount point: `/sys/fs/cgroup`.
     pub mount: PathBuf,
 }
 
@@ -52,19 +52,19 @@ impl Default for CgroupPaths {
 }
 
 impl CgroupPaths {
-    /// Out-of-memory kills in our cgroup so far. `None`: no counter could be read.
+    /// The number of OOM kills in our cgroup so far, or `None` if no counter can be read.
     #[must_use]
     pub fn oom_kills(&self) -> Option<u64> {
         let membership = fs::read_to_string(&self.membership).ok()?;
         let (root, path, file) = self.locate(&membership)?;
-        // Without a cgroup namespace (v1 by default) the path is the host's, while the mount shows
-        // our own cgroup at its root.
+        // Without a cgroup namespace (the default with v1), `path` is relative to the host, while the mount has our
+        // own cgroup at its root. Try both.
         [root.join(path), root]
             .iter()
             .find_map(|dir| counter(&dir.join(file)))
     }
 
-    /// The memory hierarchy of v1 where there is one (also on hybrid hosts), else v2.
+    /// Locates the counter in the v1 memory hierarchy if there is one (as on hybrid hosts), otherwise in v2.
     fn locate<'a>(&self, membership: &'a str) -> Option<(PathBuf, &'a Path, &'static str)> {
         let mut v2 = None;
         for line in membership.lines() {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_unknown() {
+    fn an_unreadable_counter_is_unknown() {
         let (_d, p) = paths("0::/\n", &[]);
         assert_eq!(p.oom_kills(), None);
         let (_d, p) = paths("nonsense", &[("memory.events", EVENTS)]);

@@ -1,18 +1,18 @@
-//! How much of a busy processor a thread gets. Owns the one system call for it.
+//! Lowers the CPU priority of background threads.
 
-/// As everything else.
+/// The default niceness.
 pub(crate) const ORDINARY: i32 = 0;
-/// Only what nobody else wants.
+/// The lowest priority, for work that should use only otherwise idle CPU time.
 pub(crate) const LAST: i32 = 19;
-/// About a tenth of a busy processor beside a thread of ordinary priority, and all of an idle one:
-/// what is made for later yields to what somebody waits for, and comes on all the same.
+/// For background work: about a tenth of a contended CPU and all of an idle one. It yields to latency-sensitive work
+/// but still makes progress.
 pub(crate) const LATER: i32 = 10;
 
-/// Gives the calling thread this niceness, and every thread and process that it starts from then on.
-/// To lower one's own is always allowed, so there is nothing to be told. Async-signal-safe.
+/// Sets the niceness of the calling thread, which the threads and processes that it starts inherit. Lowering one's own
+/// priority is always permitted, so there is no error to report. Async-signal-safe.
 pub(crate) fn lower(niceness: i32) {
-    // SAFETY: a plain system call on numbers; its error changes nothing else. Of a process with several
-    // threads Linux means the calling thread by 0: setpriority(2), under C library/kernel differences.
+    // SAFETY: the call takes only integers, and a failure has no side effects. On Linux, `who = 0` refers to the
+    // calling thread rather than the process (setpriority(2), "C library/kernel differences").
     #[allow(unsafe_code, reason = "the crate nix does not offer this call")]
     unsafe {
         nix::libc::setpriority(nix::libc::PRIO_PROCESS as _, 0, niceness);
@@ -23,7 +23,7 @@ pub(crate) fn lower(niceness: i32) {
 mod tests {
     use super::*;
 
-    /// The niceness of the calling thread, as the kernel shows it.
+    /// Reads the calling thread's niceness from /proc.
     fn niceness() -> i32 {
         let text = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
         let (_, after_name) = text.rsplit_once(") ").unwrap();
@@ -31,7 +31,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_calling_thread_gives_way() {
+    fn only_the_calling_thread_is_affected() {
         let before = niceness();
         let lowered = std::thread::spawn(|| {
             lower(LAST);

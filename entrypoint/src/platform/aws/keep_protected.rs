@@ -1,9 +1,8 @@
-//! Keeps the task protected as the rounds want it: asks ECS, renews at a third of the time, and
-//! gives it back.
+//! Keeps ECS task protection in the state that the reconcile loop wants: acquires it, renews it after a third of its
+//! duration, and releases it.
 //!
-//! Runs beside the rounds, because the endpoint may take seconds to answer. Whether protection
-//! holds is counted by our own monotonic clock from before the request that was confirmed, so it
-//! ends for us before it ends for ECS.
+//! This runs in the background because the agent endpoint can take seconds to respond. Expiry is measured on our
+//! monotonic clock from before the confirmed request was sent, so we always assume an earlier expiry than ECS does.
 
 use std::time::Duration;
 
@@ -16,37 +15,35 @@ use tokio_util::task::AbortOnDropHandle;
 use super::protection::{Asks, ProtectionError};
 use crate::events;
 
-/// The first pause after a refusal; it doubles.
-const FIRST_PAUSE: Duration = Duration::from_secs(2);
-/// The longest pause after refusals.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// The same after a refusal because others are protected: the next task that goes makes room for us,
-/// and our copies are unprotected until we have asked again.
-const LONGEST_BLOCKED: Duration = Duration::from_secs(5);
-/// So many refusals in a row are no accident.
-const IN_A_ROW: u32 = 3;
-/// We stop counting on a protection so long before its end: the one wish that was answered in time
-/// may still be under way when its answer counts.
+/// The delay after the first failed request. It doubles with each further failure.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// A shorter backoff limit for `DEPLOYMENT_BLOCKED`: protection becomes available as soon as another task stops, and
+/// our replicas stay unprotected until the next retry.
+const MAX_BACKOFF_WHILE_BLOCKED: Duration = Duration::from_secs(5);
+/// The number of consecutive failures at which the failure is considered persistent.
+const FAILURE_THRESHOLD: u32 = 3;
+/// Protection is treated as expired this long before it really expires, because an action that relies on it may still
+/// be in flight.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// The handle of the rounds.
+/// The reconcile loop's handle to the background worker that maintains task protection.
 #[derive(Debug)]
 pub(crate) struct ProtectionKeeper {
-    wishes: watch::Sender<Option<WantedProtection>>,
-    standing: watch::Receiver<ProtectionState>,
+    desired: watch::Sender<Option<WantedProtection>>,
+    state: watch::Receiver<ProtectionState>,
     _work: AbortOnDropHandle<()>,
 }
 
-/// How protection stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ProtectionState {
-    /// Confirmed, and until when it surely holds.
+    /// The time until which confirmed protection is guaranteed to last.
     until: Option<Instant>,
-    /// Refusals in a row of the present wish to be protected.
+    /// The number of consecutive failed requests.
     refusals: u32,
-    /// Those of them, up to the last one, that said that a deployment is blocked.
+    /// How many of the latest failures in a row were `DEPLOYMENT_BLOCKED`.
     blocked: u32,
-    /// What the last one said.
+    /// The message of the last failure.
     why: String,
 }
 
@@ -56,7 +53,7 @@ impl ProtectionState {
     }
 
     fn protection(&self, now: Instant) -> Protection {
-        if self.blocked >= IN_A_ROW {
+        if self.blocked >= FAILURE_THRESHOLD {
             Protection::Blocked
         } else if self.holds(now) {
             Protection::Held
@@ -85,82 +82,81 @@ impl ProtectionState {
 }
 
 impl ProtectionKeeper {
-    /// Begins to keep protection for `minutes` at a time. Needs a tokio runtime.
+    /// Spawns the worker, which requests protection for `minutes` at a time. Requires a tokio runtime.
     pub(crate) fn start(endpoint: impl Asks, minutes: u32) -> Self {
-        let (wishes, wished) = watch::channel(None);
-        let (stands, standing) = watch::channel(ProtectionState::default());
-        let work = Work {
+        let (desired, desired_rx) = watch::channel(None);
+        let (state_tx, state) = watch::channel(ProtectionState::default());
+        let work = Worker {
             endpoint,
             minutes,
             length: Duration::from_secs(60) * minutes,
             asked: None,
-            wished,
-            stands,
+            desired_rx,
+            state: state_tx,
         };
         Self {
-            wishes,
-            standing,
+            desired,
+            state,
             _work: AbortOnDropHandle::new(tokio::spawn(work.run())),
         }
     }
 
-    /// What a round wishes.
+    /// Sets the desired protection state. The worker wakes up only if it changed.
     pub(crate) fn wish(&self, wish: WantedProtection) {
-        self.wishes.send_if_modified(|old| {
+        self.desired.send_if_modified(|old| {
             let new = Some(wish);
             std::mem::replace(old, new) != new
         });
     }
 
-    /// How protection stands now.
     pub(crate) fn protection(&self) -> Protection {
-        self.standing.borrow().protection(Instant::now())
+        self.state.borrow().protection(Instant::now())
     }
 
-    /// What a person must know: this task is not protected though it should be. That a deployment is
-    /// in the way is no fault: every newcomer waits until an old task gives its protection back.
+    /// The alarm text if this task should be protected but is not. `DEPLOYMENT_BLOCKED` raises no alarm, because every
+    /// new task normally waits until an old task releases its protection.
     pub(crate) fn alarm(&self) -> Option<String> {
-        let standing = self.standing.borrow();
-        let unprotected = standing.protection(Instant::now()) == Protection::Refused;
-        (unprotected && standing.refusals >= IN_A_ROW).then(|| {
+        let state = self.state.borrow();
+        let unprotected = state.protection(Instant::now()) == Protection::Refused;
+        (unprotected && state.refusals >= FAILURE_THRESHOLD).then(|| {
             format!(
-                "this task holds data and is not protected from being stopped by ECS ({}): a deployment is paced by readiness alone; does its task role allow ecs:UpdateTaskProtection, and does it reach the API of ECS?",
-                standing.why
+                "this task holds data but has no ECS task protection ({}), so only readiness checks pace a deployment; check that the task role allows ecs:UpdateTaskProtection and that the task can reach the ECS API",
+                state.why
             )
         })
     }
 }
 
-struct Work<E> {
+struct Worker<E> {
     endpoint: E,
     minutes: u32,
-    /// The same as a duration.
+    /// `minutes` as a `Duration`.
     length: Duration,
-    /// The last wish to be protected that ECS may have fulfilled, also one without an answer.
+    /// The time of the last protection request that ECS may have applied, including one that got no response.
     asked: Option<Instant>,
-    wished: watch::Receiver<Option<WantedProtection>>,
-    stands: watch::Sender<ProtectionState>,
+    desired_rx: watch::Receiver<Option<WantedProtection>>,
+    state: watch::Sender<ProtectionState>,
 }
 
-impl<E: Asks> Work<E> {
+impl<E: Asks> Worker<E> {
     async fn run(mut self) {
         loop {
-            let wish = *self.wished.borrow_and_update();
-            let pause = self.fulfil(wish).await;
+            let wish = *self.desired_rx.borrow_and_update();
+            let pause = self.reconcile(wish).await;
             if !self.wait(pause).await {
                 return;
             }
         }
     }
 
-    /// Does what is due now; gives when to look again, if the wish stays.
-    async fn fulfil(&mut self, wish: Option<WantedProtection>) -> Option<Duration> {
+    /// Acquires, renews or releases protection as needed. Returns the delay until the next renewal or retry, if any.
+    async fn reconcile(&mut self, wish: Option<WantedProtection>) -> Option<Duration> {
         let wish = wish?;
         let done = match wish {
             WantedProtection::Protect(_) => self.protect(wish).await,
-            // Nothing was ever given, or it has ended by itself: there is nothing to give back.
-            WantedProtection::Free(_) if !self.may_be_on() => {
-                self.stands.send_replace(ProtectionState::default());
+            // Protection was never granted or has expired, so there is nothing to release.
+            WantedProtection::Free(_) if !self.may_be_protected() => {
+                self.state.send_replace(ProtectionState::default());
                 Ok(())
             }
             WantedProtection::Free(_) => self.release(wish).await,
@@ -169,29 +165,35 @@ impl<E: Asks> Work<E> {
             (Ok(()), WantedProtection::Protect(_)) => Some(self.length / 3),
             (Ok(()), WantedProtection::Free(_)) => None,
             (Err(error), _) => {
-                tracing::warn!(event = events::PROTECTION_REFUSED, "{error}");
-                self.stands.send_modify(|standing| standing.refused(&error));
-                Some(self.pause())
+                tracing::warn!(
+                    event = events::PROTECTION_REFUSED,
+                    "Cannot update task protection: {error}"
+                );
+                self.state.send_modify(|state| state.refused(&error));
+                Some(self.backoff())
             }
         }
     }
 
-    /// Waits for another wish or for so long, and says in time that a protection has run out.
-    /// Gives whether the rounds go on.
+    /// Waits until the desired state changes or `pause` elapses, and logs if protection expires in the meantime.
+    /// Returns `false` if the handle was dropped.
     async fn wait(&mut self, pause: Option<Duration>) -> bool {
         let end = pause.map(|pause| Instant::now() + pause);
         loop {
-            let until = self.stands.borrow().until;
+            let until = self.state.borrow().until;
             if until.is_some_and(|until| until <= Instant::now()) {
-                let why = self.stands.borrow().why.clone();
-                tracing::warn!(event = events::PROTECTION_LOST, "it has run out: {why}");
-                self.stands.send_modify(|standing| standing.until = None);
+                let why = self.state.borrow().why.clone();
+                tracing::warn!(
+                    event = events::PROTECTION_LOST,
+                    "Task protection expired before it was renewed or released; last error: {why}"
+                );
+                self.state.send_modify(|state| state.until = None);
                 continue;
             }
             let Some(next) = until.into_iter().chain(end).min() else {
-                return self.wished.changed().await.is_ok();
+                return self.desired_rx.changed().await.is_ok();
             };
-            if let Ok(changed) = timeout_at(next, self.wished.changed()).await {
+            if let Ok(changed) = timeout_at(next, self.desired_rx.changed()).await {
                 return changed.is_ok();
             }
             if end.is_some_and(|end| end <= Instant::now()) {
@@ -207,11 +209,10 @@ impl<E: Asks> Work<E> {
             self.asked = Some(asked);
         }
         answer?;
-        let was = self.stands.borrow().holds(asked);
+        let was_protected = self.state.borrow().holds(asked);
         let until = asked + self.length.saturating_sub(MARGIN);
-        self.stands
-            .send_modify(|standing| standing.confirmed(Some(until)));
-        if !was {
+        self.state.send_modify(|state| state.confirmed(Some(until)));
+        if !was_protected {
             let minutes = self.minutes;
             tracing::info!(event = events::PROTECTION_HELD, minutes, "{wish}");
         }
@@ -221,26 +222,26 @@ impl<E: Asks> Work<E> {
     async fn release(&mut self, wish: WantedProtection) -> Result<(), ProtectionError> {
         self.endpoint.release().await?;
         self.asked = None;
-        self.stands.send_modify(|standing| standing.confirmed(None));
+        self.state.send_modify(|state| state.confirmed(None));
         tracing::info!(event = events::PROTECTION_OFF, "{wish}");
         Ok(())
     }
 
-    /// ECS may believe that this task is protected.
-    fn may_be_on(&self) -> bool {
+    /// Whether ECS may still consider this task protected.
+    fn may_be_protected(&self) -> bool {
         self.asked
             .is_some_and(|asked| Instant::now() < asked + self.length)
     }
 
-    fn pause(&self) -> Duration {
+    fn backoff(&self) -> Duration {
         let (refusals, blocked) = {
-            let standing = self.stands.borrow();
-            (standing.refusals, standing.blocked > 0)
+            let state = self.state.borrow();
+            (state.refusals, state.blocked > 0)
         };
-        let doubled = FIRST_PAUSE * 2_u32.saturating_pow(refusals.saturating_sub(1).min(8));
+        let doubled = INITIAL_BACKOFF * 2_u32.saturating_pow(refusals.saturating_sub(1).min(8));
         doubled.min(match blocked {
-            true => LONGEST_BLOCKED,
-            false => LONGEST_PAUSE,
+            true => MAX_BACKOFF_WHILE_BLOCKED,
+            false => MAX_BACKOFF,
         })
     }
 }

@@ -1,5 +1,4 @@
-//! Keeping protection against an endpoint that follows a script, on a clock that runs when nobody
-//! has anything to do.
+//! Tests the protection keeper against a scripted endpoint, on tokio's paused clock.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -11,12 +10,12 @@ use super::*;
 
 const PROTECT: WantedProtection = WantedProtection::Protect(ProtectionReason::Peer);
 const FREE: WantedProtection = WantedProtection::Free(NoProtectionReason::Drained);
-/// Long enough for any pause after a refusal.
-const WHILE: Duration = LONGEST_PAUSE;
+/// Long enough to cover any backoff.
+const BACKOFF: Duration = MAX_BACKOFF;
 
 type Answer = Result<(), ProtectionError>;
 
-/// Answers from a script, then with the last one for ever; keeps what was asked.
+/// Returns the scripted responses in order, repeats the last one forever, and records the requests.
 #[derive(Clone, Default)]
 struct Script {
     answers: Arc<Mutex<VecDeque<Answer>>>,
@@ -58,15 +57,15 @@ fn keep(answers: impl IntoIterator<Item = Answer>) -> (ProtectionKeeper, Script)
     (ProtectionKeeper::start(script.clone(), 10), script)
 }
 
-fn no(code: &str) -> Answer {
+fn refused(code: &str) -> Answer {
     Err(ProtectionError::Refused {
         code: code.to_owned(),
         detail: String::new(),
     })
 }
 
-fn silence() -> Answer {
-    Err(ProtectionError::Unreachable("a time-out".to_owned()))
+fn timed_out() -> Answer {
+    Err(ProtectionError::Unreachable("timeout".to_owned()))
 }
 
 fn minutes(count: u64) -> Duration {
@@ -74,7 +73,7 @@ fn minutes(count: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_asked_before_there_is_something_to_protect() {
+async fn no_request_is_sent_until_there_is_data_to_protect() {
     let (keeper, script) = keep([]);
     sleep(minutes(60)).await;
     keeper.wish(WantedProtection::Free(NoProtectionReason::Empty));
@@ -84,7 +83,7 @@ async fn nothing_is_asked_before_there_is_something_to_protect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_renewed_at_a_third_of_its_time_and_given_back_once() {
+async fn protection_is_renewed_at_a_third_of_its_duration_and_released_once() {
     let (keeper, script) = keep([]);
     keeper.wish(PROTECT);
     sleep(minutes(61)).await;
@@ -97,22 +96,22 @@ async fn it_is_renewed_at_a_third_of_its_time_and_given_back_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_is_tried_again_and_an_alarm_when_it_lasts() {
-    let (keeper, script) = keep([no("AccessDeniedException")]);
+async fn a_refusal_is_retried_and_raises_an_alarm_if_it_persists() {
+    let (keeper, script) = keep([refused("AccessDeniedException")]);
     keeper.wish(PROTECT);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
         (Protection::Refused, None)
     );
-    sleep(WHILE).await;
+    sleep(BACKOFF).await;
     let alarm = keeper.alarm().unwrap();
     assert!(
         alarm.contains("AccessDeniedException") && alarm.contains("UpdateTaskProtection"),
         "{alarm}"
     );
     script.then(Ok(()));
-    sleep(WHILE).await;
+    sleep(BACKOFF).await;
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
         (Protection::Held, None)
@@ -120,11 +119,11 @@ async fn a_refusal_is_tried_again_and_an_alarm_when_it_lasts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_confirmed_holds_until_its_end_by_our_clock() {
-    let (keeper, script) = keep([Ok(()), silence()]);
+async fn confirmed_protection_lasts_until_it_expires_by_our_clock() {
+    let (keeper, script) = keep([Ok(()), timed_out()]);
     keeper.wish(PROTECT);
     sleep(minutes(10) - MARGIN - Duration::from_secs(1)).await;
-    assert!(script.asked().len() > 5, "it was asked for again");
+    assert!(script.asked().len() > 5, "renewal was retried");
     assert_eq!(
         (keeper.protection(), keeper.alarm()),
         (Protection::Held, None)
@@ -135,34 +134,34 @@ async fn what_was_confirmed_holds_until_its_end_by_our_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn blocked_three_times_in_a_row_is_blocked() {
+async fn three_consecutive_blocked_responses_mean_blocked() {
     let twice = [
-        no("DEPLOYMENT_BLOCKED"),
-        no("DEPLOYMENT_BLOCKED"),
-        silence(),
-        no("DEPLOYMENT_BLOCKED"),
+        refused("DEPLOYMENT_BLOCKED"),
+        refused("DEPLOYMENT_BLOCKED"),
+        timed_out(),
+        refused("DEPLOYMENT_BLOCKED"),
     ];
     let (keeper, _) = keep(twice);
     keeper.wish(PROTECT);
-    // Two, a silence, and from then on every time.
+    // Blocked twice, then a timeout that resets the count, then blocked on every attempt.
     sleep(Duration::from_secs(2 + 4 + 1)).await;
     assert_eq!(keeper.protection(), Protection::Refused);
-    sleep(WHILE * 4).await;
+    sleep(BACKOFF * 4).await;
     assert_eq!(keeper.protection(), Protection::Blocked);
-    assert_eq!(keeper.alarm(), None, "a deployment is no fault");
+    assert_eq!(keeper.alarm(), None, "a blocked deployment raises no alarm");
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_given_back_also_when_the_answer_was_lost() {
-    let (keeper, script) = keep([silence()]);
+async fn protection_is_released_even_if_the_response_was_lost() {
+    let (keeper, script) = keep([timed_out()]);
     keeper.wish(PROTECT);
     sleep(Duration::from_secs(1)).await;
     script.then(Ok(()));
     keeper.wish(FREE);
-    sleep(WHILE).await;
+    sleep(BACKOFF).await;
     assert_eq!(script.asked(), [true, false]);
-    // What was refused was never given.
-    let (keeper, script) = keep([no("TASK_NOT_VALID")]);
+    // A refused request needs no release.
+    let (keeper, script) = keep([refused("TASK_NOT_VALID")]);
     keeper.wish(PROTECT);
     sleep(Duration::from_secs(1)).await;
     keeper.wish(FREE);
@@ -172,8 +171,8 @@ async fn it_is_given_back_also_when_the_answer_was_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn giving_back_in_vain_ends_when_protection_would_have() {
-    let (keeper, script) = keep([Ok(()), no("ThrottlingException")]);
+async fn release_retries_stop_once_protection_has_expired() {
+    let (keeper, script) = keep([Ok(()), refused("ThrottlingException")]);
     keeper.wish(PROTECT);
     sleep(Duration::from_secs(1)).await;
     keeper.wish(FREE);

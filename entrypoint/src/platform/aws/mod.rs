@@ -1,4 +1,4 @@
-//! AWS: task protection, and what ECS wants of the service.
+//! ECS integration: task protection and the service's desired state.
 
 pub(crate) mod keep_protected;
 pub(crate) mod protection;

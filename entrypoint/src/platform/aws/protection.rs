@@ -1,7 +1,7 @@
-//! Calls the endpoint of the ECS agent for task protection.
+//! A client for the ECS agent's task protection endpoint.
 //!
-//! The endpoint refuses a body with any key beside its own, and answers with a success, a failure
-//! of ECS or an error of the call. Only the first, read whole, is a confirmation.
+//! The endpoint rejects a request body with unknown keys. It responds with `protection` (success), `failure` (from ECS)
+//! or `error` (the API call failed). Only a completely read `protection` response counts as a confirmation.
 //! <https://docs.aws.amazon.com/AmazonECS/latest/developerguide/task-scale-in-protection-endpoint.html>
 
 use std::time::Duration;
@@ -15,47 +15,42 @@ use url::Url;
 use crate::config::Printable;
 use crate::log::chain;
 
-/// The call goes through the agent to the API of ECS, which may throttle or be unreachable; whoever
-/// waits for it must not wait long.
-const LIMIT: Duration = Duration::from_secs(4);
-/// No answer is nearly that long.
-const LONGEST: usize = 64 * 1024;
-/// The reason with which ECS says that protected tasks hold up a deployment.
+/// The request timeout. It is short because the agent forwards the call to the ECS API, which may be throttled or
+/// unreachable.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// Far above the size of any real response.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+/// The failure reason that ECS returns when protected tasks are blocking a deployment.
 const BLOCKED: &str = "DEPLOYMENT_BLOCKED";
 
-/// The endpoint of this task.
+/// This task's protection endpoint on the ECS agent.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
     http: Wire,
     url: String,
 }
 
-/// Why ECS has not done what was asked. Every variant prints as one line.
+/// Why a task protection request failed. Every variant prints as one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProtectionError {
-    /// No answer, or a part of one.
-    #[error("the agent's endpoint does not answer: {0}")]
+    /// There was no complete response, so ECS may or may not have applied the request.
+    #[error("no response from the ECS task protection endpoint: {0}")]
     Unreachable(String),
-    /// ECS said no.
-    #[error("ECS refuses: {code}{detail}")]
+    /// ECS definitely did not apply the request.
+    #[error("ECS rejected the request: {code}{detail}")]
     Refused {
-        /// Its word for it, such as `DEPLOYMENT_BLOCKED` or `AccessDeniedException`.
+        /// The ECS error code, such as `DEPLOYMENT_BLOCKED` or `AccessDeniedException`.
         code: String,
-        /// What it says besides, after a colon; empty when nothing.
+        /// The error detail prefixed with a colon, or empty if there is none.
         detail: String,
     },
-    /// An answer that is none of the three.
-    #[error("an answer with status {status} that cannot be understood: {what}")]
-    Strange {
-        /// Its status.
-        status: u16,
-        /// What is wrong with it.
-        what: String,
-    },
+    /// The response matches none of the documented formats.
+    #[error("unexpected response from the ECS agent (HTTP {status}): {what}")]
+    Unexpected { status: u16, what: String },
 }
 
 impl ProtectionError {
-    /// ECS says that protected tasks hold up a deployment.
+    /// Whether ECS reported that protected tasks are blocking a deployment.
     pub(crate) fn is_blocked(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if code == BLOCKED)
     }
@@ -90,12 +85,12 @@ struct CallError {
     message: Option<String>,
 }
 
-/// Whom the protection keeper asks: the endpoint, or a script in tests.
+/// The task protection API, as a trait so that tests can script its responses.
 pub(crate) trait Asks: Send + Sync + 'static {
-    /// Asks for protection for so many minutes from now on.
+    /// Requests protection for `minutes` from now.
     fn protect(&self, minutes: u32) -> impl Future<Output = Result<(), ProtectionError>> + Send;
 
-    /// Gives protection back.
+    /// Disables protection, which allows ECS to stop the task.
     fn release(&self) -> impl Future<Output = Result<(), ProtectionError>> + Send;
 }
 
@@ -117,7 +112,7 @@ impl Endpoint {
         Self { http, url }
     }
 
-    /// Asks for protection for so many minutes, or for none.
+    /// Enables protection for `minutes`, or disables it if `minutes` is `None`.
     async fn ask(&self, minutes: Option<u32>) -> Result<(), ProtectionError> {
         let body = match minutes {
             Some(minutes) => {
@@ -128,11 +123,11 @@ impl Endpoint {
         let asked = async {
             let request = Request::put(&self.url).header(CONTENT_TYPE, "application/json");
             let request = request.body(Bytes::from(body)).map_err(Broken::Request)?;
-            let answer = self.http.send(request, LIMIT).await?;
-            Ok((answer.code(), answer.whole(LONGEST).await?))
+            let answer = self.http.send(request, TIMEOUT).await?;
+            Ok((answer.code(), answer.whole(MAX_RESPONSE_BYTES).await?))
         };
         let (status, body) = asked.await.map_err(|error| self.unreachable(&error))?;
-        let body = body.ok_or_else(|| strange(status, "it is too long"))?;
+        let body = body.ok_or_else(|| unexpected(status, "the body is too large"))?;
         read(status, &body, minutes.is_some())
     }
 
@@ -142,16 +137,16 @@ impl Endpoint {
     }
 }
 
-/// What an answer says to a wish. Exactly one of the three shapes may be there.
+/// Interprets the response to a request that turned protection `on` or off. Exactly one result field must be present.
 fn read(status: u16, body: &[u8], on: bool) -> Result<(), ProtectionError> {
-    // The agent has asked ECS and heard nothing: ECS may have done it.
+    // The agent timed out waiting for ECS, which may still have applied the request.
     if status == 504 {
         return Err(ProtectionError::Unreachable(
-            "the API of ECS has not answered the agent in time".to_owned(),
+            "the agent's call to the ECS API timed out".to_owned(),
         ));
     }
     let answer: Answer =
-        serde_json::from_slice(body).map_err(|error| strange(status, &error.to_string()))?;
+        serde_json::from_slice(body).map_err(|error| unexpected(status, &error.to_string()))?;
     match answer {
         Answer {
             protection: Some(confirmed),
@@ -159,13 +154,22 @@ fn read(status: u16, body: &[u8], on: bool) -> Result<(), ProtectionError> {
             error: None,
         } => {
             if status != 200 {
-                return Err(strange(status, "a confirmation with this status"));
+                return Err(unexpected(
+                    status,
+                    "it confirms the request despite a status other than 200",
+                ));
             }
             if confirmed.protection_enabled != on {
-                return Err(strange(status, "it confirms the opposite"));
+                return Err(unexpected(
+                    status,
+                    "it reports the opposite of the requested protection state",
+                ));
             }
             if on && confirmed.expiration_date.is_none() {
-                return Err(strange(status, "a confirmation without an end"));
+                return Err(unexpected(
+                    status,
+                    "it confirms protection without an expiration date",
+                ));
             }
             Ok(())
         }
@@ -179,7 +183,10 @@ fn read(status: u16, body: &[u8], on: bool) -> Result<(), ProtectionError> {
             failure: None,
             error: Some(error),
         } => Err(refused(&error.code, error.message.as_deref())),
-        _ => Err(strange(status, "neither a confirmation nor a refusal")),
+        _ => Err(unexpected(
+            status,
+            "it is neither a confirmation nor an error",
+        )),
     }
 }
 
@@ -193,8 +200,8 @@ fn refused(code: &str, detail: Option<&str>) -> ProtectionError {
     }
 }
 
-fn strange(status: u16, what: &str) -> ProtectionError {
-    ProtectionError::Strange {
+fn unexpected(status: u16, what: &str) -> ProtectionError {
+    ProtectionError::Unexpected {
         status,
         what: Printable::new(what).as_str().to_owned(),
     }

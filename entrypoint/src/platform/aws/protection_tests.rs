@@ -1,4 +1,4 @@
-//! The endpoint in every mood. It is a real one on loopback.
+//! Tests the client against every kind of response from a real server on loopback.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,7 +19,7 @@ const OFF: &str =
 
 type Bodies = Arc<Mutex<Vec<String>>>;
 
-/// Answers every request with this, and keeps what it was sent.
+/// Starts a server that returns this response to every request and records the request bodies.
 async fn agent(status: StatusCode, body: &'static str) -> (Endpoint, Bodies) {
     let bodies = Bodies::default();
     let kept = bodies.clone();
@@ -40,7 +40,7 @@ fn endpoint(agent: &str) -> Endpoint {
     Endpoint::new(&agent.parse().unwrap(), http)
 }
 
-/// Takes one connection, reads the request and writes these bytes; then hangs up, or does not.
+/// Accepts one connection, reads the request and writes `bytes`. Then closes the connection, unless `hang` is set.
 async fn raw(bytes: &'static [u8], hang: bool) -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
@@ -62,13 +62,13 @@ async fn protect(status: u16, body: &'static str) -> Result<(), ProtectionError>
 }
 
 #[tokio::test]
-async fn it_is_asked_with_exactly_its_own_keys() {
+async fn requests_contain_only_the_documented_keys() {
     let (agent, bodies) = agent(StatusCode::OK, HELD).await;
     agent.protect(10).await.unwrap();
-    // It confirms the opposite of what is asked now.
+    // The server still reports protection as enabled, which contradicts the release.
     assert!(matches!(
         agent.release().await,
-        Err(ProtectionError::Strange { .. })
+        Err(ProtectionError::Unexpected { .. })
     ));
     assert_eq!(
         *bodies.lock().unwrap(),
@@ -80,50 +80,53 @@ async fn it_is_asked_with_exactly_its_own_keys() {
 }
 
 #[tokio::test]
-async fn giving_back_needs_no_date() {
+async fn a_release_needs_no_expiration_date() {
     let (agent, _) = agent(StatusCode::OK, OFF).await;
     agent.release().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_refusal_says_who_and_why() {
+async fn a_refusal_includes_the_code_and_detail() {
     let blocked = protect(
         200,
         r#"{"failure":{"Arn":"arn","Detail":null,"Reason":"DEPLOYMENT_BLOCKED"}}"#,
     );
     let blocked = blocked.await.unwrap_err();
     assert!(blocked.is_blocked());
-    assert_eq!(blocked.to_string(), "ECS refuses: DEPLOYMENT_BLOCKED");
-    for (status, body, says) in [
+    assert_eq!(
+        blocked.to_string(),
+        "ECS rejected the request: DEPLOYMENT_BLOCKED"
+    );
+    for (status, body, expected) in [
         (
             200,
             r#"{"failure":{"Arn":"arn","Detail":"it stops","Reason":"TASK_NOT_VALID"}}"#,
-            "ECS refuses: TASK_NOT_VALID: it stops",
+            "ECS rejected the request: TASK_NOT_VALID: it stops",
         ),
         (
             400,
             r#"{"requestID":"r","error":{"Arn":"a","Code":"AccessDeniedException","Message":"no\nway"}}"#,
-            "ECS refuses: AccessDeniedException: no\\nway",
+            "ECS rejected the request: AccessDeniedException: no\\nway",
         ),
         (
             403,
             r#"{"error":{"Code":"AccessDeniedException","Message":""}}"#,
-            "ECS refuses: AccessDeniedException",
+            "ECS rejected the request: AccessDeniedException",
         ),
         (
             500,
             r#"{"requestID":"r","error":{"Arn":"a","Code":"ServerException","Message":"later"}}"#,
-            "ECS refuses: ServerException: later",
+            "ECS rejected the request: ServerException: later",
         ),
     ] {
         let error = protect(status, body).await.unwrap_err();
-        assert_eq!(error.to_string(), says);
+        assert_eq!(error.to_string(), expected);
         assert!(!error.is_blocked());
     }
 }
 
 #[tokio::test]
-async fn anything_else_is_no_confirmation() {
+async fn other_responses_are_not_confirmations() {
     for (status, body) in [
         (200, ""),
         (200, "{}"),
@@ -149,15 +152,15 @@ async fn anything_else_is_no_confirmation() {
     ] {
         let answer = protect(status, body).await;
         assert!(
-            matches!(answer, Err(ProtectionError::Strange { .. })),
+            matches!(answer, Err(ProtectionError::Unexpected { .. })),
             "{body}: {answer:?}"
         );
     }
 }
 
-/// The agent gave up waiting; ECS may have protected the task all the same.
+/// The agent timed out, but ECS may have protected the task anyway.
 #[tokio::test]
-async fn a_call_that_timed_out_behind_the_agent_is_no_refusal() {
+async fn a_gateway_timeout_is_not_a_refusal() {
     let answer = protect(
         504,
         r#"{"requestID":"r","error":{"Arn":"a","Code":"RequestCanceled","Message":"Timed out calling ECS Task Protection API"}}"#,
@@ -170,7 +173,7 @@ async fn a_call_that_timed_out_behind_the_agent_is_no_refusal() {
 }
 
 #[tokio::test]
-async fn half_an_answer_or_none_is_none() {
+async fn a_truncated_or_missing_response_is_unreachable() {
     let cut = b"HTTP/1.1 200 OK\r\ncontent-length: 200\r\n\r\n{\"protection\":";
     for agent in [
         raw(cut, false).await,
@@ -186,7 +189,7 @@ async fn half_an_answer_or_none_is_none() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_hangs_is_not_waited_for() {
+async fn a_hung_endpoint_times_out() {
     let began = std::time::Instant::now();
     let answer = raw(b"HTTP/1.1 200 OK\r\ncontent-length: 200\r\n\r\n{", true).await;
     let answer = answer.protect(10).await;
@@ -194,18 +197,17 @@ async fn an_endpoint_that_hangs_is_not_waited_for() {
         matches!(answer, Err(ProtectionError::Unreachable(_))),
         "{answer:?}"
     );
-    assert!(began.elapsed() < LIMIT * 2);
+    assert!(began.elapsed() < TIMEOUT * 2);
 }
 
 proptest! {
-    /// Whatever the bytes: only a confirmation confirms.
     #[test]
-    fn no_bytes_are_taken_for_a_confirmation(bytes: Vec<u8>, on: bool) {
+    fn random_bytes_are_never_a_confirmation(bytes: Vec<u8>, on: bool) {
         prop_assert!(read(200, &bytes, on).is_err());
     }
 
     #[test]
-    fn a_confirmation_that_is_cut_off_confirms_nothing(at in 0..HELD.len()) {
+    fn a_truncated_confirmation_is_rejected(at in 0..HELD.len()) {
         prop_assert!(read(200, &HELD.as_bytes()[..at], true).is_err());
     }
 }

@@ -1,6 +1,6 @@
-//! Asks the ECS API what it wants of our service, and has it stop a task.
+//! A client for the ECS API that reads the service's desired state and stops tasks.
 //!
-//! `DescribeServices`, `DescribeTasks` and `StopTask`, signed with the credentials of the task role.
+//! It calls `DescribeServices`, `DescribeTasks` and `StopTask`, signed with the task role's credentials.
 //! <https://docs.aws.amazon.com/AmazonECS/latest/APIReference/API_DescribeServices.html>
 
 use std::sync::{Arc, OnceLock};
@@ -23,18 +23,18 @@ use crate::events;
 use crate::log::chain;
 use crate::platform::identity::Identity;
 
-/// One question, also with a slow name server before it.
-const LIMIT: Duration = Duration::from_secs(5);
-/// A service is described in some ten kilobytes, its last hundred events included.
-const LONGEST: usize = 1024 * 1024;
-const TARGET: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
+/// The timeout for one request, including a slow DNS lookup.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// A real service description, including its last 100 events, takes a few tens of kilobytes.
+const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
+const DESCRIBE_SERVICES: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
 const DESCRIBE_TASKS: &str = "AmazonEC2ContainerServiceV20141113.DescribeTasks";
 const STOP_TASK: &str = "AmazonEC2ContainerServiceV20141113.StopTask";
 const CONTENT_TYPE: &str = "application/x-amz-json-1.1";
 /// Where ECS serves the credentials of the task role.
 const CREDENTIALS_HOST: &str = "http://169.254.170.2";
 
-/// Asks for one service.
+/// An ECS API client for this task's own service.
 #[derive(Clone, Debug)]
 pub(crate) struct Api {
     wire: Wire,
@@ -44,16 +44,16 @@ pub(crate) struct Api {
     cluster: String,
     service: String,
     task: String,
-    /// The deployment that launched this task, once ECS has said it or has denied the call.
+    /// The ID of the deployment that launched this task. Set once known, or to `None` if the call is denied.
     deployment: Arc<OnceLock<Option<String>>>,
 }
 
 /// Where credentials come from.
 #[derive(Clone, Debug)]
 enum Source {
-    /// A URL on this machine, and what it wants to see.
+    /// A local credentials endpoint and its optional authorization token.
     Url(String, Option<Secret>),
-    /// The environment.
+    /// Static keys from the environment.
     Fixed(Keys),
 }
 
@@ -64,32 +64,27 @@ struct Keys {
     token: Option<Secret>,
 }
 
-/// Why there is no answer. Every variant prints as one line.
+/// Why an ECS API call failed. Every variant prints as one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ApiError {
-    /// The task role's credentials cannot be had.
-    #[error("the credentials of the task role: {0}")]
+    #[error("cannot get the task role's credentials: {0}")]
     Credentials(String),
-    /// The request could not be signed.
-    #[error("sign the request: {0}")]
+    #[error("cannot sign the ECS API request: {0}")]
     Sign(String),
-    /// Nothing, or a part of an answer.
-    #[error("the API of ECS does not answer: {0}")]
+    /// There was no response, or only a partial one.
+    #[error("the ECS API is unreachable: {0}")]
     Unreachable(String),
-    /// It says no.
-    #[error("the API of ECS refuses: {0}")]
+    #[error("the ECS API rejected the request: {0}")]
     Refused(String),
-    /// What it says does not tell which revision is wanted, but how many tasks are.
-    #[error("which revision is wanted cannot be said: {why}")]
+    /// The response gives the desired task count but no unambiguous desired revision.
+    #[error("cannot determine the service's desired revision: {why}")]
     Undecided {
-        /// Why not.
         why: String,
-        /// The desired count.
+        /// The service's desired task count.
         tasks: u32,
     },
-    /// It says something else.
-    #[error("the API of ECS says what cannot be understood: {0}")]
-    Strange(String),
+    #[error("unexpected response from the ECS API: {0}")]
+    Unexpected(String),
 }
 
 #[derive(Deserialize)]
@@ -122,7 +117,7 @@ struct Service {
 #[serde(rename_all = "camelCase")]
 struct Bounds {
     maximum_percent: Option<u32>,
-    /// How tasks of a new revision take over; absent where ECS knows only one way.
+    /// The deployment strategy, such as `ROLLING`. Absent where ECS supports only rolling updates.
     strategy: Option<String>,
 }
 
@@ -146,42 +141,44 @@ struct Refusal {
 }
 
 impl Api {
-    /// The API for our own service, where configuration and metadata name all that it takes; else
-    /// what is missing.
+    /// Creates a client for this task's service. The error says which setting or metadata is missing.
     pub(crate) fn new(config: &Config, identity: &Identity) -> Result<Self, &'static str> {
         if config.ecs_api == Auto::Off {
-            return Err("it is switched off");
+            return Err("ENTRYPOINT_ECS_API is off");
         }
         let arn: Vec<&str> = identity
             .task_arn
             .as_deref()
             .map(|arn| arn.split(':').collect())
             .unwrap_or_default();
-        // AWS_REGION may be that of the bucket.
+        // Prefer the region in the task ARN, because AWS_REGION may be set to the bucket's region.
         let of_task = arn.get(3).copied().filter(|region| !region.is_empty());
         let configured = config.aws.region.as_ref().map(Word::as_str);
-        let region = of_task.or(configured).ok_or("no region is known")?;
+        let region = of_task.or(configured).ok_or("AWS_REGION is not set")?;
         let endpoint = match &config.aws.endpoint {
             Some(endpoint) => endpoint.as_str().trim_end_matches('/').to_owned(),
             None => endpoint("ecs", region),
         };
-        // It uses no proxy, which must not see the credentials that this machine serves.
-        // The time to connect is divided among the endpoint's addresses, one of which may be in a failed zone.
-        let like = Connections {
-            connect: LIMIT,
+        // The client bypasses any proxy, which must not see the locally served credentials.
+        // The connect timeout is split among the endpoint's addresses, one of which may be in a failed zone.
+        let connections = Connections {
+            connect: TIMEOUT,
             ..Connections::single()
         };
-        let wire = Wire::public(like).map_err(|_| "TLS cannot be set up")?;
+        let wire = Wire::public(connections).map_err(|_| "cannot initialize TLS")?;
         Ok(Self {
             wire,
-            source: source(config).ok_or("no credentials of a task role are in the environment")?,
+            source: source(config).ok_or("no task role or AWS credentials in the environment")?,
             endpoint,
             region: region.to_owned(),
-            cluster: identity.cluster.clone().ok_or("no cluster is known")?,
+            cluster: identity
+                .cluster
+                .clone()
+                .ok_or("the task metadata has no ECS cluster name")?,
             service: identity
                 .ecs_service
                 .clone()
-                .ok_or("task metadata names no service")?,
+                .ok_or("the task metadata has no ECS service name")?,
             task: identity
                 .task_arn
                 .clone()
@@ -190,14 +187,14 @@ impl Api {
         })
     }
 
-    /// What ECS wants of the service. Takes some seconds at most.
+    /// Fetches the service's desired revision and task count. Returns within a few seconds.
     pub(crate) async fn wanted(&self) -> Result<WantedService, ApiError> {
         let request = json!({"cluster": self.cluster, "services": [self.service]});
-        let (status, text) = self.call(TARGET, &request.to_string()).await?;
+        let (status, text) = self.call(DESCRIBE_SERVICES, &request.to_string()).await?;
         read(status, &text, &self.service, self.own_deployment().await)
     }
 
-    /// Without it revisions alone tell deployments apart, so a failure only means that it is asked again.
+    /// The ID of this task's deployment. A failure is not fatal: until a retry succeeds, only revisions are compared.
     async fn own_deployment(&self) -> Option<String> {
         if self.deployment.get().is_none() {
             match self.describe_own_task().await {
@@ -205,7 +202,7 @@ impl Api {
                 Err(ApiError::Refused(why)) if why.starts_with("AccessDenied") => {
                     tracing::info!(
                         event = events::WANTED_UNKNOWN,
-                        "Allow ecs:DescribeTasks, or forced deployments are slow: {why}"
+                        "Cannot look up this task's deployment, so forced deployments will be slow; allow ecs:DescribeTasks in the task role: {why}"
                     );
                     _ = self.deployment.set(None);
                 }
@@ -222,21 +219,22 @@ impl Api {
             return Err(refusal(status, &text));
         }
         let described: serde_json::Value =
-            serde_json::from_str(&text).map_err(|error| strange(error.to_string()))?;
-        // For the task of a service this is the id of its deployment.
+            serde_json::from_str(&text).map_err(|error| unexpected(error.to_string()))?;
+        // For a task that belongs to a service, `startedBy` is the deployment ID.
         let id = described
             .pointer("/tasks/0/startedBy")
             .and_then(|id| id.as_str());
-        id.map(str::to_owned)
-            .ok_or_else(|| strange("it does not list this task".to_owned()))
+        id.map(str::to_owned).ok_or_else(|| {
+            unexpected("DescribeTasks did not return this task's deployment".to_owned())
+        })
     }
 
-    /// Stops a task of our ECS cluster, which loses its disk. One that has ended is no error.
+    /// Stops a task in our ECS cluster, which destroys its disk. Succeeds if the task has already stopped.
     pub(crate) async fn stop_task(&self, task: &TaskId, reason: &str) -> Result<(), ApiError> {
         let request = json!({"cluster": self.cluster, "task": task, "reason": reason});
         match self.call(STOP_TASK, &request.to_string()).await? {
             (200, _) => Ok(()),
-            // ECS forgets a task about an hour after its end.
+            // ECS forgets a task about an hour after it stops.
             (400, text) if text.contains("task was not found") => Ok(()),
             (status, text) => Err(refusal(status, &text)),
         }
@@ -266,12 +264,15 @@ impl Api {
         let (status, text) = self.send(request, "", ApiError::Credentials).await?;
         if status != 200 {
             return Err(ApiError::Credentials(format!(
-                "an answer with status {status}"
+                "the credentials endpoint returned HTTP {status}"
             )));
         }
-        // What serde says may quote a value, and these are secrets.
-        let role: TaskRole = serde_json::from_str(&text)
-            .map_err(|_| ApiError::Credentials("an answer of another shape".to_owned()))?;
+        // Discard the serde error, because it may quote a secret value.
+        let role: TaskRole = serde_json::from_str(&text).map_err(|_| {
+            ApiError::Credentials(
+                "the credentials endpoint returned an invalid response".to_owned(),
+            )
+        })?;
         Ok(Keys {
             id: Secret::new(role.access_key_id),
             secret: Secret::new(role.secret_access_key),
@@ -279,7 +280,7 @@ impl Api {
         })
     }
 
-    /// The status and the body of the answer.
+    /// Sends the request and returns the response's status and body.
     async fn send(
         &self,
         request: Builder,
@@ -291,14 +292,14 @@ impl Api {
         let request = request
             .body(body.to_owned().into())
             .map_err(|error| failed(&chain(&error)))?;
-        let answer = self.wire.send(request, LIMIT).await.map_err(broken)?;
+        let answer = self.wire.send(request, TIMEOUT).await.map_err(broken)?;
         let status = answer.code();
-        let body = answer.whole(LONGEST).await.map_err(broken)?;
-        let body = body.ok_or_else(|| failed("the answer is too long"))?;
+        let body = answer.whole(MAX_RESPONSE_BYTES).await.map_err(broken)?;
+        let body = body.ok_or_else(|| failed("the response is too large"))?;
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
     }
 
-    /// The headers that sign a request.
+    /// Computes the SigV4 headers for a request.
     fn signature(
         &self,
         keys: &Keys,
@@ -352,22 +353,22 @@ fn source(config: &Config) -> Option<Source> {
     }))
 }
 
-fn strange(what: String) -> ApiError {
-    ApiError::Strange(Printable::new(&what).as_str().to_owned())
+fn unexpected(what: String) -> ApiError {
+    ApiError::Unexpected(Printable::new(&what).as_str().to_owned())
 }
 
 fn refusal(status: u16, text: &str) -> ApiError {
     let Ok(refusal) = serde_json::from_str::<Refusal>(text) else {
-        return strange(format!("status {status} and no reason"));
+        return unexpected(format!("HTTP {status} without an error code"));
     };
-    // Some names come with the name of their model before them.
+    // Some error types have a namespace prefix, such as `com.amazon.coral.service#`.
     let kind = refusal.kind.rsplit('#').next().unwrap_or_default();
     let message = refusal.message.unwrap_or_default();
-    let said = format!("{kind}: {message}");
-    ApiError::Refused(Printable::new(&said).as_str().to_owned())
+    let reason = format!("{kind}: {message}");
+    ApiError::Refused(Printable::new(&reason).as_str().to_owned())
 }
 
-/// What an answer says of the service with this name.
+/// Parses a `DescribeServices` response for the service `name`. `own` is the ID of this task's deployment.
 fn read(
     status: u16,
     text: &str,
@@ -378,22 +379,22 @@ fn read(
         return Err(refusal(status, text));
     }
     let described: Described =
-        serde_json::from_str(text).map_err(|error| strange(error.to_string()))?;
+        serde_json::from_str(text).map_err(|error| unexpected(error.to_string()))?;
     let [service] = described.services.as_slice() else {
-        return Err(strange(format!(
-            "it describes {} services",
+        return Err(unexpected(format!(
+            "DescribeServices returned {} services instead of one",
             described.services.len()
         )));
     };
     if service.service_name != name {
-        return Err(strange(format!(
-            "it describes service {}",
+        return Err(unexpected(format!(
+            "DescribeServices returned a different service, {}",
             service.service_name
         )));
     }
     match (service.status.as_str(), &service.task_definition) {
         ("ACTIVE", _) => {}
-        // It was deleted. It is INACTIVE, and has no deployment, while its last tasks are still stopping.
+        // The service was deleted. It can be INACTIVE, with no deployments, while its last tasks are still stopping.
         ("DRAINING" | "INACTIVE", Some(definition)) => {
             return Ok(WantedService {
                 revision: revision(definition)?,
@@ -402,18 +403,18 @@ fn read(
                 deployments: None,
             });
         }
-        (status, _) => return Err(strange(format!("the service is {status}"))),
+        (status, _) => return Err(unexpected(format!("the service is {status}"))),
     }
     let mut primary = service
         .deployments
         .iter()
         .filter(|one| one.status == "PRIMARY");
     let (Some(primary), None) = (primary.next(), primary.next()) else {
-        return Err(strange(
-            "the service has not one primary deployment".to_owned(),
+        return Err(unexpected(
+            "the service does not have exactly one primary deployment".to_owned(),
         ));
     };
-    // Nobody has to know the revision to stop all tasks.
+    // With a desired count of zero, the revision does not matter.
     if service.desired_count > 0
         && let Some(why) = undecided(service, primary)
     {
@@ -430,17 +431,17 @@ fn read(
     })
 }
 
-/// `family:revision` in the ARN of a task definition.
+/// Extracts `family:revision` from a task definition ARN.
 fn revision(definition: &str) -> Result<String, ApiError> {
     definition
         .split_once(":task-definition/")
         .map(|(_, revision)| revision.to_owned())
         .filter(|revision| revision.contains(':'))
-        .ok_or_else(|| strange(format!("its task definition is {definition}")))
+        .ok_or_else(|| unexpected(format!("invalid task definition ARN {definition}")))
 }
 
-/// Why the primary deployment does not say which revision is wanted: it has failed and ECS has gone back to none,
-/// or two revisions are meant to run side by side until somebody decides.
+/// Returns the reason if the primary deployment does not identify the desired revision: either it failed and ECS did
+/// not roll back, or the deployment strategy runs two revisions side by side, as blue/green does.
 fn undecided(service: &Service, primary: &Deployment) -> Option<String> {
     if primary.rollout_state.as_deref() == Some("FAILED") {
         return Some(format!(
@@ -455,13 +456,13 @@ fn undecided(service: &Service, primary: &Deployment) -> Option<String> {
         .as_ref()?;
     (strategy != "ROLLING").then(|| {
         let strategy = Printable::new(strategy);
-        format!("the service is deployed by {strategy} and not by ROLLING")
+        format!("the service uses the deployment strategy {strategy} instead of ROLLING")
     })
 }
 
-/// Whether a task of the primary deployment is missing, none is starting, and there is room for one
-/// only when another ends. Nothing where the answer does not say it all. ECS rounds the upper bound
-/// down.
+/// Whether `maximumPercent` leaves no room for a new task: the primary deployment is short of tasks, none is starting,
+/// and one can start only after another stops. ECS rounds that upper bound down. Returns `None` if the response lacks
+/// any of the counts.
 /// <https://docs.aws.amazon.com/AmazonECS/latest/developerguide/deployment-type-ecs.html>
 fn full(service: &Service, primary: &Deployment) -> Option<bool> {
     let desired = u64::from(service.desired_count);

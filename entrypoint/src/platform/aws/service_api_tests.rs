@@ -1,4 +1,4 @@
-//! The one call of the ECS API, against a server on loopback that reads what it is sent.
+//! Tests the ECS API client against a loopback server that records its requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -41,7 +41,7 @@ fn config(entries: &[(&str, &str)]) -> Config {
     Config::from_env(&map).unwrap()
 }
 
-/// A server with these answers, and the API that asks it.
+/// Starts a server with these responses. Returns a client for it and the recorded requests.
 async fn api(status: u16, body: &'static str, keys: (u16, &'static str)) -> (Api, Seen) {
     let seen = Seen::default();
     let kept = seen.clone();
@@ -73,8 +73,8 @@ async fn api(status: u16, body: &'static str, keys: (u16, &'static str)) -> (Api
 }
 
 #[tokio::test]
-async fn it_asks_once_which_deployment_has_launched_this_task() {
-    // One body serves as the answer to both calls.
+async fn this_tasks_deployment_is_looked_up_only_once() {
+    // The same body serves as the response to both calls.
     let body = r#"{"tasks":[{"startedBy":"ecs-svc/1"}],"services":[{"serviceName":"vectors","status":"ACTIVE",
         "desiredCount":6,"deployments":[{"id":"ecs-svc/2","status":"PRIMARY","taskDefinition":"a:task-definition/q:1"}]}]}"#;
     let (api, seen) = api(200, body, (200, KEYS)).await;
@@ -90,11 +90,14 @@ async fn it_asks_once_which_deployment_has_launched_this_task() {
         .iter()
         .map(|(headers, _)| &headers["x-amz-target"])
         .collect();
-    assert_eq!(targets, [TARGET, DESCRIBE_TASKS, TARGET]);
+    assert_eq!(
+        targets,
+        [DESCRIBE_SERVICES, DESCRIBE_TASKS, DESCRIBE_SERVICES]
+    );
 }
 
 #[tokio::test]
-async fn stopping_a_task_that_ecs_has_forgotten_is_no_error() {
+async fn stopping_an_unknown_task_is_not_an_error() {
     let forgotten =
         r#"{"__type":"InvalidParameterException","message":"The referenced task was not found."}"#;
     let denied = r#"{"__type":"AccessDeniedException","message":"not authorized"}"#;
@@ -113,7 +116,7 @@ async fn stopping_a_task_that_ecs_has_forgotten_is_no_error() {
 }
 
 #[tokio::test]
-async fn it_asks_for_our_service_signed_and_reads_the_primary_deployment() {
+async fn sends_a_signed_request_and_reads_the_primary_deployment() {
     let (api, seen) = api(200, SERVICE, (200, KEYS)).await;
     let wanted = api.wanted().await.unwrap();
     assert_eq!((wanted.revision.as_str(), wanted.tasks), ("qdrant:17", 6));
@@ -125,7 +128,7 @@ async fn it_asks_for_our_service_signed_and_reads_the_primary_deployment() {
         *body,
         r#"{"cluster":"arn:aws:ecs:eu-central-1:111122223333:cluster/search","services":["vectors"]}"#
     );
-    assert_eq!(headers["x-amz-target"], TARGET);
+    assert_eq!(headers["x-amz-target"], DESCRIBE_SERVICES);
     assert_eq!(headers["content-type"], CONTENT_TYPE);
     assert_eq!(headers["x-amz-security-token"], "t0ken");
     let signature = headers["authorization"].to_str().unwrap();
@@ -145,18 +148,18 @@ async fn it_asks_for_our_service_signed_and_reads_the_primary_deployment() {
 }
 
 #[tokio::test]
-async fn what_it_refuses_has_its_reason() {
+async fn a_refusal_includes_its_reason() {
     let denied =
         r#"{"__type":"com.amazon.coral.service#AccessDeniedException","Message":"not authorized"}"#;
     let (api, _) = api(400, denied, (200, KEYS)).await;
     assert_eq!(
         api.wanted().await.unwrap_err().to_string(),
-        "the API of ECS refuses: AccessDeniedException: not authorized"
+        "the ECS API rejected the request: AccessDeniedException: not authorized"
     );
 }
 
 #[tokio::test]
-async fn credentials_that_cannot_be_had_are_said_without_them() {
+async fn no_request_is_sent_without_credentials() {
     for keys in [
         (500, "no"),
         (200, "{"),
@@ -170,7 +173,7 @@ async fn credentials_that_cannot_be_had_are_said_without_them() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_unreachable() {
+async fn a_closed_port_is_unreachable() {
     let entries = [
         ("AWS_ENDPOINT_URL_ECS", "http://127.0.0.1:1"),
         ("AWS_ACCESS_KEY_ID", "a"),
@@ -192,11 +195,11 @@ fn a_deleted_service_wants_no_task() {
 }
 
 #[test]
-fn what_is_not_one_active_service_of_our_name_is_strange() {
-    let strange = |text: &str| {
+fn anything_but_our_one_active_service_is_unexpected() {
+    let assert_unexpected = |text: &str| {
         let answer = read(200, text, "vectors", None);
         assert!(
-            matches!(answer, Err(ApiError::Strange(_))),
+            matches!(answer, Err(ApiError::Unexpected(_))),
             "{text}: {answer:?}"
         );
     };
@@ -207,26 +210,26 @@ fn what_is_not_one_active_service_of_our_name_is_strange() {
         "{}",
         r#"{"services":[],"failures":[{"reason":"MISSING"}]}"#,
     ] {
-        strange(text);
+        assert_unexpected(text);
     }
-    strange(&SERVICE.replace("vectors", "others"));
-    strange(&SERVICE.replace(
+    assert_unexpected(&SERVICE.replace("vectors", "others"));
+    assert_unexpected(&SERVICE.replace(
         "\"status\":\"ACTIVE\",\"desired",
         "\"status\":\"FROZEN\",\"desired",
     ));
-    strange(&SERVICE.replace("PRIMARY", "ACTIVE"));
-    strange(&SERVICE.replace(
+    assert_unexpected(&SERVICE.replace("PRIMARY", "ACTIVE"));
+    assert_unexpected(&SERVICE.replace(
         "\"status\":\"ACTIVE\",\"task",
         "\"status\":\"PRIMARY\",\"task",
     ));
-    strange(&SERVICE.replace("qdrant:17", "qdrant"));
-    strange(&SERVICE.replace("\"desiredCount\":6", "\"desiredCount\":-1"));
+    assert_unexpected(&SERVICE.replace("qdrant:17", "qdrant"));
+    assert_unexpected(&SERVICE.replace("\"desiredCount\":6", "\"desiredCount\":-1"));
     for at in 0..SERVICE.len() {
-        strange(&SERVICE[..at]);
+        assert_unexpected(&SERVICE[..at]);
     }
     assert!(matches!(
         read(503, "busy", "vectors", None),
-        Err(ApiError::Strange(_))
+        Err(ApiError::Unexpected(_))
     ));
     let none = read(
         200,
@@ -238,7 +241,7 @@ fn what_is_not_one_active_service_of_our_name_is_strange() {
 }
 
 #[test]
-fn a_deployment_that_failed_or_does_not_roll_says_nothing_of_the_revision() {
+fn a_failed_or_non_rolling_deployment_has_no_desired_revision() {
     let failed = SERVICE.replace(
         "\"status\":\"PRIMARY\"",
         "\"status\":\"PRIMARY\",\"rolloutState\":\"FAILED\"",
@@ -255,7 +258,7 @@ fn a_deployment_that_failed_or_does_not_roll_says_nothing_of_the_revision() {
             matches!(answer, Err(ApiError::Undecided { tasks: 6, .. })),
             "{answer:?}"
         );
-        // That nobody is wanted any more is true in any case.
+        // A desired count of zero is still reported.
         let none = text.replace("Count\":6", "Count\":0");
         assert_eq!(read(200, &none, "vectors", None).unwrap().tasks, 0);
     }
@@ -263,7 +266,7 @@ fn a_deployment_that_failed_or_does_not_roll_says_nothing_of_the_revision() {
 }
 
 #[test]
-fn the_api_is_asked_where_the_task_is_and_not_where_the_bucket_is() {
+fn the_tasks_region_takes_precedence_over_aws_region() {
     let keys = [
         ("AWS_ACCESS_KEY_ID", "a"),
         ("AWS_SECRET_ACCESS_KEY", "b"),
@@ -281,7 +284,7 @@ fn the_api_is_asked_where_the_task_is_and_not_where_the_bucket_is() {
 }
 
 #[test]
-fn it_is_off_where_something_is_missing() {
+fn the_client_is_disabled_if_a_setting_is_missing() {
     let keys = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
     assert!(Api::new(&config(&keys), &identity()).is_ok());
     assert!(Api::new(&config(&[]), &identity()).is_err());
@@ -310,7 +313,7 @@ fn it_is_off_where_something_is_missing() {
     );
 }
 
-/// The same request at the same time is signed the same way, and every part of it counts.
+/// Signing is deterministic, and changing the body or the time changes the signature.
 #[tokio::test]
 async fn the_signature_covers_the_body_and_the_time() {
     let entries = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
@@ -318,7 +321,7 @@ async fn the_signature_covers_the_body_and_the_time() {
     let keys = api.keys().await.unwrap();
     let at = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let sign = |body, at| {
-        api.signature(&keys, "https://ecs/", TARGET, body, at)
+        api.signature(&keys, "https://ecs/", DESCRIBE_SERVICES, body, at)
             .unwrap()
     };
     assert_eq!(sign("{}", at), sign("{}", at));
@@ -327,7 +330,7 @@ async fn the_signature_covers_the_body_and_the_time() {
 }
 
 #[test]
-fn it_is_full_when_one_task_has_to_end_before_another_can_begin() {
+fn the_service_is_full_if_a_task_must_stop_before_another_can_start() {
     let full = |maximum: u32, old: (u32, u32), new: (u32, u32)| {
         let deployment = |status: &str, revision: u32, (running, pending): (u32, u32)| {
             serde_json::json!({
@@ -350,15 +353,15 @@ fn it_is_full_when_one_task_has_to_end_before_another_can_begin() {
     };
     assert!(full(100, (6, 0), (0, 0)));
     assert!(full(100, (4, 0), (2, 0)));
-    // 6.96 tasks: rounded down.
+    // 116 % of 6 is 6.96 tasks, which is rounded down to 6.
     assert!(full(116, (6, 0), (0, 0)));
-    // One is on its way, or has a place.
+    // A new task is starting, or there is room for one.
     assert!(!full(100, (5, 0), (0, 1)));
     assert!(!full(100, (5, 0), (0, 0)));
     assert!(!full(117, (6, 0), (0, 0)));
     assert!(!full(117, (6, 0), (1, 0)));
-    // Nothing is missing.
+    // The primary deployment has all its tasks.
     assert!(!full(100, (0, 0), (6, 0)));
-    // An answer that does not say it all.
+    // The response lacks the counts.
     assert!(!read(200, SERVICE, "vectors", None).unwrap().full);
 }

@@ -1,7 +1,7 @@
-//! Keeps asking what ECS wants of the service, and forgets old answers.
+//! Polls ECS for the service's desired state and expires old responses.
 //!
-//! Only a hint: whoever may not ask, or gets no answer, goes by what the tasks say of themselves.
-//! So a refusal is said once and never an alarm.
+//! The result is only a hint: without it, tasks rely on each other's node reports. A failure is therefore logged once
+//! and never raises an alarm.
 
 use std::time::Duration;
 
@@ -13,15 +13,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::service_api::{Api, ApiError};
 use crate::events;
 
-/// Beside a Qdrant that does not lead it is asked so many times less often: to know it when ours
-/// leads next, and when ECS wants nobody any more.
-const SELDOM: u32 = 4;
-/// What was heard is forgotten after so many pauses.
-const STALE: u32 = 3;
+/// Followers poll this many times less often than the leader. They still need the desired state in case they become
+/// the leader, and to notice a scale-in to zero.
+const FOLLOWER_POLL_FACTOR: u32 = 4;
+/// A cached response expires after this many poll intervals.
+const MAX_AGE_IN_POLLS: u32 = 3;
 
-/// Who can be asked: the API, or a script in tests.
+/// The source of the service's desired state, as a trait so that tests can script it.
 pub(crate) trait Describes: Send + Sync + 'static {
-    /// What ECS wants.
     fn wanted(&self) -> impl Future<Output = Result<WantedService, ApiError>> + Send;
 }
 
@@ -31,45 +30,45 @@ impl Describes for Api {
     }
 }
 
-/// The handle of the rounds.
+/// The reconcile loop's handle to the background poller.
 #[derive(Debug)]
 pub(crate) struct Wanted {
     leads: watch::Sender<bool>,
-    heard: watch::Receiver<Option<Heard>>,
+    cached: watch::Receiver<Option<CachedResponse>>,
     poll: Duration,
     _work: AbortOnDropHandle<()>,
 }
 
 #[derive(Clone, Debug)]
-struct Heard {
-    /// Or only how many tasks, while nobody can say of which revision.
+struct CachedResponse {
+    /// `Err` holds only the desired count, when the desired revision cannot be determined.
     wanted: Result<WantedService, u32>,
     at: Instant,
-    /// The pause at that time.
+    /// The poll interval in effect when this response was fetched.
     pause: Duration,
 }
 
 impl Wanted {
-    /// Begins to ask every `poll`. Needs a tokio runtime.
+    /// Spawns the poller; `poll` is the leader's interval. Requires a tokio runtime.
     pub(crate) fn start(api: impl Describes, poll: Duration) -> Self {
         let (leads, leading) = watch::channel(false);
-        let (hears, heard) = watch::channel(None);
-        let work = Work {
+        let (cache, cached) = watch::channel(None);
+        let work = Worker {
             api,
             poll,
             leading,
-            hears,
-            said: None,
+            cache,
+            last_logged: None,
         };
         Self {
             leads,
-            heard,
+            cached,
             poll,
             _work: AbortOnDropHandle::new(tokio::spawn(work.run())),
         }
     }
 
-    /// Whether our Qdrant leads, as a round saw it.
+    /// Sets whether the local Qdrant is the Raft leader. A change triggers an immediate poll.
     pub(crate) fn leads(&self, leads: bool) {
         self.leads.send_if_modified(|old| {
             let changed = *old != leads;
@@ -78,51 +77,52 @@ impl Wanted {
         });
     }
 
-    /// What ECS wants, as it said lately.
+    /// The service's desired state, if a recent response is available.
     pub(crate) fn now(&self) -> Option<WantedService> {
-        self.heard()?.ok()
+        self.cached()?.ok()
     }
 
-    /// How many tasks it wants, while it does not say of which revision.
+    /// The desired task count, if it is known but the desired revision is not.
     pub(crate) fn undecided(&self) -> Option<u32> {
-        self.heard()?.err()
+        self.cached()?.err()
     }
 
-    fn heard(&self) -> Option<Result<WantedService, u32>> {
-        let heard = self.heard.borrow();
-        let heard = heard.as_ref()?;
-        // It may have been asked in either rhythm since.
-        let patience = heard.pause.max(self.poll) * STALE;
-        (heard.at.elapsed() < patience).then(|| heard.wanted.clone())
+    fn cached(&self) -> Option<Result<WantedService, u32>> {
+        let cached = self.cached.borrow();
+        let cached = cached.as_ref()?;
+        // Leadership may have changed since the response, so use the longer of the two intervals.
+        let max_age = cached.pause.max(self.poll) * MAX_AGE_IN_POLLS;
+        (cached.at.elapsed() < max_age).then(|| cached.wanted.clone())
     }
 }
 
-struct Work<A> {
+struct Worker<A> {
     api: A,
     poll: Duration,
     leading: watch::Receiver<bool>,
-    hears: watch::Sender<Option<Heard>>,
-    /// What was last said in the log: what is wanted, or why that is not known.
-    said: Option<Result<WantedService, ApiError>>,
+    cache: watch::Sender<Option<CachedResponse>>,
+    /// The last logged result, kept to avoid repeating the message.
+    last_logged: Option<Result<WantedService, ApiError>>,
 }
 
-impl<A: Describes> Work<A> {
+impl<A: Describes> Worker<A> {
     async fn run(mut self) {
         loop {
             let pause = match *self.leading.borrow_and_update() {
                 true => self.poll,
-                false => self.poll * SELDOM,
+                false => self.poll * FOLLOWER_POLL_FACTOR,
             };
             let at = Instant::now();
             let answer = self.api.wanted().await;
-            self.say(&answer);
+            self.log_if_changed(&answer);
             let wanted = match answer {
                 Ok(wanted) => Some(Ok(wanted)),
                 Err(ApiError::Undecided { tasks, .. }) => Some(Err(tasks)),
                 Err(_) => None,
             };
             if let Some(wanted) = wanted {
-                self.hears.send_replace(Some(Heard { wanted, at, pause }));
+                self.cache
+                    .send_replace(Some(CachedResponse { wanted, at, pause }));
             }
             if matches!(timeout(pause, self.leading.changed()).await, Ok(Err(_))) {
                 return;
@@ -130,14 +130,13 @@ impl<A: Describes> Work<A> {
         }
     }
 
-    /// What lasts is said once.
-    fn say(&mut self, answer: &Result<WantedService, ApiError>) {
-        let same = match (&self.said, answer) {
-            // Every failure of a kind has its own times and numbers; what matters is that it lasts.
+    fn log_if_changed(&mut self, answer: &Result<WantedService, ApiError>) {
+        let same = match (&self.last_logged, answer) {
+            // Compare only the error kind, because the text contains times and numbers that vary.
             (Some(Err(before)), Err(now)) => {
                 std::mem::discriminant(before) == std::mem::discriminant(now)
             }
-            (said, now) => said.as_ref() == Some(now),
+            (last_logged, now) => last_logged.as_ref() == Some(now),
         };
         if same {
             return;
@@ -146,11 +145,18 @@ impl<A: Describes> Work<A> {
             Ok(WantedService {
                 revision, tasks, ..
             }) => {
-                tracing::info!(event = events::WANTED, tasks, "{revision}");
+                tracing::info!(
+                    event = events::WANTED,
+                    tasks,
+                    "The ECS service's desired count is {tasks}, at revision {revision}"
+                );
             }
-            Err(why) => tracing::info!(event = events::WANTED_UNKNOWN, "{why}"),
+            Err(why) => tracing::info!(
+                event = events::WANTED_UNKNOWN,
+                "The ECS service's desired state is unknown: {why}"
+            ),
         }
-        self.said = Some(answer.clone());
+        self.last_logged = Some(answer.clone());
     }
 }
 

@@ -1,4 +1,4 @@
-//! How often ECS is asked, and for how long its answer counts.
+//! Tests how often ECS is polled and how long a response stays valid.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -43,22 +43,22 @@ fn start() -> (Wanted, Script) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_asked_often_by_who_leads_and_at_once_when_that_changes() {
+async fn the_leader_polls_more_often_and_a_leadership_change_polls_immediately() {
     let (wanted, script) = start();
     sleep(POLL * 10).await;
     let asked = || script.asked.load(Ordering::SeqCst);
-    assert_eq!(asked(), 3, "at 0, 4 and 8 pauses");
+    assert_eq!(asked(), 3, "at 0, 4 and 8 intervals");
     assert_eq!(wanted.now(), Some(wants(6)));
     wanted.leads(true);
     sleep(POLL * 3 + POLL / 2).await;
-    assert_eq!(asked(), 7, "at once, and three times");
+    assert_eq!(asked(), 7, "one immediate poll and three periodic ones");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_answer_is_forgotten() {
+async fn an_old_response_expires() {
     let (wanted, script) = start();
     wanted.leads(true);
-    // Half a pause from every question on.
+    // Offset the checks by half an interval, so that they never coincide with a poll.
     sleep(POLL * 2 + POLL / 2).await;
     assert_eq!(wanted.now(), Some(wants(6)));
     *script.answer.lock().unwrap() = Err(ApiError::Refused("AccessDeniedException".to_owned()));

@@ -1,4 +1,4 @@
-//! What one DNS look-up told us, and how the resolver library's errors map onto that.
+//! The result of a DNS lookup, and how the resolver library's errors map to it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,16 +7,16 @@ use std::net::IpAddr;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::ResponseCode;
 
-/// The observation of one look-up. Never an error: each outcome proves something different.
+/// The result of one DNS lookup. Failures are variants rather than errors, because each one proves something different.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The name has these addresses, sorted, each once. Cloud Map gives at most 8 of all that are
-    /// registered (AWS: `MULTIVALUE` routing, Cloud Map API `DnsConfig`), in any choice.
+    /// The name's addresses, sorted and deduplicated. Cloud Map returns an arbitrary subset of at most 8 registered
+    /// instances (`MULTIVALUE` routing; see `DnsConfig` in the Cloud Map API).
     Addresses(Vec<IpAddr>),
-    /// Some addresses, but the answer is known to lack others: an SRV target could not be resolved.
-    /// Those listed may be used; absence from this answer proves nothing.
+    /// An incomplete answer, because an SRV target could not be resolved. The listed addresses are usable, but an
+    /// address's absence proves nothing.
     Partial {
-        /// What could be resolved, sorted, each once; may be empty.
+        /// The resolved addresses, sorted and deduplicated. May be empty.
         addresses: Vec<IpAddr>,
         /// Which targets are missing, and why.
         why: String,
@@ -27,24 +27,24 @@ pub enum Answer {
     NoRecords,
     /// The server failed (SERVFAIL).
     ServFail,
-    /// The server refuses to answer us.
+    /// The server refused the query (REFUSED).
     Refused,
-    /// Nothing came back in time.
+    /// The query timed out.
     Timeout,
-    /// The server cannot be reached; the text says why.
+    /// The server is unreachable, for the given reason.
     Unreachable(String),
-    /// Anything else that is not an answer to the question; the text says what came.
+    /// Any other unusable response, with a description.
     Other(String),
 }
 
 impl Answer {
-    /// Whether a complete answer to the question arrived. Only such an answer can show that a task
-    /// is absent (and even that only when it holds fewer than 8 addresses).
+    /// Whether this is a complete answer. Only a complete answer with fewer than 8 addresses can prove that a task is
+    /// absent.
     pub fn arrived(&self) -> bool {
         matches!(self, Self::Addresses(_) | Self::NxDomain | Self::NoRecords)
     }
 
-    /// The addresses that were named, also by an incomplete answer; else none.
+    /// The addresses in a complete or partial answer. Empty for all other results.
     pub fn addresses(&self) -> &[IpAddr] {
         match self {
             Self::Addresses(addresses) | Self::Partial { addresses, .. } => addresses,
@@ -52,8 +52,7 @@ impl Answer {
         }
     }
 
-    /// An answer with these addresses in canonical form (an IPv4 address mapped into IPv6 becomes
-    /// IPv4), or `NoRecords` when there is none.
+    /// Builds an answer from `addresses`, converting IPv4-mapped IPv6 addresses to IPv4. Returns `NoRecords` if empty.
     pub(super) fn of(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
         let set: BTreeSet<IpAddr> = addresses.into_iter().map(|ip| ip.to_canonical()).collect();
         if set.is_empty() {
@@ -63,7 +62,7 @@ impl Answer {
         }
     }
 
-    /// Maps a failure of the resolver library.
+    /// Maps an error from the resolver library.
     pub(super) fn from_error(error: &NetError) -> Self {
         match error {
             NetError::Timeout => Self::Timeout,
@@ -76,9 +75,9 @@ impl Answer {
             NetError::Dns(DnsError::ResponseCode(ResponseCode::Refused)) => Self::Refused,
             NetError::Dns(DnsError::NoRecordsFound(none)) => match none.response_code {
                 ResponseCode::NXDomain => Self::NxDomain,
-                // A referral says "ask someone else"; it is no statement about the name.
+                // A referral only points to other servers and does not mean that the name has no records.
                 ResponseCode::NoError if none.ns.is_some() && none.soa.is_none() => {
-                    Self::Other("the server refers us to other name servers".into())
+                    Self::Other("the server returned a referral to other name servers".into())
                 }
                 ResponseCode::NoError => Self::NoRecords,
                 ResponseCode::ServFail => Self::ServFail,
@@ -89,15 +88,15 @@ impl Answer {
         }
     }
 
-    /// Unites the answers about several SRV targets into one about the service.
+    /// Merges the answers for several SRV targets into one answer for the service.
     pub(super) fn of_targets(targets: Vec<(String, Answer)>) -> Self {
         let mut addresses = Vec::new();
         let mut missing = Vec::new();
         for (target, answer) in targets {
             match answer {
                 Self::Addresses(found) => addresses.extend(found),
-                // NXDOMAIN and NODATA too: the service names this target, so somebody is registered
-                // whose address we do not know (deregistration or a negative cache in between).
+                // This includes NXDOMAIN and NODATA: the SRV record shows that a task is registered, but its address
+                // is unknown, because of a concurrent deregistration or negative caching.
                 answer => missing.push((target, answer)),
             }
         }
@@ -123,15 +122,15 @@ impl Answer {
         Self::Partial { addresses, why }
     }
 
-    /// Takes out addresses that no task can have, and says which they were. An answer that held
-    /// nothing else is no answer: a broken record is not proof of an empty service.
+    /// Removes and returns the addresses that cannot belong to a task. If none remain, the answer becomes unusable
+    /// rather than empty, because an invalid record does not prove that the service has no tasks.
     pub(super) fn without_impossible(self) -> (Self, BTreeSet<IpAddr>) {
         let (answer, impossible) = match self {
             Self::Addresses(addresses) => {
                 let (bad, good): (BTreeSet<_>, Vec<_>) = split(addresses);
                 let answer = if good.is_empty() {
                     Self::Other(format!(
-                        "only addresses that no task can have: {}",
+                        "it contains only non-unicast addresses: {}",
                         list(&bad)
                     ))
                 } else {
@@ -160,12 +159,12 @@ fn split(addresses: Vec<IpAddr>) -> (BTreeSet<IpAddr>, Vec<IpAddr>) {
     (bad.into_iter().collect(), good)
 }
 
-/// Whether no single task can have this address: unspecified, multicast or broadcast.
+/// Whether the address is unspecified, multicast or broadcast, and so cannot belong to a task.
 fn impossible(ip: IpAddr) -> bool {
     ip.is_unspecified() || ip.is_multicast() || matches!(ip, IpAddr::V4(v4) if v4.is_broadcast())
 }
 
-/// Addresses in one line, for messages.
+/// Formats addresses as a comma-separated list for messages.
 pub(super) fn list<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> String {
     addresses
         .into_iter()
@@ -185,12 +184,12 @@ impl fmt::Display for Answer {
                 write!(f, "{} (incomplete: {why})", list(addresses))
             }
             Self::NxDomain => f.write_str("the name does not exist (NXDOMAIN)"),
-            Self::NoRecords => f.write_str("the name has no address"),
+            Self::NoRecords => f.write_str("the name has no address records"),
             Self::ServFail => f.write_str("the DNS server failed (SERVFAIL)"),
-            Self::Refused => f.write_str("the DNS server refuses to answer (REFUSED)"),
-            Self::Timeout => f.write_str("no DNS answer in time"),
-            Self::Unreachable(why) => write!(f, "the DNS server cannot be reached: {why}"),
-            Self::Other(what) => write!(f, "no usable DNS answer: {what}"),
+            Self::Refused => f.write_str("the DNS server refused the query (REFUSED)"),
+            Self::Timeout => f.write_str("the DNS query timed out"),
+            Self::Unreachable(why) => write!(f, "the DNS server is unreachable: {why}"),
+            Self::Other(what) => write!(f, "unusable DNS answer: {what}"),
         }
     }
 }
@@ -204,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_sorted_once_each_and_canonical() {
+    fn addresses_are_sorted_deduplicated_and_canonical() {
         assert_eq!(
             Answer::of(ips(&["10.0.0.9", "::ffff:10.0.0.2", "10.0.0.2", "fd00::1"])),
             Answer::Addresses(ips(&["10.0.0.2", "10.0.0.9", "fd00::1"]))
@@ -213,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn only_complete_answers_have_arrived() {
+    fn only_complete_answers_count_as_arrived() {
         assert!(Answer::NxDomain.arrived());
         assert!(Answer::NoRecords.arrived());
         assert!(Answer::Addresses(ips(&["10.0.0.1"])).arrived());
@@ -233,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_addresses_are_taken_out_and_named() {
+    fn non_unicast_addresses_are_removed_and_returned() {
         let (answer, bad) = Answer::of(ips(&[
             "0.0.0.0",
             "255.255.255.255",
@@ -247,7 +246,10 @@ mod tests {
         assert_eq!(bad.len(), 5);
 
         let (answer, bad) = Answer::of(ips(&["0.0.0.0"])).without_impossible();
-        assert!(!answer.arrived(), "a broken record is no proof of absence");
+        assert!(
+            !answer.arrived(),
+            "an invalid record does not prove absence"
+        );
         assert_eq!(bad.len(), 1);
     }
 

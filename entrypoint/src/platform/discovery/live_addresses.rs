@@ -1,4 +1,4 @@
-//! Tracks the addresses at which a task of ours was recently alive.
+//! Tracks the addresses at which one of this service's tasks was recently alive.
 //!
 //! A record in the store outlives its task, and a copy of the store can be started in another
 //! network. A record alone therefore does not show that its address is still ours.
@@ -37,8 +37,8 @@ impl LiveAddresses {
         for (task, member) in members {
             let written = match previous.get(task) {
                 Some(earlier) => earlier != member,
-                // A new task must not restart the loss timeout with a 401 until its second
-                // heartbeat. Other records may appear because the store is still being copied.
+                // Confirm a new empty task immediately: probing it without the key would return 401 and restart the
+                // loss timeout. Records in other states may appear only because the store is still being copied.
                 None => member.state == NodeState::Empty,
             };
             if written {
@@ -48,7 +48,7 @@ impl LiveAddresses {
         }
     }
 
-    /// Records that a task of ours was alive at `address`.
+    /// Records that one of this service's tasks was alive at `address`.
     pub(crate) fn confirm(&mut self, address: IpAddr, at: Instant) {
         self.last_alive
             .retain(|_, alive| at.saturating_duration_since(*alive) < self.ttl);

@@ -1,11 +1,10 @@
-//! Discovery: who might be there (DNS), and who answers (probes).
+//! Peer discovery: DNS lookups find candidate addresses, and probes find out what is running at each.
 //!
-//! This module owns the observations only. It never decides what an observation means for founding
-//! or joining (that is the planner's), and does not know which address is our own: callers unite
-//! answers over rounds and take their own address out.
+//! This module only observes. The planner decides what the results mean for bootstrapping or joining, and callers
+//! merge results across iterations and filter out this task's own address.
 //!
-//! Every way in which a look-up or a probe can fail is its own value, because they do not prove the
-//! same: "the name does not exist" is an arrived answer, a time-out is not.
+//! Each failure mode of a lookup or probe is a distinct value, because they prove different things: NXDOMAIN is a
+//! definite answer, while a timeout is not.
 
 mod answer;
 mod live_addresses;
@@ -22,41 +21,41 @@ pub(crate) use live_addresses::LiveAddresses;
 pub(crate) use probe::{Ports, Probe, Prober, Trust};
 pub use resolver::{RecordKind, Resolver, ResolverConfig};
 
-/// Why discovery could not be set up. Running look-ups and probes never fail: their failures are
-/// observations ([`Answer`], [`Probe`]).
+/// An error in setting up discovery. Lookups and probes themselves never return errors: their failures are reported as
+/// [`Answer`] and [`Probe`] values.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
-    /// The DNS name cannot be asked for.
+    /// The configured DNS name is invalid.
     #[error("the DNS name `{name}` cannot be looked up: {why}")]
     Name {
         /// The name as configured.
         name: String,
-        /// What is wrong with it and what to give instead.
+        /// Why the name is invalid and, where possible, what to use instead.
         why: String,
     },
     /// No DNS server was configured and the system's own configuration cannot be used.
-    #[error("reading the system's DNS servers from /etc/resolv.conf")]
+    #[error("cannot read the system's DNS servers from /etc/resolv.conf")]
     System(#[source] hickory_resolver::net::NetError),
-    /// The resolver library refused its settings.
-    #[error("setting up the resolver for `{name}`")]
+    /// The resolver library rejected its configuration.
+    #[error("cannot set up the DNS resolver for `{name}`")]
     Resolver {
         /// The name as configured.
         name: String,
-        /// The library's reason.
+        /// The underlying resolver error.
         #[source]
         source: hickory_resolver::net::NetError,
     },
-    /// The API key has characters that no HTTP header may hold.
+    /// The API key contains characters that are invalid in an HTTP header.
     #[error(
-        "the API key cannot be sent: an HTTP header holds visible ASCII characters only; choose another key"
+        "the API key contains characters that are not allowed in an HTTP header; use a key with only visible ASCII characters"
     )]
     ApiKey,
-    /// The HTTP client refused its settings.
-    #[error("setting up the HTTP client for probes")]
+    /// The HTTP client rejected its TLS configuration.
+    #[error("cannot set up the HTTP client for probes")]
     Client(#[source] rustls::Error),
 }
 
-/// What an answer is without a look at the key map behind it.
+/// Converts a probe result to the planner's observation, without reading the peer's cluster metadata.
 pub fn without_cluster_identity(probe: Probe) -> Seen {
     match probe {
         Probe::Hello(report) => Seen::Task {
@@ -65,18 +64,18 @@ pub fn without_cluster_identity(probe: Probe) -> Seen {
             orders: None,
         },
         Probe::Refused { status } => Seen::Opaque(format!(
-            "it refuses our API key with {status} (was the key changed?)"
+            "it rejects our API key with HTTP {status} (was the key changed?)"
         )),
         Probe::Malformed(what) => Seen::Opaque(what),
         Probe::OpenQdrant { port } => Seen::Opaque(format!(
-            "port {port} of a Qdrant is open and no entrypoint answers"
+            "Qdrant port {port} is open but the control port does not respond"
         )),
-        Probe::Unknown(why) => Seen::Unasked(format!("it could not be asked: {why}")),
+        Probe::Unknown(why) => Seen::Unasked(format!("the probe failed locally: {why}")),
         Probe::NoAnswer { .. } | Probe::Unrelated => Seen::Silent,
     }
 }
 
-/// The address in `http://10.0.0.1:6335/`.
+/// Extracts the IP address from a peer URI such as `http://10.0.0.1:6335/`.
 pub fn host_of(uri: &str) -> Option<IpAddr> {
     let rest = uri.split_once("://")?.1;
     let authority = rest.split('/').next()?;

@@ -1,23 +1,22 @@
-//! Reads the body of `GET /v1/hello`: what an entrypoint tells another about itself. Nothing in it
-//! is believed yet.
+//! Parses the body of `GET /v1/hello`, the node report in which a task describes itself. The contents are not verified
+//! here.
 
 use anyhow::{Result, anyhow, bail};
 use planner::records::{FORMAT, NodeReport};
 
-/// Reads a body; on failure says in one line what is wrong with it. A state or format of a later
-/// version is a failure: someone is alive there of whom nothing else is known.
+/// Parses a node report, with a one-line error on failure. A state or format from a newer version is an error, which
+/// tells the caller only that something is alive at that address.
 pub(super) fn read(body: &[u8]) -> Result<NodeReport> {
     let value: serde_json::Value = serde_json::from_slice(body)
         .map_err(|error| anyhow!("its node report is not JSON: {error:#}"))?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
         Some(format) if format == u64::from(FORMAT) => {}
         Some(format) => {
-            bail!("its node report has format {format}, this program reads {FORMAT}");
+            bail!("its node report has format {format}, but this version reads format {FORMAT}");
         }
-        None => bail!("its node report names no format"),
+        None => bail!("its node report has no format number"),
     }
-    serde_json::from_value(value)
-        .map_err(|error| anyhow!("its node report is incomplete: {error:#}"))
+    serde_json::from_value(value).map_err(|error| anyhow!("its node report is invalid: {error:#}"))
 }
 
 #[cfg(test)]
@@ -31,11 +30,11 @@ mod tests {
         "generation":{"number":1,"token":"abc"},"later":true}"#;
 
     #[test]
-    fn a_member_is_read_and_written_again() {
+    fn a_member_report_round_trips() {
         let report = read(MEMBER.as_bytes()).unwrap();
         assert_eq!(report.state, NodeState::Member);
         assert_eq!(report.generation.as_ref().unwrap().number, 1);
-        // A task of an earlier image does not say which Qdrant it runs.
+        // Older versions do not report their Qdrant version.
         assert_eq!(report.details.qdrant, None);
         let again = serde_json::to_vec(&report).unwrap();
         assert_eq!(read(&again).unwrap(), report);
@@ -51,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn other_formats_states_and_cut_bodies_say_what_is_wrong() {
+    fn unknown_formats_unknown_states_and_truncated_bodies_are_rejected() {
         let newer = MEMBER.replace(r#""format":1"#, r#""format":2"#);
         assert!(
             read(newer.as_bytes())
@@ -84,7 +83,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_body_breaks_the_reader(body in proptest::collection::vec(any::<u8>(), 0..400)) {
+        fn arbitrary_bytes_never_panic(body in proptest::collection::vec(any::<u8>(), 0..400)) {
             let _ = read(&body);
         }
     }

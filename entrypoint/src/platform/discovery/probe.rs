@@ -1,12 +1,11 @@
-//! What lives at one address: an entrypoint that answers with a node report, someone alive who does
-//! not, or nobody.
+//! Probes an address to find out whether it has an entrypoint that returns a node report, some other live process, or
+//! nothing.
 //!
-//! A probe asks only and changes nothing. Someone alive whom we cannot read is never silence: a
-//! 401, a garbled body or an open Qdrant port each is a sign of life. What we could not even ask
-//! ([`Probe::Unknown`]) is no observation of the other side at all.
+//! Probes have no side effects. An unreadable response never counts as absence: a 401, a malformed body or an open
+//! Qdrant port all show that something is alive. A local failure ([`Probe::Unknown`]) says nothing about the target.
 //!
-//! An address that only a stale record names ([`Trust::RecordOnly`]) may belong to anything now. It
-//! does not get the API key, and its answer can prove that no task is there ([`Probe::Unrelated`]).
+//! An address known only from a stale record ([`Trust::RecordOnly`]) may have been reassigned to anything. It is not
+//! sent the API key, and its response can prove that no task is there ([`Probe::Unrelated`]).
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -29,24 +28,24 @@ use super::node_report;
 /// Addresses probed at the same time by [`Prober::probe_all`].
 pub(crate) const CONCURRENT_PROBES: usize = 16;
 
-/// Longest node report that is read; a longer one is malformed.
+/// A node report above this size is treated as malformed.
 pub(crate) const MAX_REPORT_BYTES: usize = 64 * 1024;
 
-/// Longest text of foreign origin that is repeated in a reason.
+/// Text from a remote host is truncated to this length in messages.
 const MAX_REASON_CHARS: usize = 200;
 
-/// The ports of every task; the same everywhere.
+/// The port numbers, which are the same on every task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ports {
     /// The entrypoint's control port.
     pub control: u16,
     /// Qdrant's HTTP port.
     pub http: u16,
-    /// Qdrant's port for its peers.
+    /// Qdrant's internal peer-to-peer port.
     pub p2p: u16,
 }
 
-/// The evidence that an address belongs to a task of ours.
+/// The evidence that an address belongs to one of this service's tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trust {
     /// DNS, Raft or a recent sign of life confirms the address.
@@ -55,49 +54,49 @@ pub(crate) enum Trust {
     RecordOnly,
 }
 
-/// What a probe found.
+/// The result of probing one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
-    /// An entrypoint told us about itself. Nothing of it is verified here.
+    /// An entrypoint returned its node report, which has not been verified.
     Hello(Box<NodeReport>),
-    /// Someone alive refused us (401 or 403): another API key, or not ours.
+    /// The server returned 401 or 403: it has a different API key or belongs to another service.
     Refused {
         /// The HTTP status.
         status: u16,
     },
-    /// Someone alive whom we cannot read; the text says what came.
+    /// Something is alive, but its response is unusable. The text describes it.
     Malformed(String),
-    /// The control port is closed or mute, but a port of Qdrant takes connections: someone alive.
+    /// The control port is closed or unresponsive, but a Qdrant port accepts connections, so something is alive.
     OpenQdrant {
         /// The port that is open.
         port: u16,
     },
-    /// Another HTTP server has the control port, and no port of Qdrant is open. Only for
+    /// An unrelated HTTP server listens on the control port, and no Qdrant port is open. Reported only for
     /// [`Trust::RecordOnly`].
     Unrelated,
-    /// No port takes connections.
+    /// No port accepts connections.
     NoAnswer {
-        /// What the attempts met.
+        /// How the connection attempts failed.
         why: Silence,
     },
-    /// We could not ask (for example no free file descriptor); says nothing about the other side.
+    /// The probe failed locally, for example for lack of file descriptors, and says nothing about the target.
     Unknown(String),
 }
 
-/// In which way nobody answered. Where ports differ, the least certain: a time-out before
-/// unreachable before refused.
+/// How a connection attempt failed. If the ports differ, the least conclusive failure is reported: timeout, then
+/// unreachable, then refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Silence {
-    /// The host refused the connection: it is up and nobody listens.
+    /// The connection was refused: the host is up but nothing is listening.
     Refused,
-    /// There is no way to the host.
+    /// There is no route to the host.
     Unreachable,
-    /// Nothing came back in time.
+    /// The connection attempt timed out.
     Timeout,
 }
 
 impl Probe {
-    /// Whether someone is alive there, readable or not.
+    /// Whether something is alive at the address, even if its response is unusable.
     pub fn is_alive(&self) -> bool {
         match self {
             Self::Hello(_)
@@ -108,50 +107,50 @@ impl Probe {
         }
     }
 
-    /// Whether the address was asked and no task is there. Not the opposite of
-    /// [`is_alive`](Self::is_alive): unknown is neither.
+    /// Whether the probe ran and found no task. This is not the opposite of [`is_alive`](Self::is_alive), because
+    /// [`Probe::Unknown`] is neither.
     pub fn is_silent(&self) -> bool {
         matches!(self, Self::Unrelated | Self::NoAnswer { .. })
     }
 }
 
-/// Probes addresses, all with the same ports, key and time-out.
+/// Probes addresses, using the same ports, API key and timeout for all of them.
 #[derive(Debug, Clone)]
 pub(crate) struct Prober {
     wire: Wire,
-    /// `https` where tasks speak TLS.
+    /// `https` if tasks use TLS with each other, otherwise `http`.
     scheme: &'static str,
     ports: Ports,
     key: Option<HeaderValue>,
     timeout: Duration,
 }
 
-/// What the question for a node report came to.
-enum Heard {
-    /// Something answered.
+/// The outcome of requesting a node report.
+enum ReportOutcome {
+    /// The server responded, which settles the result of the probe.
     Answer(Probe),
     /// A status that no version of the entrypoint returns for this route.
     ForeignStatus,
-    /// Nothing did; the reason in one line.
+    /// There was no response, for the given one-line reason.
     Nothing(String),
 }
 
-/// What one attempt to connect came to.
+/// The outcome of one TCP connection attempt.
 enum PortAnswer {
     Open(u16),
     Silent(Silence),
     Failed(String),
 }
 
-/// Longer than the pause between two rounds of a calm member.
+/// Longer than the reconcile interval of a stable member, so that connections are reused between iterations.
 const KEEP_IDLE: Duration = Duration::from_secs(30);
 
 impl Prober {
-    /// Sets the prober up. `key` is sent as the header `api-key`; `timeout` bounds the question for
-    /// a node report and each attempt to connect. With `tls` the question is asked over it.
+    /// Creates a prober. `key` is sent in the `api-key` header, and `timeout` applies to the node report request and
+    /// to each connection attempt. The request uses HTTPS if `tls` is set.
     ///
     /// # Errors
-    /// A key that no HTTP header can hold.
+    /// Fails if the key is not a valid HTTP header value.
     pub(crate) fn new(
         ports: Ports,
         key: Option<&str>,
@@ -166,17 +165,17 @@ impl Prober {
             }
             None => None,
         };
-        let like = Connections {
+        let connections = Connections {
             connect: timeout,
             idle: KEEP_IDLE,
-            // One kept connection to each: connecting is most of what a round costs. An answer
-            // always comes from a process that lives; a connection that ended meanwhile counts as
-            // somebody alive for one round, never as silence.
+            // Keep one connection per peer, because connecting is most of the cost of an iteration. This is safe:
+            // only a live process can respond, and a connection that broke in the meantime counts as alive for one
+            // iteration, never as absent.
             spare: 1,
             http2: false,
         };
         Ok(Self {
-            wire: Wire::new(like, tls).map_err(DiscoveryError::Client)?,
+            wire: Wire::new(connections, tls).map_err(DiscoveryError::Client)?,
             scheme: match tls {
                 Some(_) => "https",
                 None => "http",
@@ -192,8 +191,8 @@ impl Prober {
         self.key.is_some() && trust == Trust::RecordOnly
     }
 
-    /// Probes these addresses, at most [`CONCURRENT_PROBES`] at a time. A task that waits for the
-    /// controller names its own address in `waits`.
+    /// Probes the addresses, at most [`CONCURRENT_PROBES`] at a time. A task that is waiting for the controller to
+    /// admit it passes its own address in `waits`.
     pub(crate) async fn probe_all(
         &self,
         addresses: impl IntoIterator<Item = (IpAddr, Trust)>,
@@ -206,9 +205,8 @@ impl Prober {
             .await
     }
 
-    /// Probes one address. Takes at most 1¼ time-outs: the ports are knocked at beside the question
-    /// for a node report, but only after a quarter of the time-out or its failure, so that healthy
-    /// peers, asked every round, see one connection.
+    /// Probes one address, within 1.25 times the timeout. The ports are checked only if the node report request fails
+    /// or takes more than a quarter of the timeout, so a healthy peer sees a single connection.
     pub(crate) async fn probe(&self, address: IpAddr, trust: Trust) -> Probe {
         self.ask(address, trust, None).await
     }
@@ -233,30 +231,30 @@ impl Prober {
 
     async fn ask(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> Probe {
         let mut report = pin!(self.report(address, trust, waits));
-        let (heard, waiting_tasks) = match timeout(self.timeout / 4, &mut report).await {
-            Ok(Heard::Answer(probe)) => return probe,
-            Ok(nothing) => (nothing, self.ask_all_ports(address).await),
-            Err(_) => tokio::join!(report, self.ask_all_ports(address)),
+        let (outcome, port_answers) = match timeout(self.timeout / 4, &mut report).await {
+            Ok(ReportOutcome::Answer(probe)) => return probe,
+            Ok(nothing) => (nothing, self.connect_to_all_ports(address).await),
+            Err(_) => tokio::join!(report, self.connect_to_all_ports(address)),
         };
-        match heard {
-            Heard::Answer(probe) => probe,
-            Heard::Nothing(why) => self.without_report(&why, waiting_tasks),
-            Heard::ForeignStatus => {
-                // A task with another control port, or behind a proxy, still has Qdrant's ports.
-                let [_control, qdrant_ports @ ..] = waiting_tasks;
+        match outcome {
+            ReportOutcome::Answer(probe) => probe,
+            ReportOutcome::Nothing(why) => self.without_report(&why, port_answers),
+            ReportOutcome::ForeignStatus => {
+                // A task behind a proxy or with a different control port would still have Qdrant's ports open.
+                let [_control, qdrant_ports @ ..] = port_answers;
                 match self.without_report("it is not an entrypoint", qdrant_ports) {
                     Probe::NoAnswer { .. } => Probe::Unrelated,
-                    doubtful => doubtful,
+                    inconclusive => inconclusive,
                 }
             }
         }
     }
 
-    async fn report(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> Heard {
+    async fn report(&self, address: IpAddr, trust: Trust, waits: Option<IpAddr>) -> ReportOutcome {
         let control = SocketAddr::new(address, self.ports.control);
         let mut url = format!("{}://{control}/v1/hello", self.scheme);
-        if let Some(ourselves) = waits {
-            url.push_str(&format!("?waits={ourselves}"));
+        if let Some(own_address) = waits {
+            url.push_str(&format!("?waits={own_address}"));
         }
         let mut request = Request::get(url);
         if let Some(key) = &self.key
@@ -270,25 +268,25 @@ impl Prober {
         };
         let mut answer = match answer {
             Ok(answer) => answer,
-            Err(error) if error.is_silence() => return Heard::Nothing(reason(&error)),
-            Err(error) => return Heard::Answer(Probe::Malformed(reason(&error))),
+            Err(error) if error.is_silence() => return ReportOutcome::Nothing(reason(&error)),
+            Err(error) => return ReportOutcome::Answer(Probe::Malformed(reason(&error))),
         };
         let status = answer.code();
         match status {
             200 => {}
             // Not 400, 408, 429 or 5xx: a task, or a proxy in front of it, can return those.
             300..=399 | 404 | 405 | 410 if trust == Trust::RecordOnly => {
-                return Heard::ForeignStatus;
+                return ReportOutcome::ForeignStatus;
             }
             401 | 403 if self.withholds_key(trust) => {
-                return Heard::Answer(Probe::Malformed(format!(
+                return ReportOutcome::Answer(Probe::Malformed(format!(
                     "its control port requires an API key (HTTP {status}); the key was not sent, because neither DNS nor a heartbeat confirms this address from the store"
                 )));
             }
-            401 | 403 => return Heard::Answer(Probe::Refused { status }),
+            401 | 403 => return ReportOutcome::Answer(Probe::Refused { status }),
             _ => {
-                return Heard::Answer(Probe::Malformed(format!(
-                    "its control port answered HTTP {status}"
+                return ReportOutcome::Answer(Probe::Malformed(format!(
+                    "its control port returned HTTP {status}"
                 )));
             }
         }
@@ -300,30 +298,30 @@ impl Prober {
                     body.extend_from_slice(&chunk);
                 }
                 Ok(Some(_)) => {
-                    return Heard::Answer(Probe::Malformed(format!(
+                    return ReportOutcome::Answer(Probe::Malformed(format!(
                         "its node report is longer than {MAX_REPORT_BYTES} bytes"
                     )));
                 }
-                Err(error) => return Heard::Answer(Probe::Malformed(reason(&error))),
+                Err(error) => return ReportOutcome::Answer(Probe::Malformed(reason(&error))),
             }
         }
-        Heard::Answer(match node_report::read(&body) {
+        ReportOutcome::Answer(match node_report::read(&body) {
             Ok(report) => Probe::Hello(Box::new(report)),
             Err(why) => Probe::Malformed(shortened(&why.to_string())),
         })
     }
 
-    async fn ask_all_ports(&self, address: IpAddr) -> [PortAnswer; 3] {
+    async fn connect_to_all_ports(&self, address: IpAddr) -> [PortAnswer; 3] {
         let Ports { control, http, p2p } = self.ports;
         tokio::join!(
-            self.ask_port(address, control),
-            self.ask_port(address, http),
-            self.ask_port(address, p2p),
+            self.connect_to_port(address, control),
+            self.connect_to_port(address, http),
+            self.connect_to_port(address, p2p),
         )
         .into()
     }
 
-    async fn ask_port(&self, address: IpAddr, port: u16) -> PortAnswer {
+    async fn connect_to_port(&self, address: IpAddr, port: u16) -> PortAnswer {
         match timeout(self.timeout, TcpStream::connect((address, port))).await {
             Err(_) => PortAnswer::Silent(Silence::Timeout),
             Ok(Ok(_)) => PortAnswer::Open(port),
@@ -335,25 +333,25 @@ impl Prober {
                 ErrorKind::HostUnreachable
                 | ErrorKind::NetworkUnreachable
                 | ErrorKind::NetworkDown => PortAnswer::Silent(Silence::Unreachable),
-                _ => PortAnswer::Failed(format!("connecting to {address}:{port}: {error}")),
+                _ => PortAnswer::Failed(format!("cannot connect to {address}:{port}: {error}")),
             },
         }
     }
 
-    /// Judges an address that gave no node report (`why`) by what its ports did.
+    /// Classifies an address that returned no node report, for the reason `why`, by the state of its ports.
     fn without_report(
         &self,
         why: &str,
-        waiting_tasks: impl IntoIterator<Item = PortAnswer>,
+        port_answers: impl IntoIterator<Item = PortAnswer>,
     ) -> Probe {
         let mut open = None;
         let mut failed = None;
         let mut silence = Silence::Refused;
-        for ask_port in waiting_tasks {
-            match ask_port {
+        for answer in port_answers {
+            match answer {
                 PortAnswer::Open(port) if port == self.ports.control => {
                     return Probe::Malformed(format!(
-                        "its control port takes connections and gives no answer: {why}"
+                        "its control port accepts connections but does not respond: {why}"
                     ));
                 }
                 PortAnswer::Open(port) => open = open.or(Some(port)),
@@ -369,12 +367,12 @@ impl Prober {
     }
 }
 
-/// An error with its causes, in one line of bounded length.
+/// Formats an error and its causes as one line of bounded length.
 fn reason(error: &Broken) -> String {
     shortened(&crate::log::chain(error))
 }
 
-/// Text that may hold foreign bytes, printable and of bounded length.
+/// Truncates untrusted text and replaces its control characters.
 fn shortened(text: &str) -> String {
     let mut short: String = text
         .chars()

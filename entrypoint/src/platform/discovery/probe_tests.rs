@@ -1,4 +1,4 @@
-//! Probes of real sockets on loopback, one for every outcome.
+//! Tests every probe outcome against real sockets on loopback.
 
 use std::net::Ipv4Addr;
 
@@ -9,15 +9,15 @@ use super::*;
 use planner::records::NodeState;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// Never waited for: an answer comes at once, even on a busy machine.
-const PATIENT: Duration = Duration::from_secs(10);
-/// Waited for in full where nothing comes.
-const IMPATIENT: Duration = Duration::from_millis(500);
+/// For tests that expect a response. It never elapses, even on a busy machine.
+const LONG_TIMEOUT: Duration = Duration::from_secs(10);
+/// For tests that wait for the timeout to elapse.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 const HELLO: &str = r#"{"format":1,"service":"vectors","store_id":null,"task":"t","aside":false,"peers":[],
     "uri":"http://127.0.0.1:6335/","state":"empty","generation":null}"#;
 
-/// A listener that reads one request, answers with these bytes and closes; gives its port and the
-/// requests it got.
+/// Starts a server that responds to each request with `answer` and closes the connection. Returns its port and the
+/// requests that it receives.
 async fn canned(answer: Vec<u8>) -> (u16, tokio::sync::mpsc::UnboundedReceiver<String>) {
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -54,19 +54,19 @@ async fn closed() -> u16 {
     port
 }
 
-/// A listener that nobody accepts from: connections wait in its queue for ever.
-async fn mute() -> (TcpListener, u16) {
+/// A listener that never accepts, so connections stay in its backlog forever.
+async fn unresponsive() -> (TcpListener, u16) {
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     (listener, port)
 }
 
 fn prober(control: u16, http: u16, p2p: u16, key: Option<&str>) -> Prober {
-    Prober::new(Ports { control, http, p2p }, key, PATIENT, None).unwrap()
+    Prober::new(Ports { control, http, p2p }, key, LONG_TIMEOUT, None).unwrap()
 }
 
-fn impatient(control: u16, http: u16, p2p: u16) -> Prober {
-    Prober::new(Ports { control, http, p2p }, None, IMPATIENT, None).unwrap()
+fn quick_prober(control: u16, http: u16, p2p: u16) -> Prober {
+    Prober::new(Ports { control, http, p2p }, None, SHORT_TIMEOUT, None).unwrap()
 }
 
 async fn control(answer: Vec<u8>) -> Probe {
@@ -86,7 +86,7 @@ fn malformed(probe: Probe) -> String {
 }
 
 #[tokio::test]
-async fn a_node_report_is_asked_for_with_the_key_and_read() {
+async fn a_node_report_is_requested_with_the_key_and_parsed() {
     let (port, mut requests) = canned(http("200 OK", HELLO)).await;
     let dead = closed().await;
     let probe = prober(port, dead, dead, Some("secret"))
@@ -106,7 +106,7 @@ async fn a_node_report_is_asked_for_with_the_key_and_read() {
 }
 
 #[tokio::test]
-async fn refusals_are_someone_alive() {
+async fn an_auth_failure_counts_as_alive() {
     for (line, status) in [("401 Unauthorized", 401), ("403 Forbidden", 403)] {
         let probe = control(http(line, "no")).await;
         assert_eq!(probe, Probe::Refused { status });
@@ -115,7 +115,7 @@ async fn refusals_are_someone_alive() {
 }
 
 #[tokio::test]
-async fn unreadable_answers_are_someone_alive() {
+async fn an_unreadable_response_counts_as_alive() {
     let what = malformed(control(http("200 OK", "<html>")).await);
     assert!(what.contains("not JSON"), "{what}");
     let what = malformed(control(http("503 Busy", "")).await);
@@ -144,7 +144,7 @@ async fn record_only(answer: Vec<u8>, qdrant_port: u16) -> Probe {
 }
 
 #[tokio::test]
-async fn a_foreign_status_is_silence_only_at_an_unconfirmed_address() {
+async fn a_foreign_status_means_no_task_only_at_an_unconfirmed_address() {
     for status in ["404 Not Found", "405 Method Not Allowed", "302 Found"] {
         let probe = record_only(http(status, ""), closed().await).await;
         assert_eq!(probe, Probe::Unrelated, "{status}");
@@ -166,26 +166,26 @@ async fn a_possible_task_at_an_unconfirmed_address_is_alive() {
     malformed(record_only(b"SSH-2.0-OpenSSH_9.6\r\n".to_vec(), dead).await);
     let probe = record_only(http("200 OK", HELLO), dead).await;
     assert!(matches!(probe, Probe::Hello(_)), "{probe:?}");
-    let (_listener, open) = mute().await;
+    let (_listener, open) = unresponsive().await;
     let probe = record_only(http("404 Not Found", ""), open).await;
     assert_eq!(probe, Probe::OpenQdrant { port: open });
 }
 
 #[tokio::test]
-async fn a_stopped_process_is_someone_alive() {
-    let (_listener, port) = mute().await;
+async fn a_stopped_process_counts_as_alive() {
+    let (_listener, port) = unresponsive().await;
     let dead = closed().await;
     let what = malformed(
-        impatient(port, dead, dead)
+        quick_prober(port, dead, dead)
             .probe(HOST, Trust::Confirmed)
             .await,
     );
-    assert!(what.contains("takes connections"), "{what}");
+    assert!(what.contains("accepts connections"), "{what}");
 }
 
 #[tokio::test]
-async fn an_open_port_of_qdrant_is_someone_alive() {
-    let (_listener, open) = mute().await;
+async fn an_open_qdrant_port_counts_as_alive() {
+    let (_listener, open) = unresponsive().await;
     let dead = closed().await;
     for ports in [(dead, open, dead), (dead, dead, open)] {
         let probe = prober(ports.0, ports.1, ports.2, None)
@@ -197,7 +197,7 @@ async fn an_open_port_of_qdrant_is_someone_alive() {
 }
 
 #[tokio::test]
-async fn closed_ports_are_silence() {
+async fn closed_ports_mean_no_task() {
     let dead = closed().await;
     let probe = prober(dead, dead, dead, None)
         .probe(HOST, Trust::Confirmed)
@@ -207,34 +207,33 @@ async fn closed_ports_are_silence() {
     assert!(probe.is_silent() && !probe.is_alive());
 }
 
-/// Fills a listener's queue until the kernel drops further attempts to connect, as a host that
-/// vanished does.
+/// Simulates a vanished host by filling a listener's backlog until the kernel drops further connection attempts.
 #[tokio::test]
-async fn dropped_packets_are_a_time_out_and_outweigh_refusals() {
+async fn dropped_packets_are_a_timeout_and_outweigh_refusals() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::new(HOST, 0)).unwrap();
     let listener = socket.listen(1).unwrap();
     let full = listener.local_addr().unwrap();
     let mut queue = Vec::new();
-    while let Ok(stream) = timeout(IMPATIENT, TcpStream::connect(full)).await {
+    while let Ok(stream) = timeout(SHORT_TIMEOUT, TcpStream::connect(full)).await {
         queue.push(stream.unwrap());
-        assert!(queue.len() < 100, "the queue takes everything");
+        assert!(queue.len() < 100, "the listen backlog never fills up");
     }
     let dead = closed().await;
     let why = Silence::Timeout;
-    let probe = impatient(full.port(), dead, dead)
+    let probe = quick_prober(full.port(), dead, dead)
         .probe(HOST, Trust::Confirmed)
         .await;
     assert_eq!(probe, Probe::NoAnswer { why });
-    let probe = impatient(dead, full.port(), dead)
+    let probe = quick_prober(dead, full.port(), dead)
         .probe(HOST, Trust::Confirmed)
         .await;
     assert_eq!(probe, Probe::NoAnswer { why });
 }
 
-/// Linux refuses TCP to the broadcast address locally with ENETUNREACH; no packet leaves.
+/// Linux rejects TCP to the broadcast address locally with ENETUNREACH, so no packet is sent.
 #[tokio::test]
-async fn no_way_to_the_host_is_unreachable() {
+async fn no_route_to_the_host_is_unreachable() {
     let probe = prober(6336, 6333, 6335, None)
         .probe(Ipv4Addr::BROADCAST.into(), Trust::Confirmed)
         .await;
@@ -243,45 +242,45 @@ async fn no_way_to_the_host_is_unreachable() {
 }
 
 #[test]
-fn what_could_not_be_asked_is_neither_alive_nor_silent() {
+fn a_local_failure_is_neither_alive_nor_absent() {
     let prober = prober(1, 2, 3, None);
-    let waiting_tasks = || {
+    let port_answers = || {
         [
             PortAnswer::Silent(Silence::Refused),
             PortAnswer::Failed("no file descriptors left".into()),
             PortAnswer::Silent(Silence::Refused),
         ]
     };
-    let probe = prober.without_report("refused", waiting_tasks());
+    let probe = prober.without_report("refused", port_answers());
     assert!(matches!(probe, Probe::Unknown(_)), "{probe:?}");
     assert!(!probe.is_alive() && !probe.is_silent());
-    let mut waiting_tasks = waiting_tasks();
-    waiting_tasks[2] = PortAnswer::Open(3);
+    let mut port_answers = port_answers();
+    port_answers[2] = PortAnswer::Open(3);
     assert_eq!(
-        prober.without_report("refused", waiting_tasks),
+        prober.without_report("refused", port_answers),
         Probe::OpenQdrant { port: 3 }
     );
 }
 
 #[test]
-fn a_key_that_cannot_be_sent_is_refused_without_showing_it() {
+fn an_invalid_key_is_rejected_without_revealing_it() {
     let ports = Ports {
         control: 1,
         http: 2,
         p2p: 3,
     };
-    let error = Prober::new(ports, Some("geheim\n"), PATIENT, None)
+    let error = Prober::new(ports, Some("geheim\n"), LONG_TIMEOUT, None)
         .unwrap_err()
         .to_string();
     assert!(!error.contains("geheim"), "{error}");
-    let prober = Prober::new(ports, Some("geheim"), PATIENT, None).unwrap();
+    let prober = Prober::new(ports, Some("geheim"), LONG_TIMEOUT, None).unwrap();
     assert!(!format!("{prober:?}").contains("geheim"));
 }
 
 #[tokio::test]
-async fn many_addresses_are_probed_side_by_side() {
+async fn many_addresses_are_probed_concurrently() {
     let dead = closed().await;
-    let (_listener, open) = mute().await;
+    let (_listener, open) = unresponsive().await;
     let prober = prober(dead, dead, open, None);
     let addresses: Vec<IpAddr> = (1..=64)
         .map(|n| IpAddr::V4(Ipv4Addr::new(127, 0, 0, n)))

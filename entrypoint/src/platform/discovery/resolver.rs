@@ -1,10 +1,8 @@
-//! DNS look-ups of the one name under which our tasks are registered.
+//! Looks up the DNS name under which the service's tasks are registered.
 //!
-//! Both caches of the library are off (capacity 0, time to live 0, answers and failures alike): a
-//! cached answer would be counted as a new observation. No search domains, no hosts file: the name
-//! is asked for as absolute. That costs nothing for single labels: a DNS question carries labels
-//! only, the trailing dot exists just on the client's side, so a container engine's own server sees
-//! `qdrant` either way.
+//! Positive and negative caching are disabled, because a cached answer would be counted as a new observation. The name
+//! is queried as fully qualified, without search domains or the hosts file. Single-label names still work: the trailing
+//! dot is not part of the query, so a container engine's DNS server sees `qdrant` either way.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -24,54 +22,54 @@ use crate::config::{Config, DnsType};
 /// SRV targets resolved at the same time.
 const CONCURRENT_TARGETS: usize = 16;
 
-/// Repetitions after a failed attempt, all within the same time-out. A lost UDP packet is sent
-/// again by the library within one attempt; this is for a SERVFAIL of the moment.
+/// Retries after a failed attempt, all within the same timeout. They cover a transient SERVFAIL; the library already
+/// resends lost UDP packets within one attempt.
 const RETRIES: usize = 1;
 
-/// Domains that the library answers by itself without asking any server (RFC 6761, RFC 7686).
-/// Their "answers" would look as if they had arrived.
-const NEVER_ASKED: [&str; 3] = ["localhost.", "invalid.", "onion."];
+/// Domains that the library resolves locally without querying a server (RFC 6761, RFC 7686). They are rejected, because
+/// the results would be mistaken for real DNS answers.
+const SPECIAL_USE_DOMAINS: [&str; 3] = ["localhost.", "invalid.", "onion."];
 
-/// Which records hold our tasks' addresses.
+/// The type of DNS record that holds the tasks' addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordKind {
     /// A records; AAAA when the name has no A record.
     A,
-    /// SRV records; their targets' A (or AAAA) records are looked up. Ports are ignored, ours are
-    /// the same on every task.
+    /// SRV records, whose targets are resolved to A or AAAA records. Their ports are ignored, because all tasks use
+    /// the same ports.
     Srv,
 }
 
 /// What to look up and where.
 #[derive(Debug, Clone)]
 pub struct ResolverConfig {
-    /// The service's DNS name, absolute with or without its trailing dot.
+    /// The service's DNS name. It is treated as fully qualified, with or without a trailing dot.
     pub name: String,
     /// The record type in which tasks are registered.
     pub kind: RecordKind,
-    /// The DNS server; `None` = the servers of /etc/resolv.conf, read once.
+    /// The DNS server. If `None`, the servers are read once from /etc/resolv.conf.
     pub server: Option<SocketAddr>,
-    /// Longest wait for the answer to one question. A look-up asks one question after the other at
-    /// most twice (A, AAAA), with SRV three times for every 16 targets.
+    /// The timeout for one query. A lookup makes at most two sequential queries (A, AAAA), or with SRV at most three
+    /// for every 16 targets.
     pub timeout: Duration,
 }
 
-/// Looks one name up.
+/// An uncached resolver for a single DNS name.
 #[derive(Debug)]
 pub struct Resolver {
     inner: TokioResolver,
     name: Name,
     kind: RecordKind,
     timeout: Duration,
-    /// Impossible addresses of the last answer that held addresses; a change is logged, once.
+    /// The non-unicast addresses in the last non-empty answer, kept so that each change is logged only once.
     ignored: Mutex<BTreeSet<IpAddr>>,
 }
 
 impl Resolver {
-    /// A resolver for the name that lists our tasks, where there is one.
+    /// Creates a resolver for the service's DNS name, or returns `None` if no name is configured.
     ///
     /// # Errors
-    /// As [`Resolver::new`].
+    /// Same as [`Resolver::new`].
     pub fn configured(config: &Config) -> Result<Option<Self>, DiscoveryError> {
         let Some(name) = &config.dns_name else {
             return Ok(None);
@@ -88,10 +86,10 @@ impl Resolver {
         resolver.map(Some)
     }
 
-    /// Sets the resolver up. Asks nothing yet.
+    /// Creates the resolver without sending a query.
     ///
     /// # Errors
-    /// A name that cannot be looked up, or an unreadable /etc/resolv.conf.
+    /// Fails if the name is invalid or /etc/resolv.conf cannot be read.
     pub fn new(config: ResolverConfig) -> Result<Self, DiscoveryError> {
         let name = absolute(&config.name)?;
         let provider = TokioRuntimeProvider::default();
@@ -121,9 +119,8 @@ impl Resolver {
         })
     }
 
-    /// Asks now. Every outcome is an observation; see [`Answer::arrived`] for what it can prove.
-    /// Addresses that no task can have are left out and logged (`dns.address_ignored`) when they
-    /// change.
+    /// Performs a lookup; see [`Answer::arrived`] for what the result proves. Non-unicast addresses are removed, and
+    /// logged as `dns.address_ignored` when they change.
     pub async fn lookup(&self) -> Answer {
         let answer = match self.kind {
             RecordKind::A => self.addresses_of(&self.name).await,
@@ -137,8 +134,8 @@ impl Resolver {
         answer
     }
 
-    /// The impossible addresses (unspecified, multicast, broadcast) that the last answer with
-    /// addresses held, sorted. They are never part of an [`Answer`].
+    /// The unspecified, multicast and broadcast addresses in the last non-empty answer, sorted. They never appear in
+    /// an [`Answer`].
     pub fn ignored(&self) -> Vec<IpAddr> {
         let ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
         ignored.iter().copied().collect()
@@ -154,21 +151,21 @@ impl Resolver {
                 event = "dns.address_ignored",
                 name = %self.name,
                 addresses = %list(&impossible),
-                "DNS names addresses that no task can have; correct the registration",
+                "Ignoring non-unicast addresses in the service's DNS records; correct the registration",
             );
         }
         *ignored = impossible;
     }
 
     async fn addresses_of_targets(&self) -> Answer {
-        let records = match self.ask(&self.name, RecordType::SRV).await {
+        let records = match self.query(&self.name, RecordType::SRV).await {
             Ok(records) => records,
             Err(answer) => return answer,
         };
         let targets: BTreeSet<Name> = records
             .into_iter()
             .filter_map(|data| match data {
-                // The target "." says that there is no such service (RFC 2782).
+                // The target "." means that the service is not available (RFC 2782).
                 RData::SRV(srv) if !srv.target.is_root() => Some(srv.target.to_lowercase()),
                 _ => None,
             })
@@ -184,23 +181,23 @@ impl Resolver {
         Answer::of_targets(answers)
     }
 
-    /// A first, AAAA only where there is no A record: in a dual-stack network every task would else
-    /// be listed twice, and a task knows one address as its own.
+    /// Queries A records, and AAAA only if there are none. Otherwise every task in a dual-stack network would be listed
+    /// twice, and a task recognizes only one address as its own.
     async fn addresses_of(&self, name: &Name) -> Answer {
-        match self.ask_addresses(name, RecordType::A).await {
-            Answer::NoRecords => self.ask_addresses(name, RecordType::AAAA).await,
+        match self.query_addresses(name, RecordType::A).await {
+            Answer::NoRecords => self.query_addresses(name, RecordType::AAAA).await,
             answer => answer,
         }
     }
 
-    async fn ask_addresses(&self, name: &Name, kind: RecordType) -> Answer {
-        match self.ask(name, kind).await {
+    async fn query_addresses(&self, name: &Name, kind: RecordType) -> Answer {
+        match self.query(name, kind).await {
             Ok(records) => Answer::of(records.iter().filter_map(RData::ip_addr)),
             Err(answer) => answer,
         }
     }
 
-    async fn ask(&self, name: &Name, kind: RecordType) -> Result<Vec<RData>, Answer> {
+    async fn query(&self, name: &Name, kind: RecordType) -> Result<Vec<RData>, Answer> {
         let lookup = self.inner.lookup(name.clone(), kind);
         match tokio::time::timeout(self.timeout, lookup).await {
             Err(_) => Err(Answer::Timeout),
@@ -215,7 +212,7 @@ impl Resolver {
     }
 }
 
-/// A configuration with this server only, by UDP and, for long answers, TCP.
+/// A configuration that uses only `server`, over UDP with TCP fallback.
 fn only(server: SocketAddr) -> Servers {
     let mut config = NameServerConfig::udp_and_tcp(server.ip());
     for connection in &mut config.connections {
@@ -231,7 +228,7 @@ fn absolute(text: &str) -> Result<Name, DiscoveryError> {
     };
     if text.trim_end_matches('.').parse::<IpAddr>().is_ok() {
         return Err(refuse(
-            "it is an address; give the name under which the tasks are registered".into(),
+            "it is an IP address; use the DNS name under which the tasks are registered".into(),
         ));
     }
     let mut name = Name::from_ascii(text).map_err(|error| refuse(error.to_string()))?;
@@ -239,7 +236,7 @@ fn absolute(text: &str) -> Result<Name, DiscoveryError> {
     if name.is_root() {
         return Err(refuse("it is empty".into()));
     }
-    for domain in NEVER_ASKED {
+    for domain in SPECIAL_USE_DOMAINS {
         if Name::from_ascii(domain).is_ok_and(|domain| domain.zone_of(&name)) {
             return Err(refuse(format!(
                 "names under `{domain}` are not served by DNS"
@@ -270,8 +267,8 @@ mod tests {
         })
     }
 
-    /// A name server that sends every question back with these bits set in the header's two flag
-    /// bytes (RFC 1035, 4.1.1), by UDP only.
+    /// Starts a UDP-only DNS server that echoes each query as a response, with these bits set in the header's two flag
+    /// bytes (RFC 1035, 4.1.1).
     async fn echo(first: u8, second: u8) -> SocketAddr {
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
@@ -287,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_cannot_be_asked_for_are_refused_with_a_reason() {
+    fn invalid_names_are_rejected_with_a_reason() {
         let server = "127.0.0.1:53".parse().unwrap();
         let long = "a".repeat(64);
         for name in [
@@ -315,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_server_is_a_time_out() {
+    async fn an_unresponsive_server_is_a_timeout() {
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let resolver = with_timeout(
             "qdrant",
@@ -326,21 +323,20 @@ mod tests {
         assert_eq!(resolver.lookup().await, Answer::Timeout);
         assert!(
             socket.try_recv(&mut [0; 512]).is_ok(),
-            "the question was never sent"
+            "the query was never sent"
         );
     }
 
-    /// Linux refuses to send to the broadcast address for a socket that did not ask for that; no
-    /// packet leaves.
+    /// Linux rejects sending to the broadcast address without `SO_BROADCAST`, so no packet is sent.
     #[tokio::test]
-    async fn a_server_that_nothing_can_be_sent_to_is_unreachable() {
+    async fn a_send_failure_is_unreachable() {
         let resolver = resolver("qdrant", "255.255.255.255:53".parse().unwrap()).unwrap();
         let answer = resolver.lookup().await;
         assert!(matches!(answer, Answer::Unreachable(_)), "{answer:?}");
     }
 
     #[tokio::test]
-    async fn a_truncated_answer_without_tcp_is_no_answer() {
+    async fn a_truncated_answer_without_tcp_is_unusable() {
         let resolver = resolver("qdrant", echo(0x02, 0).await).unwrap();
         let answer = resolver.lookup().await;
         assert!(

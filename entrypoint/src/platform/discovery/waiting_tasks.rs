@@ -1,5 +1,5 @@
-//! Remembers tasks that asked for a node report while they wait to be admitted. The controller's
-//! task then looks at once, and finds newcomers without DNS or store.
+//! Tracks tasks that requested a node report while waiting for admission. This wakes the controller's task immediately
+//! and lets it find new tasks without DNS or the store.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// So many addresses are remembered. Each is asked in every round.
+/// The maximum number of tracked addresses. It is bounded because each one is probed in every iteration.
 const LIMIT: usize = 64;
-/// Whoever has not knocked for so long does not wait any more.
-const MEMORY: Duration = Duration::from_secs(10);
+/// A task that has not sent a request for this long is no longer considered waiting.
+const TTL: Duration = Duration::from_secs(10);
 
-/// The waiting tasks that asked at one control port.
+/// The tasks that recently asked this task's control port for admission.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WaitingTasks {
     inner: Arc<Inner>,
@@ -21,39 +21,39 @@ pub(crate) struct WaitingTasks {
 
 #[derive(Debug, Default)]
 struct Inner {
-    heard: Mutex<BTreeMap<IpAddr, Instant>>,
-    news: Notify,
+    last_seen: Mutex<BTreeMap<IpAddr, Instant>>,
+    notify: Notify,
 }
 
 impl WaitingTasks {
-    /// Somebody at this address waits.
+    /// Records that the task at `address` is waiting for admission, and wakes the reconcile loop.
     pub(crate) fn ask_port(&self, address: IpAddr) {
         let now = Instant::now();
-        let mut heard = self.heard();
-        heard.retain(|_, at| now.duration_since(*at) < MEMORY);
-        if heard.len() < LIMIT || heard.contains_key(&address) {
-            heard.insert(address, now);
-            self.inner.news.notify_one();
+        let mut last_seen = self.last_seen();
+        last_seen.retain(|_, at| now.duration_since(*at) < TTL);
+        if last_seen.len() < LIMIT || last_seen.contains_key(&address) {
+            last_seen.insert(address, now);
+            self.inner.notify.notify_one();
         }
     }
 
-    /// Who knocked lately.
+    /// The addresses of the tasks that asked within the TTL.
     pub(crate) fn waiting(&self) -> Vec<IpAddr> {
         let now = Instant::now();
-        let heard = self.heard();
-        let lately = heard.iter();
-        let lately = lately.filter(|(_, at)| now.duration_since(**at) < MEMORY);
-        lately.map(|(address, _)| *address).collect()
+        let last_seen = self.last_seen();
+        let recent = last_seen.iter();
+        let recent = recent.filter(|(_, at)| now.duration_since(**at) < TTL);
+        recent.map(|(address, _)| *address).collect()
     }
 
-    /// Waits until a waiting task asks; one that came since the last wait ends it at once.
+    /// Waits for the next request from a waiting task. Returns immediately if one arrived since the last call.
     pub(crate) async fn next(&self) {
-        self.inner.news.notified().await;
+        self.inner.notify.notified().await;
     }
 
-    fn heard(&self) -> std::sync::MutexGuard<'_, BTreeMap<IpAddr, Instant>> {
+    fn last_seen(&self) -> std::sync::MutexGuard<'_, BTreeMap<IpAddr, Instant>> {
         self.inner
-            .heard
+            .last_seen
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_knock_is_remembered_and_wakes() {
+    async fn a_request_is_recorded_and_wakes_the_waiter() {
         let waiting_tasks = WaitingTasks::default();
         assert!(waiting_tasks.waiting().is_empty());
         let address: IpAddr = "10.0.0.7".parse().unwrap();
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_room_for_so_many() {
+    fn the_number_of_addresses_is_bounded() {
         let waiting_tasks = WaitingTasks::default();
         for n in 0..=255 {
             waiting_tasks.ask_port(IpAddr::from([10, 0, 0, n]));

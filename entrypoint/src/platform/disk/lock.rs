@@ -1,70 +1,69 @@
-//! One task at a time on a storage directory. Whoever gives the same volume to all tasks of a service would have them
-//! overwrite each other's data.
+//! Ensures that only one task uses a storage directory. If the same volume were mounted into all tasks of a service,
+//! they would overwrite each other's data.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{At, DiskError, read_if_there};
+use super::{At, DiskError, read_if_exists};
 
 const FILE: &str = "lock";
-/// The name of the task in it.
+/// The size limit for reading the holder's task ID from the lock file.
 const LIMIT: u64 = 4096;
-/// Between two tries.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The lock; it ends with this value, and with the process.
+/// A guard for the lock, which is released on drop or when the process exits.
 #[derive(Debug)]
 pub(crate) struct Held {
-    /// Nothing where the file system has no locks.
+    /// `None` if the file system does not support locks.
     _lock: Option<File>,
 }
 
-/// Takes the lock in this directory of ours for `task`. One that somebody else has is waited for: a file server gives
-/// back the locks of a machine that has died only after a while.
+/// Takes the lock in `state_dir` for `task`. Waits if it is held, because a file server releases the locks of a dead
+/// machine only after a delay.
 ///
 /// # Errors
-/// [`DiskError::Shared`] when it is not free after `patience`, [`DiskError::Lock`] when nobody knows.
+/// [`DiskError::Shared`] if the lock is still held after `timeout`, or [`DiskError::Lock`] if locking fails.
 pub(super) async fn hold(
-    ours: &Path,
+    state_dir: &Path,
     storage: &Path,
     task: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Held, DiskError> {
-    let path = ours.join(FILE);
+    let path = state_dir.join(FILE);
     let began = Instant::now();
-    let mut said = false;
+    let mut warned = false;
     loop {
         let mut options = OpenOptions::new();
         let options = options.create(true).read(true).write(true).truncate(false);
         let mut lock = options.open(&path).at("open", &path)?;
         match lock.try_lock() {
             Ok(()) => {
-                // The name is for people. On a full disk Qdrant has to start all the same, or nobody could make room.
+                // The ID is only informational. Qdrant must start even on a full disk, so that users can free space.
                 let named = lock
                     .set_len(0)
                     .and_then(|()| lock.write_all(task.as_bytes()));
                 if let Err(error) = named {
                     tracing::warn!(
                         event = crate::events::WARNING,
-                        "{} does not name this task: {error}",
+                        "Cannot write this task's ID to the lock file {}: {error}",
                         path.display()
                     );
                 }
                 return Ok(Held { _lock: Some(lock) });
             }
-            Err(TryLockError::WouldBlock) if began.elapsed() < patience => {
-                if !said {
+            Err(TryLockError::WouldBlock) if began.elapsed() < timeout => {
+                if !warned {
                     let by = holder(&path)?;
                     tracing::warn!(
                         event = crate::events::WARNING,
-                        "{} is in use by task {by}: waiting until that has ended",
+                        "{} is in use by task {by}; waiting for that task to release the storage directory",
                         storage.display()
                     );
-                    said = true;
+                    warned = true;
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             Err(TryLockError::WouldBlock) => {
                 return Err(DiskError::Shared {
@@ -72,14 +71,14 @@ pub(super) async fn hold(
                     by: holder(&path)?,
                 });
             }
-            Err(TryLockError::Error(why)) => return without(&path, why),
+            Err(TryLockError::Error(why)) => return on_lock_error(&path, why),
         }
     }
 }
 
-/// Not every file system has locks, and none is worse off without. Any other error does not say whether somebody is
-/// there.
-fn without(path: &Path, source: io::Error) -> Result<Held, DiskError> {
+/// Continues without a lock if the file system does not support locks. Any other error is fatal, because another task
+/// may hold the lock.
+fn on_lock_error(path: &Path, source: io::Error) -> Result<Held, DiskError> {
     if source.kind() == io::ErrorKind::Unsupported {
         tracing::debug!("{} cannot be locked: {source}", path.display());
         return Ok(Held { _lock: None });
@@ -91,9 +90,9 @@ fn without(path: &Path, source: io::Error) -> Result<Held, DiskError> {
 }
 
 fn holder(path: &Path) -> Result<String, DiskError> {
-    let name = read_if_there(path, LIMIT)?.unwrap_or_default();
+    let name = read_if_exists(path, LIMIT)?.unwrap_or_default();
     Ok(match name.is_empty() {
-        true => "that does not say its name".to_owned(),
+        true => "(unknown ID)".to_owned(),
         false => String::from_utf8_lossy(&name).into_owned(),
     })
 }
@@ -105,14 +104,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_file_system_without_locks_does_without() {
+    fn only_a_file_system_without_lock_support_runs_unlocked() {
         let path = Path::new("/d/lock");
         for none in [Errno::EOPNOTSUPP, Errno::ENOSYS] {
-            assert!(without(path, none.into()).is_ok(), "{none}");
+            assert!(on_lock_error(path, none.into()).is_ok(), "{none}");
         }
         for unknown in [Errno::EIO, Errno::ENOLCK, Errno::EDQUOT, Errno::ESTALE] {
-            let why = without(path, unknown.into()).unwrap_err().to_string();
-            assert!(why.starts_with("lock /d/lock: "), "{why}");
+            let why = on_lock_error(path, unknown.into()).unwrap_err().to_string();
+            assert!(why.starts_with("cannot lock /d/lock: "), "{why}");
             assert_eq!(why.lines().count(), 1, "{why}");
         }
     }

@@ -1,5 +1,5 @@
-//! Qdrant's own `raft_state.json`: the part of it that we read, and the two things
-//! that we ever change: the term, and the address of a peer that is alone.
+//! Reads part of Qdrant's `raft_state.json`. Only two things in it are ever modified: the term, and the address of a
+//! cluster's only peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,27 +10,26 @@ use planner::membership::mixed_tls::alike;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{DiskError, read_if_there, replace};
+use super::{DiskError, read_if_exists, replace};
 use crate::platform::discovery::host_of;
 
 pub(super) const FILE: &str = "raft_state.json";
-/// The largest one that is read; it holds one line per peer and the key map.
+/// The size limit for reading the file, which includes the peer list and all cluster metadata.
 const LIMIT: u64 = 64 << 20;
-/// Where the term stands.
+/// The JSON pointer to the Raft term.
 const TERM: &str = "/state/hard_state/term";
 
-/// What it says.
+/// The fields of the Raft state that the entrypoint uses.
 #[derive(Clone, Debug)]
 pub(super) struct Raft {
-    /// 0 until it was admitted.
+    /// Zero until the peer has joined a cluster.
     pub(super) term: u64,
-    /// The last entry that is known to be committed.
+    /// The index of the last entry known to be committed.
     pub(super) commit: u64,
-    /// Who votes.
     pub(super) voters: BTreeSet<PeerId>,
-    /// The peer on this disk.
+    /// The ID of the peer that owns this disk.
     pub(super) peer_id: PeerId,
-    /// Its address, as Raft has recorded it.
+    /// This peer's address as recorded in the Raft state.
     pub(super) address: Option<IpAddr>,
 }
 
@@ -62,10 +61,10 @@ struct ConfState {
     voters: Vec<u64>,
 }
 
-/// The Raft state below this storage directory; `None` when there is none.
+/// Reads the Raft state in the storage directory. Returns `None` if the file does not exist.
 pub(super) fn look(storage: &Path) -> Result<Option<Raft>, DiskError> {
     let path = storage.join(FILE);
-    let Some(bytes) = read_if_there(&path, LIMIT)? else {
+    let Some(bytes) = read_if_exists(&path, LIMIT)? else {
         return Ok(None);
     };
     let read: State = serde_json::from_slice(&bytes).map_err(|error| unreadable(&path, &error))?;
@@ -84,14 +83,14 @@ pub(super) fn look(storage: &Path) -> Result<Option<Raft>, DiskError> {
     }))
 }
 
-/// Raises the term to at least this one and leaves everything else as it is.
+/// Raises the term to at least `least` and leaves everything else unchanged.
 pub(super) fn raise_term(storage: &Path, least: u64) -> Result<(), DiskError> {
     let path = storage.join(FILE);
     let record = |why: &str| DiskError::Record {
         path: path.clone(),
         why: why.to_owned(),
     };
-    let bytes = read_if_there(&path, LIMIT)?.ok_or_else(|| record("it is not there"))?;
+    let bytes = read_if_exists(&path, LIMIT)?.ok_or_else(|| record("it does not exist"))?;
     let mut all: Value =
         serde_json::from_slice(&bytes).map_err(|error| unreadable(&path, &error))?;
     let term = all
@@ -99,7 +98,7 @@ pub(super) fn raise_term(storage: &Path, least: u64) -> Result<(), DiskError> {
         .ok_or_else(|| record("it has no term"))?;
     if term
         .as_u64()
-        .ok_or_else(|| record("its term is no number"))?
+        .ok_or_else(|| record("its term is not a number"))?
         >= least
     {
         return Ok(());
@@ -109,11 +108,11 @@ pub(super) fn raise_term(storage: &Path, least: u64) -> Result<(), DiskError> {
     replace(storage, FILE, &bytes)
 }
 
-/// Writes the new address of the only peer that there is. Where others are, voters or not, they have to be told, and
-/// nothing is changed.
+/// Records `uri` as the peer's address if it is the only peer. If there are other peers, including learners, the change
+/// must go through consensus, so the file is left unchanged.
 pub(super) fn follow_address(storage: &Path, uri: &str) -> Result<(), DiskError> {
     let path = storage.join(FILE);
-    let (Some(raft), Some(bytes)) = (look(storage)?, read_if_there(&path, LIMIT)?) else {
+    let (Some(raft), Some(bytes)) = (look(storage)?, read_if_exists(&path, LIMIT)?) else {
         return Ok(());
     };
     let mut all: Value =
@@ -139,7 +138,7 @@ pub(super) fn follow_address(storage: &Path, uri: &str) -> Result<(), DiskError>
         return Ok(());
     }
     tracing::info!(
-        "the only peer was at {} and is at {uri} now",
+        "Updating the address of the cluster's only peer from {} to {uri}",
         ours.unwrap_or_default()
     );
     addresses.insert(us, uri.into());
@@ -161,7 +160,7 @@ mod tests {
     const STATE: &str = r#"{"state":{"hard_state":{"term":4,"vote":7,"commit":9},"conf_state":{"voters":[7,8]}},"cluster_metadata":{"k":{"n":18446744073709551615}},"this_peer_id":7}"#;
 
     #[test]
-    fn only_a_peer_without_others_gets_its_new_address() {
+    fn only_a_sole_peer_gets_its_address_updated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE);
         let new = "http://10.0.0.9:6335";
@@ -180,7 +179,7 @@ mod tests {
             follow_address(dir.path(), new).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
         }
-        // With TLS it and the others would not understand each other.
+        // A peer with TLS could not communicate with peers that do not use it.
         std::fs::write(&path, state("[7,8]", other)).unwrap();
         let why = follow_address(dir.path(), "https://10.0.0.1:6335").unwrap_err();
         assert!(matches!(why, DiskError::Mixed { .. }), "{why}");

@@ -1,4 +1,4 @@
-//! The task's own disk: what is seen, marked, freed and never freed.
+//! Tests observing, labeling and freeing the task's disk, including the cases where freeing is refused.
 
 use super::*;
 use planner::ids::{GenerationId, PeerId, StoreId};
@@ -38,7 +38,7 @@ fn a_new_disk_is_empty() {
 }
 
 #[test]
-fn what_is_written_is_seen() {
+fn written_state_is_observed() {
     let (_dir, disk) = with_data();
     let seen = disk.look().unwrap();
     assert_eq!(seen.label, Some(label()));
@@ -73,12 +73,12 @@ fn a_members_damaged_raft_state_is_observed_with_its_peer_even_by_a_new_process(
 fn a_label_of_an_earlier_version_is_read() {
     let (_dir, disk) = with_data();
     let old = r#"{"format":1,"store_id":"s","generation":{"number":3,"token":"t"},"previous":null,"founder":7,"stage":"member"}"#;
-    fs::write(disk.ours().join(LABEL), old).unwrap();
+    fs::write(disk.state_dir().join(LABEL), old).unwrap();
     assert_eq!(disk.look().unwrap().label, Some(label()));
 }
 
 #[test]
-fn a_discard_leaves_nothing_but_what_was_quarantined_before() {
+fn a_discard_keeps_only_previously_quarantined_data() {
     let (_dir, disk) = with_data();
     disk.quarantine("000003-t").unwrap();
     assert!(disk.look().unwrap().quarantined);
@@ -93,7 +93,11 @@ fn a_discard_leaves_nothing_but_what_was_quarantined_before() {
         (seen.label, seen.joined, seen.quarantined),
         (None, false, true)
     );
-    assert!(disk.ours().join("aside/000003-t/collections/c/0").is_dir());
+    assert!(
+        disk.state_dir()
+            .join("aside/000003-t/collections/c/0")
+            .is_dir()
+    );
 }
 
 #[test]
@@ -102,17 +106,17 @@ fn quarantine_twice_keeps_both() {
     disk.quarantine("x").unwrap();
     fs::create_dir_all(disk.storage.join("collections/d")).unwrap();
     disk.quarantine("x").unwrap();
-    assert!(disk.ours().join("aside/x/collections/c").is_dir());
-    assert!(disk.ours().join("aside/x.2/collections/d").is_dir());
+    assert!(disk.state_dir().join("aside/x/collections/c").is_dir());
+    assert!(disk.state_dir().join("aside/x.2/collections/d").is_dir());
 }
 
-/// What a power loss leaves after each step of quarantine, in the order of the steps.
+/// Simulates a power loss after each step of a quarantine.
 #[test]
 fn an_interrupted_quarantine_is_finished() {
     for steps in 0..=5 {
         let (_dir, disk) = with_data();
-        let quarantined = disk.ours().join("aside/y");
-        let label = disk.ours().join(LABEL);
+        let quarantined = disk.state_dir().join("aside/y");
+        let label = disk.state_dir().join(LABEL);
         let copy = quarantined.join(LABEL);
         let mut todo: Vec<Box<dyn Fn()>> = Vec::new();
         todo.push(Box::new(|| fs::create_dir_all(&quarantined).unwrap()));
@@ -141,7 +145,7 @@ fn an_interrupted_quarantine_is_finished() {
     }
 }
 
-/// The same for a discard, of a disk without collections.
+/// Simulates a power loss after each step of discarding a disk without collections.
 #[test]
 fn an_interrupted_discard_is_finished() {
     for steps in 0..=2 {
@@ -152,7 +156,7 @@ fn an_interrupted_discard_is_finished() {
             fs::remove_file(disk.storage.join("raft_state.json")).unwrap();
         }
         if steps > 1 {
-            fs::remove_file(disk.ours().join(LABEL)).unwrap();
+            fs::remove_file(disk.state_dir().join(LABEL)).unwrap();
         }
         assert!(disk.finish().unwrap());
         assert_eq!(disk.look().unwrap(), View::EMPTY, "after {steps} steps");
@@ -160,7 +164,7 @@ fn an_interrupted_discard_is_finished() {
 }
 
 #[test]
-fn an_old_mark_never_removes_collections() {
+fn a_stale_marker_never_removes_collections() {
     let (_dir, disk) = with_data();
     disk.write(FREEING, b"").unwrap();
     for error in [disk.finish().map(drop), disk.discard()] {
@@ -175,7 +179,7 @@ fn an_old_mark_never_removes_collections() {
 fn a_failed_quarantine_is_not_turned_into_a_discard() {
     let (_dir, disk) = with_data();
     disk.write(FREEING, b"z").unwrap();
-    let quarantined = disk.ours().join("aside/z");
+    let quarantined = disk.state_dir().join("aside/z");
     fs::create_dir_all(&quarantined).unwrap();
     fs::rename(
         disk.storage.join("collections"),
@@ -190,36 +194,36 @@ fn a_failed_quarantine_is_not_turned_into_a_discard() {
 #[test]
 fn a_mount_among_qdrants_files_is_not_touched() {
     let (_dir, disk) = with_data();
-    // What looks like it to stat(2), without mounting anything: /proc is another file system.
+    // Use `/` to avoid mounting anything: /proc is a separate file system inside it.
     let other = Disk {
         storage: PathBuf::from("/"),
         last_raft: Default::default(),
     };
-    let error = other.ours_alone("x").unwrap_err().to_string();
+    let error = other.check_safe_to_free("x").unwrap_err().to_string();
     assert!(error.contains("another file system"), "{error}");
-    disk.ours_alone("x").unwrap();
+    disk.check_safe_to_free("x").unwrap();
 }
 
 #[test]
-fn a_record_that_is_too_large_is_named() {
+fn an_oversized_label_is_reported() {
     let (_dir, disk) = with_data();
-    let path = disk.ours().join(LABEL);
+    let path = disk.state_dir().join(LABEL);
     fs::write(&path, vec![b' '; 65 << 10]).unwrap();
     let error = disk.look().unwrap_err().to_string();
     assert!(error.contains("larger than 65536 bytes"), "{error}");
 }
 
 #[test]
-fn broken_records_are_named_and_nothing_is_touched() {
+fn a_corrupt_label_is_reported_and_nothing_is_touched() {
     let (_dir, disk) = with_data();
-    fs::write(disk.ours().join(LABEL), "{\"format\":1").unwrap();
+    fs::write(disk.state_dir().join(LABEL), "{\"format\":1").unwrap();
     let error = disk.look().unwrap_err().to_string();
     assert!(
         error.contains("stamp.json") && error.contains("repaired"),
         "{error}"
     );
     fs::write(
-        disk.ours().join(LABEL),
+        disk.state_dir().join(LABEL),
         serde_json::to_vec(&DataLabel {
             format: 99,
             ..label()
@@ -249,9 +253,9 @@ async fn two_tasks_never_run_on_one_disk() {
 }
 
 #[test]
-fn a_directory_of_another_user_says_how_to_give_it_to_us() {
+fn a_directory_of_another_user_suggests_chown() {
     let denied = io::Error::from(io::ErrorKind::PermissionDenied);
-    let why = refused(Path::new("/qdrant/storage"), Path::new("/x"), denied).to_string();
+    let why = open_error(Path::new("/qdrant/storage"), Path::new("/x"), denied).to_string();
     assert!(
         why.starts_with("/qdrant/storage belongs to another user"),
         "{why}"

@@ -1,4 +1,4 @@
-//! Asks the ECS metadata endpoint until its answer can be used.
+//! Polls the ECS task metadata endpoint until it returns a usable response.
 
 use std::time::Duration;
 
@@ -13,82 +13,90 @@ use crate::platform::identity::metadata::{
 };
 use crate::platform::identity::{Identity, IdentityError};
 
-/// Largest answer that is read. A task has at most ten containers of some kilobytes each.
-const LONGEST: usize = 512 * 1024;
+/// A task has at most ten containers, each described in a few kilobytes.
+const MAX_RESPONSE_BYTES: usize = 512 * 1024;
 
-/// Limit of one request. The endpoint is on the same machine.
-const REQUEST: Duration = Duration::from_secs(2);
+/// Short, because the endpoint is on the same machine.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first pause between two tries; it doubles.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// The delay before the first retry. It doubles with each further retry.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The longest pause: the endpoint limits how often it may be asked.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Retries slow down to this interval, because the endpoint is rate limited.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Asks until `read` accepts the answer, an error cannot pass, or `limit` is over.
+/// Retries until `read` accepts the response, a permanent error occurs, or `limit` elapses.
 pub(crate) async fn until_usable(
     http: &Wire,
     uri: &Url,
     limit: Duration,
     read: impl Fn(&TaskMetadata) -> Result<Identity, MetadataError>,
 ) -> Result<Identity, IdentityError> {
-    let end = Instant::now() + limit;
+    let deadline = Instant::now() + limit;
     let base = uri.as_str().trim_end_matches('/');
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = INITIAL_BACKOFF;
     let mut tries = 0;
-    let mut before = None;
+    let mut previous_error = None;
     loop {
         tries += 1;
-        let answer = ask(http, base, end)
+        let answer = fetch(http, base, deadline)
             .await
             .and_then(|metadata| read(&metadata));
-        let last = match (answer, before) {
+        let last = match (answer, previous_error) {
             (Ok(identity), _) => return Ok(identity),
-            // A try that the limit cut short says less than the complete one before it.
-            (Err(MetadataError::Request(_)), Some(before)) if Instant::now() >= end => before,
+            // If the deadline interrupted this attempt, the previous error is more informative.
+            (Err(MetadataError::Request(_)), Some(previous_error))
+                if Instant::now() >= deadline =>
+            {
+                previous_error
+            }
             (Err(error), _) => error,
         };
-        if !last.may_pass() || Instant::now() + pause >= end {
+        if !last.is_transient() || Instant::now() + backoff >= deadline {
             return Err(IdentityError::Metadata {
                 url: format!("{base}/task"),
                 tries,
                 last,
             });
         }
-        tracing::debug!(event = "identity.retry", tries, reason = %last, "task metadata is not usable yet");
-        before = Some(last);
-        sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        tracing::debug!(event = "identity.retry", tries, reason = %last, "The ECS task metadata is not usable yet; retrying");
+        previous_error = Some(last);
+        sleep(backoff).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
     }
 }
 
-/// One complete answer: the task, and which of its containers we are where that matters.
-async fn ask(http: &Wire, base: &str, end: Instant) -> Result<TaskMetadata, MetadataError> {
-    let mut metadata = parse_task_metadata(&get(http, &format!("{base}/task"), end).await?)?;
+/// Fetches the task metadata and, if the containers have different addresses, this container's own ID.
+async fn fetch(http: &Wire, base: &str, deadline: Instant) -> Result<TaskMetadata, MetadataError> {
+    let mut metadata = parse_task_metadata(&get(http, &format!("{base}/task"), deadline).await?)?;
     if metadata.is_ambiguous() {
-        metadata.own_docker_id = Some(parse_own_docker_id(&get(http, base, end).await?)?);
+        metadata.own_docker_id = Some(parse_own_docker_id(&get(http, base, deadline).await?)?);
     }
     Ok(metadata)
 }
 
-async fn get(http: &Wire, url: &str, end: Instant) -> Result<Vec<u8>, MetadataError> {
-    let within = end.saturating_duration_since(Instant::now()).min(REQUEST);
+async fn get(http: &Wire, url: &str, deadline: Instant) -> Result<Vec<u8>, MetadataError> {
+    let within = deadline
+        .saturating_duration_since(Instant::now())
+        .min(REQUEST_TIMEOUT);
     let asked = async {
         let request = Request::get(url).body(Bytes::new());
         let answer = http.send(request.map_err(Broken::Request)?, within).await?;
         match answer.code() {
-            200 => Ok(Ok(answer.whole(LONGEST).await?)),
+            200 => Ok(Ok(answer.whole(MAX_RESPONSE_BYTES).await?)),
             code => Ok(Err(MetadataError::Status(code))),
         }
     };
     let body = asked.await.map_err(failed)??;
-    body.ok_or(MetadataError::TooLarge { limit: LONGEST })
+    body.ok_or(MetadataError::TooLarge {
+        limit: MAX_RESPONSE_BYTES,
+    })
 }
 
-/// The innermost cause, which is the one that says something ("connection refused").
+/// Reports only the root cause, which is the informative part (such as "connection refused").
 fn failed(error: Broken) -> MetadataError {
     if error.is_timeout() {
-        return MetadataError::Request("no answer in time".to_owned());
+        return MetadataError::Request("timed out".to_owned());
     }
     let mut cause: &dyn std::error::Error = &error;
     while let Some(source) = cause.source() {

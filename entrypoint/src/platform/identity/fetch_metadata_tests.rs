@@ -1,4 +1,4 @@
-//! Asking a metadata endpoint that is late, broken or lies. The endpoint is a real one on loopback.
+//! Tests against a real metadata endpoint on loopback that is slow, broken or returns wrong data.
 
 use std::{
     collections::BTreeMap,
@@ -19,11 +19,11 @@ use crate::platform::identity::metadata::tests::sample;
 
 const AMPLE: Duration = Duration::from_secs(30);
 
-/// For what never becomes usable: long enough for two answers on a busy machine.
+/// The deadline for tests that never get a usable response. It allows two attempts on a busy machine.
 const SHORT: Duration = Duration::from_secs(2);
 
-/// Serves `/task` from `answers` in turn, the last one for ever, and `bare` at the bare URI. Gives the
-/// URI and the count of questions to `/task`.
+/// Serves `answers` in order at `/task`, repeating the last one, and `bare` at the base URI. Returns the URI and a
+/// counter of requests to `/task`.
 async fn endpoint(
     answers: Vec<(StatusCode, String)>,
     bare: serde_json::Value,
@@ -60,7 +60,7 @@ fn good(address: &str) -> (StatusCode, String) {
 }
 
 #[tokio::test]
-async fn incomplete_answers_are_asked_for_again() {
+async fn incomplete_responses_are_retried() {
     let (_, mut cut) = good("127.0.1.9");
     cut.truncate(700);
     let mut early = sample("127.0.1.9");
@@ -79,13 +79,13 @@ async fn incomplete_answers_are_asked_for_again() {
 }
 
 #[tokio::test]
-async fn a_slash_at_the_end_of_the_uri_is_no_harm() {
+async fn a_trailing_slash_in_the_uri_is_accepted() {
     let (uri, _) = endpoint(vec![good("127.0.1.9")], json!({})).await;
     assert!(ask_at(&format!("{uri}/"), AMPLE).await.is_ok());
 }
 
 #[tokio::test]
-async fn the_limit_ends_with_what_was_last_wrong() {
+async fn a_timeout_reports_the_last_error() {
     let mut early = sample("127.0.1.9");
     early["Containers"][1]["Networks"] = json!([]);
     let (uri, asked) = endpoint(vec![(StatusCode::OK, early.to_string())], json!({})).await;
@@ -93,33 +93,34 @@ async fn the_limit_ends_with_what_was_last_wrong() {
     let tries = asked.load(Ordering::SeqCst);
     assert!(tries > 1);
     let line = error.to_string();
-    let start =
-        format!("no usable task metadata from {uri}/task after {tries} tries: the answer has no");
+    let start = format!(
+        "no usable task metadata from {uri}/task after {tries} attempts: the response has no"
+    );
     assert!(line.starts_with(&start), "{line}");
 }
 
 #[tokio::test]
-async fn an_address_of_nobody_here_is_refused() {
+async fn a_non_local_address_is_rejected() {
     // TEST-NET-1: no machine has it.
     let (uri, _) = endpoint(vec![good("192.0.2.1")], json!({})).await;
     let line = ask_at(&uri, SHORT).await.unwrap_err().to_string();
     assert!(
-        line.contains("no network interface of this machine has the address"),
+        line.contains("no local network interface has the address"),
         "{line}"
     );
     assert_eq!(line.lines().count(), 1);
 }
 
 #[tokio::test]
-async fn a_wrong_shape_is_refused_at_once() {
+async fn an_invalid_structure_is_rejected_without_retry() {
     let (uri, asked) = endpoint(vec![(StatusCode::OK, "[]".to_owned())], json!({})).await;
     let error = ask_at(&uri, AMPLE).await.unwrap_err();
     assert_eq!(asked.load(Ordering::SeqCst), 1, "{error}");
 }
 
 #[tokio::test]
-async fn an_endless_answer_is_not_read_to_its_end() {
-    let huge = (StatusCode::OK, " ".repeat(LONGEST + 1));
+async fn an_oversized_response_is_rejected() {
+    let huge = (StatusCode::OK, " ".repeat(MAX_RESPONSE_BYTES + 1));
     let (uri, asked) = endpoint(vec![huge], json!({})).await;
     let line = ask_at(&uri, AMPLE).await.unwrap_err().to_string();
     assert!(line.contains("longer than 524288 bytes"), "{line}");
@@ -127,7 +128,7 @@ async fn an_endless_answer_is_not_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn different_addresses_are_told_apart_by_the_bare_uri() {
+async fn different_addresses_are_resolved_through_the_container_endpoint() {
     let mut task = sample("127.0.1.9");
     let mut other = task["Containers"][1].clone();
     let own = other.clone();
@@ -140,13 +141,13 @@ async fn different_addresses_are_told_apart_by_the_bare_uri() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_never_answers_costs_only_the_limit() {
+async fn an_unresponsive_endpoint_fails_at_the_deadline() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    // The kernel accepts; nobody reads.
+    // The kernel accepts the connection, but nothing reads from it.
     let line = ask_at(&format!("http://{address}/v4/id"), SHORT).await;
     let line = line.unwrap_err().to_string();
-    assert!(line.contains("no answer in time"), "{line}");
+    assert!(line.contains("the request failed (timed out)"), "{line}");
     // Bound and not listening: a released port could go to another test.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();

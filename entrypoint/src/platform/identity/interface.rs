@@ -1,5 +1,5 @@
-//! The network interfaces and the host name of this machine. Owns which address may be taken from
-//! them, and whether an address is ours.
+//! Reads this machine's network interfaces and host name, to choose the task's address and to check whether an address
+//! is local.
 
 use std::net::IpAddr;
 
@@ -10,24 +10,18 @@ use crate::config::Name;
 pub(crate) struct Interface {
     /// Name, such as `eth0`.
     pub name: String,
-    /// The address.
     pub address: IpAddr,
-    /// Its netmask, where there is one.
     pub netmask: Option<IpAddr>,
-    /// Whether it is the loopback interface.
     pub loopback: bool,
 }
 
-/// Why the interfaces do not tell our address.
+/// Why the task's address cannot be determined from the network interfaces.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InterfaceError {
-    /// The operating system refused to list them.
     #[error("cannot list the network interfaces of this machine; set ENTRYPOINT_ADDRESS")]
     List(#[source] nix::Error),
-    /// There is no address but loopback.
-    #[error("this machine has no address beside loopback; set ENTRYPOINT_ADDRESS")]
+    #[error("this machine has only loopback or link-local addresses; set ENTRYPOINT_ADDRESS")]
     None,
-    /// There are several.
     #[error(
         "this machine has several addresses ({found}); set ENTRYPOINT_ADDRESS to the one at \
              which the other tasks reach this one"
@@ -67,8 +61,8 @@ fn ip(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
     })
 }
 
-/// Whether this machine holds the address. Linux answers for every address of a loopback interface's
-/// IPv4 network (127.0.0.0/8), not only for the one that is listed.
+/// Whether the address is local to this machine. Linux treats the loopback interface's whole IPv4 network
+/// (127.0.0.0/8) as local, not only the listed address.
 pub(super) fn holds(interfaces: &[Interface], address: IpAddr) -> bool {
     interfaces.iter().any(|interface| {
         interface.address == address
@@ -82,7 +76,7 @@ pub(super) fn holds(interfaces: &[Interface], address: IpAddr) -> bool {
     })
 }
 
-/// The addresses at which others may reach this machine.
+/// The addresses at which other machines can reach this one.
 fn usable(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> + Clone {
     let others = interfaces.iter().filter(|interface| !interface.loopback);
     others.filter(|interface| match interface.address {
@@ -91,7 +85,7 @@ fn usable(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> + Clone 
     })
 }
 
-/// The only one of our addresses that DNS lists under the name of the service.
+/// Returns the local address that appears in the service's DNS records, if there is exactly one.
 pub(super) fn only_listed(interfaces: &[Interface], listed: &[IpAddr]) -> Option<IpAddr> {
     let mut ours = usable(interfaces).filter(|interface| listed.contains(&interface.address));
     match (ours.next(), ours.next()) {
@@ -100,7 +94,7 @@ pub(super) fn only_listed(interfaces: &[Interface], listed: &[IpAddr]) -> Option
     }
 }
 
-/// The only IPv4 address that is not loopback or link-local; where there is none, the only such IPv6 address.
+/// Returns the only IPv4 address that is not loopback or link-local, or if there is none, the only such IPv6 address.
 pub(super) fn only_address(interfaces: &[Interface]) -> Result<IpAddr, InterfaceError> {
     let usable = usable(interfaces);
     let with_ipv4 = usable.clone().any(|interface| interface.address.is_ipv4());
@@ -121,7 +115,7 @@ pub(super) fn only_address(interfaces: &[Interface]) -> Result<IpAddr, Interface
     }
 }
 
-/// The host name, unless it is one that many machines have or that is no name for a task.
+/// The host name, unless it is generic (such as `localhost`) or not a valid task ID.
 pub(super) fn hostname() -> Option<Name> {
     let text = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     task_name(&text)
@@ -182,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_address_is_taken_where_there_is_no_other() {
+    fn an_ipv6_address_is_chosen_if_there_is_no_ipv4() {
         let eth0 = interface("eth0", "fd00::5", "ffff:ffff:ffff:ffff::");
         let local = interface("eth0", "fe80::5", "ffff:ffff:ffff:ffff::");
         let own = [lo(), local, eth0.clone()];
@@ -192,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_networks_dns_names_the_one_that_counts() {
+    fn dns_selects_the_address_among_several_networks() {
         let [front, back] = ["10.0.1.5", "10.0.2.5"].map(|ip| interface("e", ip, "255.255.255.0"));
         let own = [lo(), front.clone(), back.clone()];
         let listed = |all: &[&str]| {
@@ -205,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_can_be_asked() {
+    fn the_real_interfaces_can_be_listed() {
         let own = list().unwrap();
         assert!(holds(&own, "127.0.0.1".parse().unwrap()), "{own:?}");
         assert!(!holds(&own, "192.0.2.1".parse().unwrap()), "{own:?}");

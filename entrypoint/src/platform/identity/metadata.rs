@@ -1,5 +1,5 @@
-//! Reads the answer of ECS task metadata v4. Fields are added over time and never removed (ECS
-//! Developer Guide, "task metadata endpoint version 4 for Fargate").
+//! Parses ECS task metadata v4. AWS adds fields over time but never removes any (ECS Developer Guide, "task metadata
+//! endpoint version 4 for Fargate").
 
 use std::net::IpAddr;
 
@@ -9,10 +9,9 @@ use serde::Deserialize;
 use crate::config::{Name, Word};
 use crate::platform::identity::interface::InterfaceError;
 
-/// The part of a task's metadata that we use. Absent parts are `None`: early answers are incomplete.
+/// The task metadata fields that the entrypoint uses. They are optional because early responses are incomplete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TaskMetadata {
-    /// ARN of the task.
     pub task_arn: Option<String>,
     /// ARN (on Fargate) or name of the ECS cluster.
     pub cluster: Option<String>,
@@ -20,93 +19,64 @@ pub(crate) struct TaskMetadata {
     pub service: Option<Name>,
     /// Family of the task definition.
     pub family: Option<Word>,
-    /// Its revision.
+    /// Revision of the task definition.
     pub revision_number: Option<Word>,
     /// Availability Zone.
     pub zone: Option<Word>,
-    /// When the task began to pull its images; absent when it was not, or says nothing that is a time.
+    /// When the task started pulling its images. `None` if the field is missing or not a valid timestamp.
     pub pull_started: Option<Timestamp>,
-    /// All containers, those that ECS adds included.
+    /// All containers, including those that ECS adds.
     pub containers: Vec<ContainerMetadata>,
-    /// `DockerId` of the container that we run in, when it has been asked for.
+    /// The `DockerId` of this process's container. Fetched only if the containers have different addresses.
     pub own_docker_id: Option<String>,
 }
 
 /// One container of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ContainerMetadata {
-    /// Id, unique within the task.
+    /// Unique within the task.
     pub docker_id: Option<String>,
-    /// Whether it is one of the task definition's own (`Type` is `NORMAL`).
+    /// Whether the container comes from the task definition (`Type` is `NORMAL`) rather than being added by ECS.
     pub normal: bool,
-    /// When it was created.
     pub created: Option<Timestamp>,
-    /// Its addresses, IPv4 first, link-local ones left out.
+    /// The container's addresses, IPv4 first, excluding link-local ones.
     pub addresses: Vec<IpAddr>,
 }
 
-/// Why an answer of the metadata endpoint cannot be used.
+/// Why a response from the metadata endpoint is unusable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MetadataError {
-    /// No answer arrived.
     #[error("the request failed ({0})")]
     Request(String),
-    /// An answer other than 200.
-    #[error("the answer has status {0}")]
+    #[error("the endpoint returned HTTP {0}")]
     Status(u16),
-    /// The answer is larger than any task's metadata.
-    #[error("the answer is longer than {limit} bytes")]
-    TooLarge {
-        /// What is accepted.
-        limit: usize,
-    },
-    /// The answer ends early.
-    #[error("the answer is cut off (JSON ends in line {line} column {column})")]
-    CutOff {
-        /// Line of the end.
-        line: usize,
-        /// Column of the end.
-        column: usize,
-    },
-    /// The answer is not JSON.
-    #[error("the answer is not JSON (line {line} column {column})")]
-    NotJson {
-        /// Line of the error.
-        line: usize,
-        /// Column of the error.
-        column: usize,
-    },
-    /// The answer is JSON of another shape.
-    #[error("the answer does not have the shape of task metadata v4: {what}")]
-    Shape {
-        /// What does not fit, and where.
-        what: String,
-    },
-    /// Something that will appear once the task is running is not there yet.
-    #[error("the answer has no {what} yet")]
-    Incomplete {
-        /// What is missing.
-        what: &'static str,
-    },
-    /// The addresses in the answer are not ours.
-    #[error("no network interface of this machine has the address in it ({})", list(.addresses))]
-    NotLocal {
-        /// The addresses in the answer.
-        addresses: Vec<IpAddr>,
-    },
-    /// Our interfaces could not be listed, so the answer could not be checked.
+    #[error("the response is longer than {limit} bytes")]
+    TooLarge { limit: usize },
+    #[error("the response is truncated (JSON ends at line {line} column {column})")]
+    Truncated { line: usize, column: usize },
+    #[error("the response is not JSON (line {line} column {column})")]
+    NotJson { line: usize, column: usize },
+    /// The response is valid JSON but has an unexpected structure or value.
+    #[error("the response is not valid task metadata v4: {what}")]
+    Shape { what: String },
+    /// A field that appears once the task is running is still missing.
+    #[error("the response has no {what} yet")]
+    Incomplete { what: &'static str },
+    #[error("no local network interface has the address in the task metadata ({})", list(.addresses))]
+    NotLocal { addresses: Vec<IpAddr> },
+    /// The local interfaces could not be listed, so the address could not be checked.
     #[error(transparent)]
     Interface(#[from] InterfaceError),
 }
 
 impl MetadataError {
-    /// Whether asking again can help: a starting task gives incomplete answers for a while, and may
-    /// list the address of another container before ours. An answer of the wrong shape stays wrong.
-    pub(crate) fn may_pass(&self) -> bool {
+    /// Whether a retry may succeed. While a task starts, responses are incomplete and may list another container's
+    /// address before ours. An invalid structure is permanent.
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Request(_)
             | Self::Status(_)
-            | Self::CutOff { .. }
+            | Self::Truncated { .. }
             | Self::NotJson { .. }
             | Self::Incomplete { .. }
             | Self::NotLocal { .. }
@@ -125,7 +95,7 @@ fn list(addresses: &[IpAddr]) -> String {
 }
 
 impl TaskMetadata {
-    /// The task id: what follows the last slash of the task's ARN.
+    /// The task ID, which is the last path segment of the task ARN.
     pub(crate) fn task_id(&self) -> Result<Name, MetadataError> {
         let arn = self
             .task_arn
@@ -145,27 +115,26 @@ impl TaskMetadata {
         Some(format!("{}:{}", family.as_str(), number.as_str()))
     }
 
-    /// Whether the containers of the task definition have different addresses, so that it matters
-    /// which of them is ours.
+    /// Whether the task's containers have different addresses, in which case this container must be identified by ID.
     pub(crate) fn is_ambiguous(&self) -> bool {
         let mut addressed = self.addressed();
         let first = addressed.next();
         addressed.any(|other| Some(&other.addresses) != first.map(|first| &first.addresses))
     }
 
-    /// When our container was created, else when the task began to pull images, in milliseconds since
-    /// 1970: by this tasks are told older from younger. Both times are of the clock of ECS.
+    /// The container's creation time, or else the start of the image pull, in Unix milliseconds. It is used to order
+    /// tasks by age. Both timestamps come from ECS's clock.
     pub(crate) fn created(&self) -> Option<u64> {
         let own = self.own().and_then(|own| own.created);
         let created = own.or(self.pull_started)?;
         u64::try_from(created.as_millisecond()).ok()
     }
 
-    /// The addresses of the container that we run in; any of the task's own containers when all have
-    /// the same ones, as in network mode `awsvpc`.
+    /// The addresses of this process's container. If all containers share their addresses, as in `awsvpc` network
+    /// mode, any of them is used.
     pub(crate) fn own_addresses(&self) -> Result<Vec<IpAddr>, MetadataError> {
         let own = self.own().ok_or(MetadataError::Incomplete {
-            what: "address of this container",
+            what: "address for this container",
         })?;
         Ok(own.addresses.clone())
     }
@@ -180,8 +149,8 @@ impl TaskMetadata {
         }
     }
 
-    /// The task definition's own containers that have an address. ECS adds others, such as the
-    /// supervisor that mounts EFS, in any place of the list.
+    /// The containers from the task definition that have an address. ECS inserts its own containers, such as the
+    /// supervisor that mounts EFS, at any position in the list.
     fn addressed(&self) -> impl Iterator<Item = &ContainerMetadata> {
         self.containers
             .iter()
@@ -189,7 +158,7 @@ impl TaskMetadata {
     }
 }
 
-/// Reads the answer of `/task`.
+/// Parses the response from `/task`.
 pub(crate) fn parse_task_metadata(body: &[u8]) -> Result<TaskMetadata, MetadataError> {
     let raw: RawTask = parse(body)?;
     let containers: Result<_, _> = raw
@@ -211,7 +180,7 @@ pub(crate) fn parse_task_metadata(body: &[u8]) -> Result<TaskMetadata, MetadataE
     })
 }
 
-/// Reads the `DockerId` from the answer of the bare URI, which describes the container that asks.
+/// Extracts the `DockerId` from the response of the base URI, which describes the calling container.
 pub(crate) fn parse_own_docker_id(body: &[u8]) -> Result<String, MetadataError> {
     let raw: RawContainer = parse(body)?;
     present(raw.docker_id).ok_or(MetadataError::Incomplete { what: "DockerId" })
@@ -260,7 +229,7 @@ impl RawContainer {
                 }
             }
         }
-        // A stable sort: within a family the order of the network interfaces stays.
+        // The sort is stable, so addresses of the same family stay in interface order.
         addresses.sort_by_key(IpAddr::is_ipv6);
         let normal = self.r#type.as_deref() == Some("NORMAL");
         Ok(ContainerMetadata {
@@ -272,8 +241,8 @@ impl RawContainer {
     }
 }
 
-/// Addresses at which no other machine reaches us. Loopback is not among them: a cluster on one
-/// machine lives there.
+/// Whether other machines cannot reach us at this address. Loopback is allowed, because clusters on a single machine
+/// use it.
 fn is_unusable(address: IpAddr) -> bool {
     let link_local = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
@@ -288,9 +257,9 @@ fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, MetadataError> {
     serde_json::from_slice(body).map_err(|error| {
         let (line, column) = (error.line(), error.column());
         match error.classify() {
-            Category::Eof => MetadataError::CutOff { line, column },
+            Category::Eof => MetadataError::Truncated { line, column },
             Category::Syntax | Category::Io => MetadataError::NotJson { line, column },
-            // What serde says of a shape quotes the value, which may hold line breaks.
+            // serde's message quotes the offending value, which may contain line breaks.
             Category::Data => MetadataError::Shape {
                 what: one_line(&error.to_string()),
             },
@@ -298,7 +267,7 @@ fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, MetadataError> {
     })
 }
 
-/// A time that cannot be read is none: nobody is refused for it.
+/// Treats an invalid timestamp as absent, because it is no reason to fail startup.
 fn time(text: Option<&str>) -> Option<Timestamp> {
     text?.parse().ok()
 }
@@ -323,7 +292,7 @@ fn shape(field: &str, value: &str) -> MetadataError {
     }
 }
 
-/// Text from outside, escaped and bounded for one line.
+/// Escapes and truncates untrusted text for a one-line message.
 fn one_line(text: &str) -> String {
     crate::config::Printable::new(text).as_str().to_owned()
 }

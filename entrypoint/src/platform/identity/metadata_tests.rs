@@ -1,4 +1,4 @@
-//! Reading task metadata, from the shape that AWS documents to nonsense.
+//! Tests parsing task metadata, from the documented format to random input.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::platform::identity::{IdentitySource, Interface, Machine, from_metadat
 const ARN: &str =
     "arn:aws:ecs:eu-central-1:123456789012:task/search/00112233445566778899aabbccddeeff";
 
-/// The answer of `/task` on Fargate with EFS: a container of ECS comes first.
+/// A `/task` response on Fargate with EFS, where a container added by ECS comes first.
 pub(crate) fn sample(address: &str) -> Value {
     json!({
         "Cluster": "arn:aws:ecs:eu-central-1:123456789012:cluster/search",
@@ -52,7 +52,7 @@ fn read(value: &Value) -> Result<TaskMetadata, MetadataError> {
     parse_task_metadata(value.to_string().as_bytes())
 }
 
-/// The sample with a change.
+/// Parses the sample after applying `change`.
 fn changed(change: impl FnOnce(&mut Value)) -> Result<TaskMetadata, MetadataError> {
     let mut value = sample("10.0.17.42");
     change(&mut value);
@@ -91,7 +91,7 @@ fn the_documented_shape_gives_an_identity() {
 }
 
 #[test]
-fn overrides_win_part_by_part() {
+fn overrides_apply_field_by_field() {
     let metadata = read(&sample("10.0.17.42")).unwrap();
     let config = config(&[
         ("ENTRYPOINT_ADDRESS", "192.0.2.7"),
@@ -114,7 +114,7 @@ fn overrides_win_part_by_part() {
 }
 
 #[test]
-fn early_answers_are_incomplete() {
+fn early_responses_are_incomplete() {
     let no_networks = changed(|task| {
         task["KnownStatus"] = json!("NONE");
         task["Containers"][1]["KnownStatus"] = json!("NONE");
@@ -127,10 +127,10 @@ fn early_answers_are_incomplete() {
     });
     for answer in [no_networks, no_containers, no_addresses] {
         let error = answer.unwrap().own_addresses().unwrap_err();
-        assert!(error.may_pass());
+        assert!(error.is_transient());
         assert_eq!(
             error.to_string(),
-            "the answer has no address of this container yet"
+            "the response has no address for this container yet"
         );
     }
     let error = changed(|task| task["TaskARN"] = json!(""))
@@ -163,7 +163,7 @@ fn an_address_that_is_not_ours_is_refused() {
     let error = from_metadata(&config(&[]), &metadata, &machine(&["10.0.17.43"])).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "no network interface of this machine has the address in it (10.0.17.42)"
+        "no local network interface has the address in the task metadata (10.0.17.42)"
     );
 }
 
@@ -200,7 +200,7 @@ fn among_different_containers_ours_is_found_by_its_id() {
         ["10.0.17.42".parse::<IpAddr>().unwrap()]
     );
     metadata.own_docker_id = Some("nobody".to_owned());
-    assert!(metadata.own_addresses().unwrap_err().may_pass());
+    assert!(metadata.own_addresses().unwrap_err().is_transient());
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn containers_that_share_their_address_need_no_id() {
 }
 
 #[test]
-fn wrong_shapes_are_refused_for_good_with_one_line() {
+fn an_invalid_structure_is_a_permanent_one_line_error() {
     for (what, answer) in [
         ("TaskARN", changed(|task| task["TaskARN"] = json!(5))),
         (
@@ -243,7 +243,7 @@ fn wrong_shapes_are_refused_for_good_with_one_line() {
             matches!(error, MetadataError::Shape { .. }),
             "{what}: {error:?}"
         );
-        assert!(!error.may_pass(), "{what}");
+        assert!(!error.is_transient(), "{what}");
         assert_eq!(error.to_string().lines().count(), 1, "{error}");
     }
     for arn in [
@@ -262,24 +262,24 @@ fn wrong_shapes_are_refused_for_good_with_one_line() {
 }
 
 #[test]
-fn every_cut_is_asked_for_again() {
+fn every_truncated_response_is_retried() {
     let whole = sample("10.0.17.42").to_string();
     for end in 0..whole.len() {
         let answer = parse_task_metadata(&whole.as_bytes()[..end]);
-        // A cut just after the point of a number is no JSON rather than cut, for serde_json.
+        // serde_json reports truncation right after a decimal point as a syntax error rather than as EOF.
         let cut = matches!(
             answer,
-            Err(MetadataError::CutOff { .. } | MetadataError::NotJson { line: 1, .. })
+            Err(MetadataError::Truncated { .. } | MetadataError::NotJson { line: 1, .. })
         );
         assert!(cut, "the first {end} bytes gave {answer:?}");
     }
     let cut = parse_task_metadata(&whole.as_bytes()[..700]).unwrap_err();
     assert!(
-        matches!(cut, MetadataError::CutOff { .. }) && cut.may_pass(),
+        matches!(cut, MetadataError::Truncated { .. }) && cut.is_transient(),
         "{cut:?}"
     );
     let html = parse_task_metadata(b"<html>").unwrap_err();
-    assert!(matches!(html, MetadataError::NotJson { line: 1, .. }) && html.may_pass());
+    assert!(matches!(html, MetadataError::NotJson { line: 1, .. }) && html.is_transient());
 }
 
 fn any_json() -> impl Strategy<Value = Value> {
@@ -315,7 +315,7 @@ fn any_json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Whatever was read must end in an address of this machine or in one line.
+/// Checks that any input yields either a local address or a one-line error.
 fn judge(answer: Result<TaskMetadata, MetadataError>) -> Result<(), TestCaseError> {
     let own = machine(&["10.0.17.42"]);
     match answer.and_then(|metadata| from_metadata(&config(&[]), &metadata, &own)) {
@@ -376,7 +376,7 @@ fn a_task_is_as_old_as_its_container() {
     assert_eq!(of(&|_| ()), pulled);
     assert_eq!(
         of(&|task| {
-            // The supervisor's time is not ours.
+            // The supervisor's creation time must be ignored.
             task["Containers"][0]["CreatedAt"] = json!("2026-01-02T03:00:00Z");
             task["Containers"][1]["CreatedAt"] = json!("2026-01-02T03:05:00.25Z");
         }),

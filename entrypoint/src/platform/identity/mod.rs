@@ -1,9 +1,8 @@
-//! Who this task is: id, address, zone, revision and service.
+//! Determines this task's identity: ID, address, zone, revision and service.
 //!
-//! Owns how these are found: ECS task metadata where ECS gives it, else the network interface and the
-//! host name, and `ENTRYPOINT_…` overrides above both. An answer that is incomplete is asked for again
-//! until a limit; one that contradicts this machine is refused. Must never guess an address: peers
-//! would remember it for ever.
+//! The source is the ECS task metadata or, outside ECS, the network interfaces and host name. `ENTRYPOINT_*` variables
+//! override both. Incomplete metadata is retried until a deadline, and an address that is not local is rejected. The
+//! address is never guessed, because peers would record it permanently.
 
 mod fetch_metadata;
 pub(crate) mod interface;
@@ -19,13 +18,12 @@ use crate::platform::discovery::Resolver;
 pub(crate) use self::interface::{Interface, InterfaceError};
 pub(crate) use crate::platform::identity::metadata::{MetadataError, TaskMetadata};
 
-/// The name of the service when neither configuration nor metadata gives one.
+/// The service name to use if neither the configuration nor the metadata has one.
 const DEFAULT_SERVICE: &str = "qdrant";
 
-/// Between two questions to DNS for our own address.
-const DNS_PAUSE: Duration = Duration::from_secs(1);
+const DNS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Who this task is. Fixed for the life of the process.
+/// This task's identity, which is fixed for the life of the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// Task id: the last part of the task's ARN, or the host name. Safe as a file name.
@@ -36,11 +34,11 @@ pub(crate) struct Identity {
     pub zone: Option<String>,
     /// The task definition as `family:revision`.
     pub revision: Option<String>,
-    /// When ECS created it, in milliseconds since 1970 by the clock of ECS.
+    /// When ECS created the task, in Unix milliseconds by ECS's clock.
     pub created: Option<u64>,
-    /// Name of the service.
+    /// The name that identifies the cluster's service: from the configuration, else from ECS, else the default.
     pub service: String,
-    /// Name of the ECS service, whatever we call ours; `None` outside a service.
+    /// The actual ECS service name, ignoring overrides. `None` if the task is not part of a service.
     pub ecs_service: Option<String>,
     /// ARN of the task; `None` outside ECS.
     pub task_arn: Option<String>,
@@ -59,32 +57,29 @@ pub(crate) enum IdentitySource {
     Environment,
     /// The only network interface.
     Interface,
-    /// The one of several that DNS lists for the service.
+    /// The local address that appears in the service's DNS records, if there are several interfaces.
     Dns,
 }
 
-/// Why we do not know who we are. Every variant prints as one line that says what to do.
+/// Why the task's identity cannot be determined. Every variant prints as one line that says what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IdentityError {
-    /// Task metadata gave no usable answer within the limit.
+    /// The metadata endpoint returned no usable response before the deadline.
     #[error(
-        "no usable task metadata from {url} after {tries} tries: {last}; let ECS replace the task, \
+        "no usable task metadata from {url} after {tries} attempts: {last}; let ECS replace the task, \
          or outside ECS unset ECS_CONTAINER_METADATA_URI_V4"
     )]
     Metadata {
-        /// Where it was asked for.
         url: String,
-        /// How often.
         tries: u32,
-        /// What was wrong with the last answer.
+        /// The error from the last attempt.
         last: MetadataError,
     },
-    /// The machine's interfaces do not tell the address.
     #[error(transparent)]
     Interface(#[from] InterfaceError),
 }
 
-/// What the machine itself says: an input, so that tests need no particular machine.
+/// The machine's interfaces and host name, passed as a value so that tests do not depend on the real machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Machine {
     /// Every network interface that is up, once for each of its addresses.
@@ -94,7 +89,6 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Asks the operating system.
     pub(crate) fn observe() -> Result<Self, InterfaceError> {
         Ok(Self {
             interfaces: interface::list()?,
@@ -103,16 +97,16 @@ impl Machine {
     }
 }
 
-/// Finds out who this task is, asking metadata again until `limit` has passed while it is incomplete.
+/// Determines this task's identity, retrying incomplete metadata for up to `limit`.
 ///
-/// Metadata is served on a link-local address, and `http` never asks a proxy for it.
+/// The metadata endpoint has a link-local address, so `http` must bypass any proxy.
 pub(crate) async fn discover(
     config: &Config,
     http: &Wire,
     limit: Duration,
 ) -> Result<Identity, IdentityError> {
     match &config.aws.metadata_uri {
-        // The interfaces are listed for each try: the task's own may appear late.
+        // List the interfaces on every attempt, because the task's interface may come up late.
         Some(uri) => {
             crate::platform::identity::fetch_metadata::until_usable(http, uri, limit, |answer| {
                 from_metadata(config, answer, &Machine::observe()?)
@@ -133,8 +127,8 @@ pub(crate) async fn discover(
     }
 }
 
-/// Which of our addresses DNS lists for the service: in a container with several networks, that of the one in which
-/// the tasks find each other. Asks until `limit`, for a task may be listed late.
+/// Finds the local address that appears in the service's DNS records. In a container with several networks, this
+/// selects the one that the tasks share. Retries for up to `limit`, because registration may be delayed.
 async fn listed_address(config: &Config, machine: &Machine, limit: Duration) -> Option<IpAddr> {
     let resolver = Resolver::configured(config).ok()??;
     let began = tokio::time::Instant::now();
@@ -144,11 +138,11 @@ async fn listed_address(config: &Config, machine: &Machine, limit: Duration) -> 
         if found.is_some() || began.elapsed() >= limit {
             return found;
         }
-        tokio::time::sleep(DNS_PAUSE).await;
+        tokio::time::sleep(DNS_RETRY_INTERVAL).await;
     }
 }
 
-/// The identity that a metadata answer gives on this machine.
+/// Builds the identity from task metadata, checking that its address is local to `machine`.
 pub(crate) fn from_metadata(
     config: &Config,
     metadata: &TaskMetadata,
@@ -231,7 +225,7 @@ fn of_machine(
     }
 }
 
-/// The first of the task's addresses that this machine holds, IPv4 before IPv6.
+/// The first of the task's addresses that is local to this machine, preferring IPv4.
 fn own_address(metadata: &TaskMetadata, machine: &Machine) -> Result<IpAddr, MetadataError> {
     let addresses = metadata.own_addresses()?;
     addresses

@@ -1,5 +1,5 @@
-//! TLS as Qdrant has it: what this task shows, whom it trusts, and whether the other tasks will trust it. Owns the
-//! certificates of the task; which ports speak TLS is Qdrant's configuration.
+//! Loads or generates this task's TLS certificate and checks that other tasks will accept it. Qdrant's configuration
+//! determines which ports use TLS.
 
 mod own;
 mod port;
@@ -29,67 +29,57 @@ use crate::platform::disk::DiskError;
 use crate::store::authority::Authority;
 use crate::store::records::{StoreRecordError, StoreRecords};
 
-/// Where Qdrant's own configuration file has the certificate, whether there is one or not.
-const USUAL: &str = "./tls/cert.pem";
-/// How long the store may be silent, whose authority every certificate needs.
-const PATIENCE: Duration = Duration::from_secs(100);
-/// Between two questions.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The certificate path in Qdrant's default configuration file, which is set whether or not the file exists.
+const DEFAULT_CERT_PATH: &str = "./tls/cert.pem";
+/// How long to wait for the store, which holds the CA that is needed to issue a certificate.
+const STORE_TIMEOUT: Duration = Duration::from_secs(100);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why this task cannot speak TLS.
+/// Why TLS cannot be set up for this task.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
-    /// A file of certificates cannot be read.
-    #[error("read {path}, which TLS needs")]
+    /// A certificate or key file cannot be read.
+    #[error("cannot read the TLS file {path}")]
     File {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         #[source]
         source: pem::Error,
     },
-    /// The other tasks would refuse the certificate.
+    /// Other tasks would reject this task's certificate.
     #[error(
-        "{path} is no certificate with which this task can speak to the others: it must name the address {address} and be signed by QDRANT__TLS__CA_CERT; without the QDRANT__TLS__ variables each task makes its own"
+        "other tasks would reject the certificate {path}: it must be valid for the address {address} and be signed by QDRANT__TLS__CA_CERT; unset the QDRANT__TLS__* variables to let each task generate its own"
     )]
     Refused {
-        /// The certificate.
         path: PathBuf,
-        /// Where this task is.
         address: IpAddr,
-        /// Why they would.
         #[source]
         source: rustls::Error,
     },
-    /// Nobody can be verified.
-    #[error("read the authority in {path}")]
+    /// The CA file contains no usable trust anchor.
+    #[error("cannot load the CA certificate in {path}")]
     Authority {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         #[source]
         source: VerifierBuilderError,
     },
-    /// Qdrant cannot do it.
+    /// Qdrant does not support TLS between peers with IPv6 addresses.
     #[error(
-        "QDRANT__CLUSTER__P2P__ENABLE_TLS: this task is at {0}, and Qdrant 1.19 cannot check a certificate for an IPv6 address between peers; give it an IPv4 address, or remove the variable"
+        "QDRANT__CLUSTER__P2P__ENABLE_TLS: this task's address is {0}, and Qdrant 1.19 cannot verify a peer certificate for an IPv6 address; give the task an IPv4 address or unset the variable"
     )]
-    Six(IpAddr),
-    /// A certificate could not be made.
-    #[error("make a certificate")]
+    Ipv6(IpAddr),
+    #[error("cannot generate a TLS certificate")]
     Make(#[from] rcgen::Error),
-    /// One that was made could not be kept.
+    /// A generated certificate could not be written to disk.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The authority could not be read, or stored.
-    #[error("the authority that signs the certificates of all tasks is in the store")]
+    #[error("cannot read or create the cluster's TLS certificate authority in the store")]
     Store(#[source] StoreRecordError),
-    /// The library does not take it.
-    #[error("set up TLS")]
+    /// rustls rejected the configuration.
+    #[error("cannot set up TLS")]
     Setup(#[from] rustls::Error),
 }
 
-/// The three files.
+/// The paths of the PEM files that Qdrant and the entrypoint both use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Files {
     cert: PathBuf,
@@ -97,36 +87,36 @@ struct Files {
     ca: PathBuf,
 }
 
-/// How this task speaks TLS.
+/// This task's TLS client and server configuration.
 #[derive(Debug, Clone)]
 pub(crate) struct Tls {
     files: Files,
     client: wire::Tls,
     server: Arc<ServerConfig>,
-    /// Whether other than Qdrant's peers speak it.
+    /// Whether TLS also applies to the HTTP and control ports, and not only to Qdrant's peer-to-peer port.
     everywhere: bool,
 }
 
 impl Tls {
-    /// What the task at `address` needs for what is configured; nothing where TLS is off.
+    /// Prepares TLS for the task at `address`. Returns `None` if TLS is disabled.
     ///
     /// # Errors
-    /// [`TlsError`], one line with what to do.
+    /// A one-line [`TlsError`] that says what to do.
     pub(crate) async fn prepare(
         config: &Config,
         address: IpAddr,
-        ledger: &mut StoreRecords,
+        records: &mut StoreRecords,
     ) -> Result<Option<Self>, TlsError> {
         let qdrant = &config.qdrant;
         if !qdrant.tls && !qdrant.p2p_tls && !config.mixed_tls {
             return Ok(None);
         }
         if qdrant.p2p_tls && address.is_ipv6() {
-            return Err(TlsError::Six(address));
+            return Err(TlsError::Ipv6(address));
         }
-        let files = match given(&qdrant.certificates) {
+        let files = match user_provided(&qdrant.certificates) {
             Some(files) => files,
-            None => make(config, address, ledger).await?,
+            None => make(config, address, records).await?,
         };
         let identity = files.accepted_at(address)?;
         Ok(Some(Self {
@@ -140,22 +130,22 @@ impl Tls {
         }))
     }
 
-    /// With what Qdrants are asked.
+    /// The client configuration for requests to Qdrant.
     pub(crate) fn client(&self) -> &wire::Tls {
         &self.client
     }
 
-    /// With what other tasks are asked, where that is over TLS.
+    /// The client configuration for other tasks' control ports, if they use TLS.
     pub(crate) fn between_tasks(&self) -> Option<&wire::Tls> {
         self.everywhere.then_some(&self.client)
     }
 
-    /// With what the control port answers, where it does over TLS.
+    /// The server configuration for the control port, if it uses TLS.
     pub(crate) fn server(&self) -> Option<Arc<ServerConfig>> {
         self.everywhere.then(|| Arc::clone(&self.server))
     }
 
-    /// What Qdrant is told.
+    /// The environment variables that point Qdrant at the certificate files.
     pub(crate) fn env(&self) -> impl Iterator<Item = (OsString, OsString)> {
         let Files { cert, key, ca } = self.files.clone();
         [
@@ -168,8 +158,8 @@ impl Tls {
     }
 }
 
-/// The user's own.
-fn given(files: &Certificates) -> Option<Files> {
+/// Returns the certificate files that the user configured, if any.
+fn user_provided(files: &Certificates) -> Option<Files> {
     let Certificates {
         cert: Some(cert),
         key: Some(key),
@@ -178,48 +168,51 @@ fn given(files: &Certificates) -> Option<Files> {
     else {
         return None;
     };
-    let nobodys = cert == Path::new(USUAL) && !cert.exists();
-    (!nobodys).then_some(Files { cert, key, ca })
+    let is_unused_default = cert == Path::new(DEFAULT_CERT_PATH) && !cert.exists();
+    (!is_unused_default).then_some(Files { cert, key, ca })
 }
 
-/// A certificate for this address, signed by the authority of all tasks. One that is there and good is kept, also when
-/// the store does not answer.
+/// Issues a certificate for `address`, signed by the cluster's CA. An existing valid certificate is kept, even if the
+/// store is unavailable.
 async fn make(
     config: &Config,
     address: IpAddr,
-    ledger: &mut StoreRecords,
+    records: &mut StoreRecords,
 ) -> Result<Files, TlsError> {
-    let place = own::Place::below(&config.qdrant.storage_path)?;
-    let kept = place.files().accepted_at(address).is_ok();
-    let ours = match place.authority() {
+    let dir = own::CertificateDir::below(&config.qdrant.storage_path)?;
+    let has_valid_cert = dir.files().accepted_at(address).is_ok();
+    let ours = match dir.authority() {
         Some(ours) => ours,
         None => Authority::new()?,
     };
     let began = Instant::now();
     let authority = loop {
-        match ledger.authority(&ours).await {
+        match records.authority(&ours).await {
             Ok(authority) => break authority,
-            Err(why) if kept => {
+            Err(why) if has_valid_cert => {
                 tracing::warn!(
                     event = events::WARNING,
-                    "this task goes on with the certificate that it has: {}",
+                    "Cannot read the TLS certificate authority from the store; keeping this task's existing certificate: {}",
                     chain(&why)
                 );
-                return Ok(place.files());
+                return Ok(dir.files());
             }
-            Err(why) if began.elapsed() > PATIENCE => return Err(TlsError::Store(why)),
-            Err(why) => tracing::info!("waiting for the store, for TLS: {}", chain(&why)),
+            Err(why) if began.elapsed() > STORE_TIMEOUT => return Err(TlsError::Store(why)),
+            Err(why) => tracing::info!(
+                "Waiting for the store to provide the TLS certificate authority: {}",
+                chain(&why)
+            ),
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     };
-    if !kept || authority != ours {
+    if !has_valid_cert || authority != ours {
         let name = config.dns_name.as_ref().map(|name| name.as_str());
-        place.keep(&authority, &authority.issue(address, name)?)?;
+        dir.keep(&authority, &authority.issue(address, name)?)?;
     }
-    Ok(place.files())
+    Ok(dir.files())
 }
 
-/// What is in the files.
+/// The parsed certificate chain, private key and trust roots.
 struct Identity {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -227,7 +220,7 @@ struct Identity {
 }
 
 impl Files {
-    /// Reads them, and looks at them as the other tasks will.
+    /// Loads the files and verifies the certificate the way other tasks will.
     fn accepted_at(&self, address: IpAddr) -> Result<Identity, TlsError> {
         let file = |path: &Path| {
             let path = path.to_owned();
@@ -247,7 +240,7 @@ impl Files {
         roots.add_parsable_certificates(all(&self.ca)?);
         let roots = Arc::new(roots);
         let identity = Identity { chain, key, roots };
-        identity.judge(address).map_err(|problem| match problem {
+        identity.verify(address).map_err(|problem| match problem {
             Problem::Certificate(source) => TlsError::Refused {
                 path: self.cert.clone(),
                 address,
@@ -268,8 +261,8 @@ enum Problem {
 }
 
 impl Identity {
-    /// As a server at this address, and as a client.
-    fn judge(&self, address: IpAddr) -> Result<(), Problem> {
+    /// Verifies the certificate both as a server certificate for `address` and as a client certificate.
+    fn verify(&self, address: IpAddr) -> Result<(), Problem> {
         let Some((ours, others)) = self.chain.split_first() else {
             return Ok(());
         };
@@ -305,7 +298,7 @@ impl Identity {
     }
 }
 
-/// The same as Qdrant's.
+/// Uses `ring`, the same crypto provider as Qdrant.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

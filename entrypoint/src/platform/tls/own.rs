@@ -1,5 +1,5 @@
-//! Certificates that tasks make for themselves, signed by one authority that they share through the store. They do not
-//! expire: Qdrant reads what it shows to peers and over gRPC only when it starts, and a task's certificate ends with it.
+//! Certificates that tasks issue to themselves, signed by a CA that they share through the store. They do not expire,
+//! because Qdrant loads its peer and gRPC certificates only at startup, and each one is discarded with its task.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -23,61 +23,61 @@ pub(super) struct Issued {
 }
 
 impl Authority {
-    /// A new one, which nobody trusts yet.
+    /// Generates a new self-signed CA.
     pub(super) fn new() -> Result<Self, rcgen::Error> {
         let key = KeyPair::generate()?;
         Ok(Self {
             format: FORMAT,
-            certificate: themselves().self_signed(&key)?.pem(),
+            certificate: ca_params().self_signed(&key)?.pem(),
             key: key.serialize_pem(),
         })
     }
 
-    /// A certificate for the task at `address`, which is also found by `name` and from within.
+    /// Issues a certificate that is valid for `address`, the service's DNS `name` and localhost.
     pub(super) fn issue(
         &self,
         address: IpAddr,
         name: Option<&str>,
     ) -> Result<Issued, rcgen::Error> {
-        let issuer = Issuer::new(themselves(), KeyPair::from_pem(&self.key)?);
-        let within: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-        let mut names: Vec<_> = within
+        let issuer = Issuer::new(ca_params(), KeyPair::from_pem(&self.key)?);
+        let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        let mut names: Vec<_> = loopback
             .iter()
             .chain([&address])
             .map(IpAddr::to_string)
             .collect();
         names.push("localhost".to_owned());
         names.extend(name.map(|name| name.trim_end_matches('.').to_owned()));
-        let mut wanted = CertificateParams::new(names)?;
-        let subject = &mut wanted.distinguished_name;
+        let mut params = CertificateParams::new(names)?;
+        let subject = &mut params.distinguished_name;
         subject.push(DnType::CommonName, address.to_string());
-        wanted.use_authority_key_identifier_extension = true;
-        wanted.extended_key_usages = vec![
+        params.use_authority_key_identifier_extension = true;
+        params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         let key = KeyPair::generate()?;
         Ok(Issued {
-            certificate: wanted.signed_by(&key, &issuer)?.pem(),
+            certificate: params.signed_by(&key, &issuer)?.pem(),
             key: key.serialize_pem(),
         })
     }
 }
 
-/// What is said of the authority, the same at each signature.
-fn themselves() -> CertificateParams {
-    let mut about = CertificateParams::default();
-    let subject = &mut about.distinguished_name;
+/// The CA's certificate parameters. They must be identical whenever the CA signs, so that the issuer name matches.
+fn ca_params() -> CertificateParams {
+    let mut params = CertificateParams::default();
+    let subject = &mut params.distinguished_name;
     subject.push(DnType::CommonName, "the tasks of a Qdrant cluster");
-    about.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    about.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    about
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params
 }
 
-/// The folder for them on the task's own disk, closed to other users.
-pub(super) struct Place(PathBuf);
+/// The directory for generated certificates on the task's disk, accessible only to this user.
+pub(super) struct CertificateDir(PathBuf);
 
-impl Place {
+impl CertificateDir {
     const AUTHORITY: &str = "authority.json";
 
     pub(super) fn below(storage: &Path) -> Result<Self, DiskError> {
@@ -92,7 +92,7 @@ impl Place {
         }
     }
 
-    /// Who signed what is here. Whatever cannot be read is made again.
+    /// The CA that signed the local certificate. `None` if it is missing or unreadable, so that it is regenerated.
     pub(super) fn authority(&self) -> Option<Authority> {
         let text = fs::read(self.0.join(Self::AUTHORITY)).ok()?;
         serde_json::from_slice(&text).ok()

@@ -1,5 +1,5 @@
-//! A port that takes TLS and plain HTTP: health checks of a load balancer, and tasks from before a cluster had TLS, ask
-//! without. Owns how the two are told apart; whoever answers sees no difference.
+//! A listener that accepts both TLS and plain HTTP on one port, transparently to the server. Load balancer health
+//! checks use plain HTTP, as do tasks that started before TLS was enabled.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,19 +14,18 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-/// The first byte of a connection with TLS (RFC 8446, section 5.1: a record that is a handshake). No method of HTTP
-/// begins with it.
+/// The first byte of a TLS connection: the handshake record type (RFC 8446, 5.1). No HTTP method starts with it.
 const HANDSHAKE: u8 = 22;
-/// How long a new connection may say nothing, or take for its handshake.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Connections that are ready and not yet taken.
-const WAITING: usize = 64;
+/// How long a new connection may take to send its first byte and complete the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of established connections queued for `accept`.
+const BACKLOG: usize = 64;
 
-/// A connection of either kind.
+/// A TLS or plain TCP connection.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// The port.
+/// An axum listener that detects TLS from each connection's first byte.
 pub(crate) struct Port {
     ready: mpsc::Receiver<(Box<dyn Stream>, SocketAddr)>,
     at: SocketAddr,
@@ -36,21 +35,23 @@ impl Port {
     /// Takes over `listener`.
     ///
     /// # Errors
-    /// The system does not say where it listens.
+    /// Fails if the listener's local address cannot be determined.
     pub(crate) fn new(mut listener: TcpListener, tls: Arc<ServerConfig>) -> io::Result<Self> {
         let at = TcpListener::local_addr(&listener)?;
-        let (sender, ready) = mpsc::channel(WAITING);
+        let (sender, ready) = mpsc::channel(BACKLOG);
         let tls = TlsAcceptor::from(tls);
         tokio::spawn(async move {
             while !sender.is_closed() {
                 let (stream, from) = Listener::accept(&mut listener).await;
                 let (sender, tls) = (sender.clone(), tls.clone());
                 tokio::spawn(async move {
-                    match timeout(PATIENCE, greet(stream, tls)).await {
-                        // Nobody takes it any more when the program ends.
+                    match timeout(HANDSHAKE_TIMEOUT, negotiate(stream, tls)).await {
+                        // Sending fails only during shutdown, when the receiver is gone.
                         Ok(Ok(stream)) => drop(sender.send((stream, from)).await),
-                        Ok(Err(why)) => tracing::debug!("{from} was not understood: {why}"),
-                        Err(_) => tracing::debug!("{from} has said nothing"),
+                        Ok(Err(why)) => tracing::debug!("TLS handshake with {from} failed: {why}"),
+                        Err(_) => tracing::debug!(
+                            "Connection from {from} timed out before its first request"
+                        ),
                     }
                 });
             }
@@ -59,7 +60,7 @@ impl Port {
     }
 }
 
-async fn greet(stream: TcpStream, tls: TlsAcceptor) -> io::Result<Box<dyn Stream>> {
+async fn negotiate(stream: TcpStream, tls: TlsAcceptor) -> io::Result<Box<dyn Stream>> {
     let mut first = [0];
     match stream.peek(&mut first).await? {
         1 if first == [HANDSHAKE] => Ok(Box::new(tls.accept(stream).await?)),
@@ -74,7 +75,7 @@ impl Listener for Port {
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         match self.ready.recv().await {
             Some(ready) => ready,
-            // Not as long as the task that sends lives, and that is as long as this value.
+            // Unreachable in practice: the accept task holds a sender for as long as this receiver exists.
             None => std::future::pending().await,
         }
     }

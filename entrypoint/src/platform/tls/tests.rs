@@ -1,4 +1,4 @@
-//! Certificates as the other tasks see them, and two programs that speak over them.
+//! Tests certificate validation and real TLS connections between tasks.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::store::{DirectoryStore, StoreHandle};
 const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 const LONG: Duration = Duration::from_secs(10);
 
-/// Tasks that share a store, each with a disk of its own.
+/// Tasks that share a store, each with its own disk.
 struct Service(tempfile::TempDir);
 
 impl Service {
@@ -23,7 +23,7 @@ impl Service {
         Self(tempfile::tempdir().unwrap())
     }
 
-    fn ledger(&self) -> StoreRecords {
+    fn records(&self) -> StoreRecords {
         let store = Arc::new(DirectoryStore::new(self.0.path().join("store")));
         StoreRecords::new(StoreHandle::new(store, LONG), "us".into())
     }
@@ -45,7 +45,7 @@ impl Service {
         address: IpAddr,
         more: &[(&str, &str)],
     ) -> Result<Option<Tls>, TlsError> {
-        Tls::prepare(&self.config(task, more), address, &mut self.ledger()).await
+        Tls::prepare(&self.config(task, more), address, &mut self.records()).await
     }
 
     async fn task(&self, task: &str, address: &str) -> Tls {
@@ -54,7 +54,7 @@ impl Service {
     }
 }
 
-/// Answers `/readyz` on loopback with this task's certificate.
+/// Serves `/readyz` on loopback with this task's certificate.
 async fn serve(tls: &Tls) -> SocketAddr {
     let listener = TcpListener::bind((HERE, 0)).await.unwrap();
     let at = listener.local_addr().unwrap();
@@ -64,7 +64,7 @@ async fn serve(tls: &Tls) -> SocketAddr {
     at
 }
 
-/// What it says, or why it says nothing.
+/// Requests `/readyz` and returns "ready" or the error text.
 async fn ask(scheme: &str, at: SocketAddr, tls: Option<&wire::Tls>) -> String {
     let base: BaseUrl = format!("{scheme}://{at}").parse().unwrap();
     let client = Client::with_tls(base, None, LONG, tls).unwrap();
@@ -76,13 +76,13 @@ async fn ask(scheme: &str, at: SocketAddr, tls: Option<&wire::Tls>) -> String {
 }
 
 #[tokio::test]
-async fn tasks_that_share_a_store_trust_each_other_and_nobody_else() {
+async fn only_tasks_that_share_a_store_trust_each_other() {
     let service = Service::new();
     let one = service.task("one", "127.0.0.1").await;
     let two = service.task("two", "10.0.0.2").await;
     let at = serve(&one).await;
     assert_eq!(ask("https", at, Some(two.client())).await, "ready");
-    // As a load balancer does.
+    // Plain HTTP also works, as a load balancer's health check needs.
     assert_eq!(ask("http", at, None).await, "ready");
     let stranger = Service::new().task("x", "127.0.0.1").await;
     for tls in [None, Some(stranger.client())] {
@@ -95,7 +95,7 @@ async fn tasks_that_share_a_store_trust_each_other_and_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_certificate_names_the_address_and_is_kept_while_it_does() {
+async fn a_certificate_is_kept_until_the_address_changes() {
     let service = Service::new();
     let read = |tls: &Tls| std::fs::read_to_string(&tls.files.cert).unwrap();
     let first = service.task("one", "10.0.0.1").await;
@@ -105,7 +105,7 @@ async fn a_certificate_names_the_address_and_is_kept_while_it_does() {
     assert!(matches!(elsewhere, Err(TlsError::Refused { .. })));
     let again = service.task("one", "10.0.0.1").await;
     assert_eq!(read(&again), cert);
-    // Without its store as well.
+    // The certificate is also kept while the store is unavailable.
     std::fs::remove_dir_all(service.0.path().join("store")).unwrap();
     std::fs::write(service.0.path().join("store"), "no directory").unwrap();
     let again = service.task("one", "10.0.0.1").await;
@@ -113,14 +113,14 @@ async fn a_certificate_names_the_address_and_is_kept_while_it_does() {
     std::fs::remove_file(service.0.path().join("store")).unwrap();
     let moved = service.task("one", "10.0.0.9").await;
     assert_ne!(read(&moved), cert);
-    // The store got back who signed before.
+    // The task wrote its CA back to the emptied store, so a new task uses the same CA.
     let ca = std::fs::read_to_string(&moved.files.ca).unwrap();
     let other = service.task("two", "10.0.0.2").await;
     assert_eq!(std::fs::read_to_string(&other.files.ca).unwrap(), ca);
 }
 
 #[tokio::test]
-async fn certificates_that_others_would_refuse_are_refused_at_once() {
+async fn certificates_that_peers_would_reject_fail_at_startup() {
     let service = Service::new();
     let made = service.task("one", "10.0.0.1").await.files;
     let path = |path: &Path| path.display().to_string();
@@ -134,9 +134,13 @@ async fn certificates_that_others_would_refuse_are_refused_at_once() {
     };
     let foreign = Service::new();
     let foreign = foreign.task("x", "10.0.0.1").await.files;
-    for (address, ca, says) in [
+    for (address, ca, expected) in [
         ("10.0.0.1", &files[2], ""),
-        ("10.0.0.2", &files[2], "must name the address 10.0.0.2"),
+        (
+            "10.0.0.2",
+            &files[2],
+            "must be valid for the address 10.0.0.2",
+        ),
         (
             "10.0.0.1",
             &path(&foreign.ca),
@@ -146,7 +150,7 @@ async fn certificates_that_others_would_refuse_are_refused_at_once() {
         (
             "fd00::1",
             &files[2],
-            "cannot check a certificate for an IPv6 address",
+            "cannot verify a peer certificate for an IPv6 address",
         ),
     ] {
         let given = given(ca);
@@ -158,10 +162,10 @@ async fn certificates_that_others_would_refuse_are_refused_at_once() {
             .try_task("two", address.parse().unwrap(), &given)
             .await
         {
-            Ok(tls) => assert_eq!((says, tls.unwrap().files), ("", made.clone())),
+            Ok(tls) => assert_eq!((expected, tls.unwrap().files), ("", made.clone())),
             Err(why) => {
                 let why = chain(&why);
-                assert!(!says.is_empty() && why.contains(says), "{why}");
+                assert!(!expected.is_empty() && why.contains(expected), "{why}");
                 assert_eq!(why.lines().count(), 1, "{why}");
             }
         }
@@ -169,7 +173,7 @@ async fn certificates_that_others_would_refuse_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn whoever_speaks_no_tls_is_asked_without_only_while_it_is_switched() {
+async fn plain_http_fallback_is_allowed_only_with_mixed_tls() {
     let service = Service::new();
     let only_clients = [("QDRANT__CLUSTER__P2P__ENABLE_TLS", "false")];
     let strict = service.try_task("one", HERE, &only_clients).await;
@@ -184,5 +188,5 @@ async fn whoever_speaks_no_tls_is_asked_without_only_while_it_is_switched() {
     tokio::spawn(async move { axum::serve(listener, router).await });
     assert_eq!(ask("https", at, Some(lenient.client())).await, "ready");
     let why = ask("https", at, Some(strict.client())).await;
-    assert!(why.contains("it speaks no TLS"), "{why}");
+    assert!(why.contains("the server does not speak TLS"), "{why}");
 }

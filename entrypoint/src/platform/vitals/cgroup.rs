@@ -1,5 +1,4 @@
-//! Memory and processor time of this container, as its cgroup counts them. Knows both versions of cgroups;
-//! what a file does not say is not known.
+//! Reads this container's memory and CPU usage from cgroup v1 or v2. Values that are unavailable are `None`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,44 +6,44 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Memory, in bytes.
+/// The container's memory usage, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
-    /// All that is counted, the cache of files included.
+    /// Total usage, including the page cache.
     pub used: u64,
-    /// What the kernel may not take: the limit of this container, of the task around it, or the machine's.
+    /// The lowest of the container's limit, the task's limit and the machine's memory.
     pub limit: Option<u64>,
-    /// What is nobody's file: it can only be freed by the process.
+    /// Memory that is not backed by a file, which the kernel cannot reclaim.
     pub anonymous: Option<u64>,
-    /// Files in memory.
+    /// The size of the page cache.
     pub cache: Option<u64>,
-    /// Of them, those that are mapped.
+    /// The part of the page cache that is memory-mapped.
     pub mapped: Option<u64>,
-    /// Of them, those that are given up first.
+    /// The inactive part of the page cache, which the kernel reclaims first.
     pub inactive: Option<u64>,
 }
 
 impl Memory {
-    /// As Kubernetes counts it: without the files that are given up first.
+    /// Usage minus the inactive page cache, as Kubernetes defines the working set.
     pub fn working_set(&self) -> Option<u64> {
         Some(self.used.saturating_sub(self.inactive?))
     }
 }
 
-/// Processor time.
+/// The container's cumulative CPU usage and throttling.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cpu {
-    /// Seconds that were used.
+    /// CPU time consumed, in seconds.
     pub used: f64,
-    /// Periods in which there was a quota.
+    /// The number of elapsed CPU quota periods.
     pub periods: Option<u64>,
-    /// Of them, those in which it was used up.
+    /// The number of periods in which the container was throttled.
     pub throttled: Option<u64>,
-    /// Seconds for which this container was held back.
+    /// The total time throttled, in seconds.
     pub held_back: Option<f64>,
 }
 
-/// Where the files of our cgroups may be, the likeliest first.
+/// The candidate directories for this process's cgroup files, most likely first.
 #[derive(Debug)]
 pub(crate) struct Cgroup {
     memory: Vec<PathBuf>,
@@ -53,12 +52,12 @@ pub(crate) struct Cgroup {
 }
 
 impl Cgroup {
-    /// Our own. `root` is `/` but in tests.
+    /// Locates this process's cgroups. `root` is `/` except in tests.
     pub(crate) fn find(root: &Path) -> Self {
         let mount = root.join("sys/fs/cgroup");
         let membership = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
         let below = |controller: &str| membership.lines().find_map(|line| path(line, controller));
-        // Without a cgroup namespace the path is the host's, while the mount shows our own cgroup at its root.
+        // Without a cgroup namespace the path is relative to the host, while the mount has our cgroup at its root.
         let places = |folders: &[&str], controller: &str| {
             let path = below(controller).or_else(|| below("")).unwrap_or_default();
             let folders = folders.iter().map(|folder| mount.join(folder));
@@ -73,7 +72,6 @@ impl Cgroup {
         }
     }
 
-    /// Our memory now.
     pub(crate) fn memory(&self) -> Option<Memory> {
         let used = number(&self.memory, &["memory.current", "memory.usage_in_bytes"])?;
         let stat = table(&self.memory, "memory.stat");
@@ -90,7 +88,6 @@ impl Cgroup {
         })
     }
 
-    /// Our processor time so far.
     pub(crate) fn cpu(&self) -> Option<Cpu> {
         let stat = table(&self.cpu, "cpu.stat");
         let micros = |name: &str| stat.get(name).map(|count| *count as f64 / 1e6);
@@ -105,7 +102,7 @@ impl Cgroup {
         })
     }
 
-    /// A limit around the whole task is not to be seen from here, but its machine has no more than that.
+    /// The machine's total memory. It serves as an upper bound, because the task-level limit may not be visible here.
     fn machine(&self) -> Option<u64> {
         let text = fs::read_to_string(self.proc.join("meminfo")).ok()?;
         let total = text
@@ -116,7 +113,7 @@ impl Cgroup {
     }
 }
 
-/// The path of the cgroup with this controller in a line of `/proc/self/cgroup`; "" is version 2.
+/// Extracts the cgroup path for `controller` from a line of `/proc/self/cgroup`. An empty controller matches v2.
 fn path(line: &str, controller: &str) -> Option<PathBuf> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (controllers, path) = (fields.next()?, Path::new(fields.next()?));
@@ -126,7 +123,7 @@ fn path(line: &str, controller: &str) -> Option<PathBuf> {
     (stays && ours).then(|| path.to_owned())
 }
 
-/// The number in the first of these files that there is. "max" is none.
+/// Reads a number from the first of these files that exists. Returns `None` for "max".
 fn number(folders: &[PathBuf], names: &[&str]) -> Option<u64> {
     let files = folders
         .iter()
@@ -137,7 +134,7 @@ fn number(folders: &[PathBuf], names: &[&str]) -> Option<u64> {
     text.trim().parse().ok()
 }
 
-/// The lines `name number` of the first of these files that there is.
+/// Parses the `name number` lines of the file `name` in the first folder that has it.
 fn table(folders: &[PathBuf], name: &str) -> BTreeMap<String, u64> {
     let text = folders
         .iter()
@@ -222,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_limit_it_is_the_machines_and_without_files_nothing() {
+    fn the_limit_defaults_to_machine_memory_and_missing_files_give_none() {
         let root = machine(&[
             ("sys/fs/cgroup/memory.current", "1\n"),
             ("sys/fs/cgroup/memory.max", "max\n"),

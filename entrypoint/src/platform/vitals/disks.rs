@@ -1,5 +1,5 @@
-//! How full the file systems are. One that hangs, as EFS may, is unknown until it answers, and is asked by
-//! one thread at a time.
+//! Measures file system usage. A file system that hangs, as EFS can, is omitted until it responds, and blocks at most
+//! one thread.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use planner::capacity::Level;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-/// How long an answer is waited for; a later one is taken at the next look.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// How long to wait for `statvfs`. A later result is picked up by the next sample.
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What a directory is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,12 +21,12 @@ pub enum Place {
     Storage,
     /// Temporary files.
     Temporary,
-    /// Where backups are kept, when that is a directory.
+    /// The store that holds the backups, if it is a directory.
     Repository,
 }
 
 impl Place {
-    /// In a label.
+    /// The value for metric labels.
     pub fn name(self) -> &'static str {
         match self {
             Self::Storage => "storage",
@@ -36,21 +36,21 @@ impl Place {
     }
 }
 
-/// One file system.
+/// The capacity and free space of one file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
-    /// All of it, in bytes.
+    /// Total size in bytes.
     pub size: u64,
-    /// What Qdrant may still write.
+    /// Bytes available to unprivileged processes such as Qdrant.
     pub free: u64,
-    /// All inodes; 0 where they are not counted.
+    /// Total inodes, or 0 if the file system does not report them.
     pub inodes: u64,
-    /// Those that are free.
+    /// Inodes available to unprivileged processes.
     pub inodes_free: u64,
 }
 
 impl Disk {
-    /// As a level. What is kept for the superuser counts as used.
+    /// Used and total bytes. Space reserved for root counts as used.
     pub fn level(&self) -> Level {
         Level {
             used: self.size.saturating_sub(self.free),
@@ -59,32 +59,31 @@ impl Disk {
     }
 }
 
-/// The directories that are looked at.
+/// The directories whose file systems are monitored.
 #[derive(Debug)]
 pub(crate) struct Disks {
-    all: Vec<(Place, PathBuf, Asked)>,
+    all: Vec<(Place, PathBuf, PendingStat)>,
 }
 
-/// A question that is not answered yet.
-type Asked = Option<JoinHandle<Option<Disk>>>;
+/// A `statvfs` call that has not returned yet.
+type PendingStat = Option<JoinHandle<Option<Disk>>>;
 
 impl Disks {
-    /// These.
     pub(crate) fn new(all: impl IntoIterator<Item = (Place, PathBuf)>) -> Self {
         let all = all.into_iter().map(|(place, path)| (place, path, None));
         Self { all: all.collect() }
     }
 
-    /// Those that answer now.
+    /// Returns the usage of the file systems that respond in time.
     pub(crate) async fn look(&mut self) -> BTreeMap<Place, Disk> {
         let mut found = BTreeMap::new();
-        for (place, path, asked) in &mut self.all {
-            let asking = asked.get_or_insert_with(|| {
+        for (place, path, pending) in &mut self.all {
+            let running = pending.get_or_insert_with(|| {
                 let path = path.clone();
                 tokio::task::spawn_blocking(move || space(&path))
             });
-            if let Ok(answer) = tokio::time::timeout(PATIENCE, asking).await {
-                *asked = None;
+            if let Ok(answer) = tokio::time::timeout(TIMEOUT, running).await {
+                *pending = None;
                 if let Ok(Some(disk)) = answer {
                     found.insert(*place, disk);
                 }
@@ -94,10 +93,10 @@ impl Disks {
     }
 }
 
-/// The nearest directory above that exists is on the same file system as what will be made below it.
+/// Measures the file system of the nearest existing ancestor, where `path` will be once it is created.
 fn space(path: &Path) -> Option<Disk> {
-    let there = path.ancestors().find(|path| path.exists())?;
-    let stat = statvfs(there).ok()?;
+    let existing = path.ancestors().find(|path| path.exists())?;
+    let stat = statvfs(existing).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
     Some(Disk {
         size: bytes(stat.blocks()),
@@ -112,13 +111,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_directory_that_is_not_there_yet_is_on_the_disk_above_it() {
+    async fn a_missing_directory_uses_its_parents_file_system() {
         let folder = tempfile::tempdir().unwrap();
         let mut disks = Disks::new([
             (Place::Storage, folder.path().to_owned()),
             (Place::Temporary, folder.path().join("not/yet")),
         ]);
-        // A look leaves out a disk that answers late; a later one has it.
+        // A sample omits a disk that responds late, so retry until both are present.
         let both = async {
             loop {
                 match disks.look().await {
@@ -127,7 +126,7 @@ mod tests {
                 }
             }
         };
-        let found = tokio::time::timeout(PATIENCE * 60, both).await.unwrap();
+        let found = tokio::time::timeout(TIMEOUT * 60, both).await.unwrap();
         let size = |place| found.get(&place).unwrap().size;
         assert!(size(Place::Storage) > 0);
         assert_eq!(size(Place::Storage), size(Place::Temporary));

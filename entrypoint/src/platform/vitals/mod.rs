@@ -1,4 +1,4 @@
-//! How this task is: memory, processor time, disks, descriptors. What cannot be read is not known.
+//! Samples this task's resource usage: memory, CPU, disks and file descriptors. Unreadable values are omitted.
 
 mod cgroup;
 mod disks;
@@ -20,33 +20,33 @@ pub(crate) use self::process::{Network, Process};
 use crate::config::{Config, StoreUrl};
 use crate::platform::oom::CgroupPaths;
 
-/// For so long a kill for lack of memory is told.
-const OOM_TOLD: Duration = Duration::from_secs(600);
+/// How long the alarm stays raised after an OOM kill.
+const OOM_ALARM_DURATION: Duration = Duration::from_secs(600);
 
-/// What was seen last.
+/// The latest sample of the task's resource usage.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Vitals {
-    /// Memory of the container.
+    /// The container's memory usage.
     #[serde(default)]
     pub memory: Option<Memory>,
-    /// Its processor time.
+    /// The container's CPU usage.
     #[serde(default)]
     pub cpu: Option<Cpu>,
-    /// The file systems that answer.
+    /// The usage of each file system that responded in time.
     #[serde(default)]
     pub disks: BTreeMap<Place, Disk>,
-    /// Qdrant's process.
+    /// The resource usage of the Qdrant process, if it is running.
     #[serde(default)]
     pub qdrant: Option<Process>,
-    /// Bytes over the network.
+    /// The container's network traffic.
     #[serde(default)]
     pub network: Option<Network>,
-    /// Processes of this container that the kernel ended for lack of memory.
+    /// The number of processes in this container that the OOM killer has killed.
     #[serde(default)]
     pub oom_kills: Option<u64>,
 }
 
-/// Looks at this task until the process ends.
+/// Samples resource usage and keeps the history needed for capacity alarms.
 pub(crate) struct Sampler {
     cgroup: Cgroup,
     kills: CgroupPaths,
@@ -55,12 +55,11 @@ pub(crate) struct Sampler {
     memory: Capacity,
     mappings: Capacity,
     storage: Capacity,
-    /// The kills that were counted first, and when their number last rose.
+    /// The last OOM kill count, and when it last increased.
     killed: Option<(u64, Option<Instant>)>,
 }
 
 impl Sampler {
-    /// One that has seen nothing yet.
     pub(crate) fn new(config: &Config) -> Self {
         let storage = config.qdrant.storage_path.clone();
         let repository = match &config.store {
@@ -110,24 +109,24 @@ impl Sampler {
             }
         };
         if let Some(disk) = vitals.disks.get(&Place::Storage) {
-            let said = self.storage.observe(at, disk.level());
+            let usage = self.storage.observe(at, disk.level());
             raise(
-                said.full,
+                usage.full,
                 AlarmName::DiskFull,
-                "the disk of this task is as good as full, and Qdrant refuses writes: delete data, add tasks, or give it a larger disk",
+                "this task's disk is almost full, and Qdrant rejects writes; delete data, add tasks, or increase the disk size",
             );
             raise(
-                said.high && !said.full,
+                usage.high && !usage.full,
                 AlarmName::DiskHigh,
-                "the disk of this task is filled to 80 %: give it a larger one, or add tasks",
+                "this task's disk usage has reached 80 %; increase the disk size or add tasks",
             );
             raise(
-                said.soon && !said.full,
+                usage.soon && !usage.full,
                 AlarmName::DiskFillsSoon,
-                "the disk of this task will be full within hours, at the pace of the last one",
+                "this task's disk will be full within hours at the last hour's growth rate",
             );
         }
-        let memory = vitals.memory.as_ref().and_then(hard);
+        let memory = vitals.memory.as_ref().and_then(unreclaimable);
         let memory = memory.map(|level| self.memory.observe(at, level));
         let (high, soon) = memory.map_or((false, false), |memory| (memory.high, memory.soon));
         let many_mappings = mappings.is_some_and(|level| self.mappings.observe(at, level).high);
@@ -135,21 +134,23 @@ impl Sampler {
             high || many_mappings,
             AlarmName::MemoryHigh,
             match high {
-                true => "the memory of this task is used to 80 %: give it more, or add tasks",
+                true => {
+                    "this task's memory usage has reached 80 %; increase its memory or add tasks"
+                }
                 false => {
-                    "Qdrant uses 80 % of the memory mappings that vm.max_map_count allows: use fewer collections or shards, or add tasks"
+                    "Qdrant uses 80 % of the memory mappings that vm.max_map_count allows; use fewer collections or shards, or add tasks"
                 }
             },
         );
         raise(
             soon,
             AlarmName::MemoryFillsSoon,
-            "the memory of this task will be used up within hours, at the pace of the last one",
+            "this task will run out of memory within hours at the last hour's growth rate",
         );
         raise(
             self.was_killed(vitals.oom_kills),
             AlarmName::OutOfMemory,
-            "the kernel has ended a process of this task for lack of memory: give the task more",
+            "the kernel's OOM killer killed a process in this task; increase the task's memory",
         );
         alarms
     }
@@ -161,24 +162,25 @@ impl Sampler {
             *last = Some(Instant::now());
         }
         *count = kills;
-        last.is_some_and(|last| last.elapsed() < OOM_TOLD)
+        last.is_some_and(|last| last.elapsed() < OOM_ALARM_DURATION)
     }
 }
 
-/// What no file can be taken from: only this leads to a kill.
-fn hard(memory: &Memory) -> Option<Level> {
+/// Anonymous memory relative to the limit. Only this can cause an OOM kill, because the page cache is reclaimable.
+fn unreclaimable(memory: &Memory) -> Option<Level> {
     Some(Level {
         used: memory.anonymous?,
         size: memory.limit?,
     })
 }
 
-/// Where Qdrant puts temporary files: as the user says, else as we do.
+/// Qdrant's temporary directory: the user's setting, else the entrypoint's default, else the storage directory.
 fn temporary(config: &Config) -> PathBuf {
     let mut ours = config.qdrant_env_overrides().iter();
     let ours = ours.find(|(name, _)| *name == "QDRANT__STORAGE__TEMP_PATH");
-    let said = config.qdrant.temp_path.clone();
-    said.or_else(|| ours.map(|(_, path)| path.into()))
+    let configured = config.qdrant.temp_path.clone();
+    configured
+        .or_else(|| ours.map(|(_, path)| path.into()))
         .unwrap_or_else(|| config.qdrant.storage_path.clone())
 }
 

@@ -1,4 +1,4 @@
-//! What `/proc` says of Qdrant's process and of this container's network.
+//! Reads statistics for the Qdrant process and the container's network from `/proc`.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -6,19 +6,19 @@ use std::io::{BufRead, BufReader};
 use planner::capacity::Level;
 use serde::{Deserialize, Serialize};
 
-/// Qdrant's process.
+/// The resource usage of the Qdrant process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// Files and sockets that it has open.
+    /// The number of open file descriptors.
     pub descriptors: Option<u64>,
-    /// How many it may have.
+    /// The soft limit on open file descriptors.
     pub descriptors_limit: Option<u64>,
-    /// Memory that belongs to no file.
+    /// Resident anonymous memory, in bytes.
     pub anonymous: Option<u64>,
 }
 
 impl Process {
-    /// Looks at a process; `None` when it is not there.
+    /// Reads the statistics of process `pid`. Returns `None` if it does not exist.
     pub fn look(pid: u64) -> Option<Self> {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap_or_default();
@@ -55,17 +55,17 @@ pub(crate) fn mappings(pid: u64) -> Option<Level> {
     })
 }
 
-/// Bytes over all interfaces but the loopback.
+/// Network traffic summed over all interfaces except loopback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// Received.
+    /// Total bytes received.
     pub received: u64,
-    /// Sent.
+    /// Total bytes sent.
     pub sent: u64,
 }
 
 impl Network {
-    /// So far.
+    /// Reads the current traffic counters.
     pub fn look() -> Option<Self> {
         Self::parse(&fs::read_to_string("/proc/self/net/dev").ok()?)
     }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_there_and_no_other() {
+    fn an_existing_process_is_read_and_a_missing_one_is_none() {
         let ours = Process::look(std::process::id().into()).unwrap();
         assert!(
             ours.descriptors.unwrap() > 0 && ours.anonymous.unwrap() > 0,
