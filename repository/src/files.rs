@@ -1,29 +1,29 @@
-//! Where a repository lies: the few things that it needs of a place.
+//! The storage backend interface that a repository needs.
 
 use super::Id;
 
-/// What a place says when it fails, with its own type inside.
+/// A type-erased error from the storage backend.
 pub type Fault = Box<dyn std::error::Error + Send + Sync>;
 
 /// The kinds of files in a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// That it is one: there is exactly one such file, without an id.
+    /// The repository's configuration. There is exactly one, and it has no ID.
     Config,
-    /// The key, locked with a password.
+    /// The master key, encrypted with a password.
     Key,
-    /// What is kept.
+    /// A restic snapshot, which keeps the data that it references from being pruned.
     Snapshot,
-    /// Which pack holds what.
+    /// A list of packs and the chunks in each.
     Index,
-    /// The data itself.
+    /// A file of encrypted chunks.
     Pack,
-    /// That a pack was found to be damaged, or not there. restic does not know of these.
+    /// A marker for a pack that was found corrupt or missing. This is an extension that restic ignores.
     Doubt,
 }
 
 impl Kind {
-    /// The path of a file below the folder of the repository, as restic lays it out.
+    /// The file's path relative to the repository root, in restic's layout.
     #[must_use]
     pub fn path(self, id: Id) -> String {
         let id = id.to_string();
@@ -37,7 +37,7 @@ impl Kind {
         }
     }
 
-    /// The folder below that of the repository in which all of this kind lie.
+    /// The folder that holds all files of this kind, relative to the repository root.
     #[must_use]
     pub const fn folder(self) -> &'static str {
         match self {
@@ -51,55 +51,54 @@ impl Kind {
     }
 }
 
-/// Where a repository lies. Every call blocks, possibly for ever.
+/// The storage backend of a repository. Every call blocks, possibly forever.
 pub trait Files: Send + Sync + 'static {
-    /// The place, for messages.
+    /// The repository's location, for use in messages.
     fn describe(&self) -> String;
 
-    /// All files of this kind with their sizes; for the configuration one with the id of zeros, or none.
+    /// Lists all files of this kind with their sizes. The configuration, if it exists, has an all-zero ID.
     ///
     /// # Errors
-    /// Those of the place: it is complete, or not given.
+    /// Any backend error. A partial list is never returned.
     fn list(&self, kind: Kind) -> Result<Vec<(Id, u64)>, Fault>;
 
-    /// All of a file; `None`: it is not there.
+    /// Reads a whole file. Returns `None` only if it definitely does not exist.
     ///
     /// # Errors
-    /// Everything that is neither a file nor a definite "there is none".
+    /// Any failure to read the file, other than its absence.
     fn read(&self, kind: Kind, id: Id) -> Result<Option<Vec<u8>>, Fault>;
 
-    /// A piece of a pack; `None`: the pack is not there, or ends before.
+    /// Reads a byte range of a pack. Returns `None` if the pack does not exist or is too short.
     ///
     /// # Errors
-    /// As [`Files::read`].
+    /// Same as [`Files::read`].
     fn piece(&self, pack: Id, offset: u64, length: usize) -> Result<Option<Vec<u8>>, Fault>;
 
-    /// Writes a file that is not there yet. It is durable, and was read back, when this returns.
+    /// Creates a new file. When this returns, the file is durable and has been verified by reading it back.
     ///
     /// # Errors
-    /// Those of the place, also when it is there.
+    /// Any backend error, including that the file already exists.
     fn write(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<(), Fault>;
 
-    /// Removes a file; one that is not there is removed.
+    /// Removes a file. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// Those of the place.
+    /// Any backend error.
     fn remove(&self, kind: Kind, id: Id) -> Result<(), Fault>;
 
-    /// The packs whose ID begins with this byte, which share a folder, with their sizes. `None`, the default:
-    /// packs can only be listed all at once.
+    /// Lists the packs whose ID starts with this byte, which share a folder, with their sizes. The default returns
+    /// `None`, meaning that the backend can only list all packs at once.
     ///
     /// # Errors
-    /// As [`Files::list`].
+    /// Same as [`Files::list`].
     fn list_pack_folder(&self, _first_byte: u8) -> Result<Option<Vec<(Id, u64)>>, Fault> {
         Ok(None)
     }
 
-    /// Makes the file `locks/<id>` hold these bytes, unless it does already. The default writes nothing, so
-    /// nothing stops `restic prune`.
+    /// Ensures that `locks/<id>` contains these bytes. The default writes nothing, so `restic prune` is not blocked.
     ///
     /// # Errors
-    /// Those of the place.
+    /// Any backend error.
     fn ensure_lock(&self, _id: Id, _bytes: &[u8]) -> Result<(), Fault> {
         Ok(())
     }

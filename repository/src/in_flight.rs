@@ -1,14 +1,14 @@
-//! Overlaps blocking calls to the store, so that their latency is not paid one after the other.
+//! Runs blocking store calls concurrently, so that their latencies overlap.
 
 use std::collections::VecDeque;
 use std::thread::{Builder, JoinHandle};
 
 use super::Error;
 
-/// Calls that run on threads of their own. Their results come in the order in which they started.
+/// Calls that each run on their own thread. Results are returned in the order in which the calls started.
 ///
-/// Dropping it waits for all of them, so a store that hangs blocks the owner's thread, which has a
-/// timeout, and threads do not pile up unnoticed.
+/// Dropping it joins all threads. A hung store therefore blocks the owner's thread, which has a timeout, and threads
+/// cannot accumulate unnoticed.
 pub(crate) struct InFlight<T>(VecDeque<JoinHandle<T>>);
 
 impl<T: Send + 'static> InFlight<T> {
@@ -28,12 +28,12 @@ impl<T: Send + 'static> InFlight<T> {
         Ok(())
     }
 
-    /// Whether [`InFlight::wait`] has a result at once.
+    /// Whether [`InFlight::wait`] would return a result without blocking.
     pub(crate) fn is_ready(&self) -> bool {
         self.0.front().is_some_and(JoinHandle::is_finished)
     }
 
-    /// The result of the oldest call; `None`: there is no call.
+    /// Waits for the result of the oldest call. Returns `None` if no call is in flight.
     pub(crate) fn wait(&mut self) -> Option<T> {
         let result = self.0.pop_front()?.join();
         Some(result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))

@@ -1,4 +1,4 @@
-//! What is in the repository: read from its index files, and again only what is new among them.
+//! The in-memory index of the repository's chunks, loaded incrementally from its index files.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::Read as _;
@@ -10,40 +10,40 @@ use super::key::hash;
 use super::pack::Packed;
 use super::{Error, Id, Kind, Repository};
 
-/// The most passes of one refresh. One prune causes two.
+/// The maximum number of passes in one refresh. One concurrent prune causes two.
 const PASSES: u32 = 10;
-/// The first byte of an index or a snapshot that is packed smaller; others begin as JSON does.
-const SMALL: u8 = 2;
+/// The first byte of a compressed index or snapshot file. Uncompressed ones start like JSON.
+const COMPRESSED: u8 = 2;
 
-/// Which chunks there are.
+/// Maps each chunk ID to its locations in packs.
 #[derive(Default)]
 pub(crate) struct Known {
     read: BTreeSet<Id>,
     packs: Vec<KnownPack>,
-    /// The position of each in `packs`.
+    /// Each pack's position in `packs`.
     numbers: HashMap<Id, u32>,
     chunks: HashMap<Id, Chunk>,
-    /// Where some of them are as well.
-    twice: HashMap<Id, Vec<Chunk>>,
-    /// Packs on which nothing new may rely.
+    /// Additional locations of chunks that are stored in more than one pack.
+    duplicates: HashMap<Id, Vec<Chunk>>,
+    /// Packs that were found corrupt or missing. New backups must not reference them.
     doubted: BTreeSet<Id>,
 }
 
 struct KnownPack {
     id: Id,
-    /// The end of its last chunk.
+    /// The offset at which the pack's last chunk ends.
     end: u64,
-    /// It is marked for deletion: it can still be read, and nothing new may rely on it.
+    /// The pack is marked for deletion. It is still readable, but new backups must not reference it.
     marked: bool,
 }
 
-/// Where a chunk is.
+/// The location of a chunk within a pack.
 #[derive(Clone, Copy)]
 pub(crate) struct Chunk {
     pack: u32,
     pub(crate) offset: u32,
     pub(crate) length: u32,
-    /// 0: it was not packed smaller.
+    /// The uncompressed length, or 0 if the chunk is not compressed.
     raw: u32,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Index {
 }
 
 impl Known {
-    /// Whether something new may rely on this chunk.
+    /// Whether the chunk is in a pack that new backups may reference.
     pub(crate) fn holds(&self, id: Id) -> bool {
         let mut places = self.places(id);
         places.any(|(_, chunk)| self.pack(chunk).is_some_and(|pack| self.is_reliable(pack)))
@@ -81,31 +81,31 @@ impl Known {
         !pack.marked && !self.doubted.contains(&pack.id)
     }
 
-    /// Where a read of it most likely succeeds.
+    /// The location to read the chunk from, preferring packs that are not suspected of corruption.
     pub(crate) fn best_place(&self, id: Id) -> Option<(Id, Chunk)> {
         let places = self.places(id);
         places.min_by_key(|(pack, _)| self.doubted.contains(pack))
     }
 
-    /// Everywhere where it is.
+    /// All known locations of the chunk.
     pub(crate) fn places(&self, id: Id) -> impl Iterator<Item = (Id, Chunk)> {
-        let others = self.twice.get(&id).into_iter().flatten();
+        let others = self.duplicates.get(&id).into_iter().flatten();
         let all = self.chunks.get(&id).into_iter().chain(others);
         all.filter_map(|chunk| Some((self.pack(*chunk)?.id, *chunk)))
     }
 
-    /// The packs of which it is known what they hold.
+    /// The IDs of all indexed packs.
     pub(crate) fn packs(&self) -> BTreeSet<Id> {
         self.packs.iter().map(|pack| pack.id).collect()
     }
 
-    /// The packs on which something new may rely, each with the end of its last chunk.
+    /// The packs that new backups may reference, each with the end offset of its last chunk.
     pub(crate) fn pack_ends(&self) -> Vec<(Id, u64)> {
         let reliable = self.packs.iter().filter(|pack| self.is_reliable(pack));
         reliable.map(|pack| (pack.id, pack.end)).collect()
     }
 
-    /// A pack that is known already costs no memory. It is marked only if every listing says so.
+    /// Adds packs, without duplicating known ones. A pack counts as marked only if every index entry for it is marked.
     pub(crate) fn add(&mut self, packs: Vec<Packed>, marked: bool) {
         for pack in packs.into_iter().filter(|pack| !pack.blobs.is_empty()) {
             let number = self.numbers.get(&pack.id);
@@ -126,7 +126,7 @@ impl Known {
                 };
                 end = chunk.end().max(end);
                 if let Some(before) = self.chunks.insert(blob.id, chunk) {
-                    self.twice.entry(blob.id).or_default().push(before);
+                    self.duplicates.entry(blob.id).or_default().push(before);
                 }
             }
             self.numbers.insert(id, number);
@@ -142,7 +142,7 @@ impl Known {
 }
 
 impl Repository {
-    /// Reads what others have written since the last time. It waits for no other thread unless the index has changed.
+    /// Loads the index files written since the last refresh. Does not wait for other threads unless the index changed.
     pub(crate) fn refresh(&self) -> Result<(), Error> {
         let before = self.known().read.clone();
         let listed = self.list_index(&before)?;
@@ -151,21 +151,21 @@ impl Repository {
         }
         let before = self.known().doubted.clone();
         let listed = BTreeSet::from_iter(self.list(Kind::Doubt)?);
-        // Only the difference: another thread may have applied a newer listing.
+        // Apply only the difference, because another thread may have applied a newer listing.
         let mut known = self.known();
         known.doubted.retain(|pack| !before.contains(pack));
         known.doubted.extend(listed);
         Ok(())
     }
 
-    /// Loads the `listed` files, one in memory at a time. `before`: those that were loaded when the listing began.
+    /// Loads the `listed` files one at a time. `before` holds the files that were loaded when the listing started.
     fn load_index(&self, before: &BTreeSet<Id>, mut listed: BTreeSet<Id>) -> Result<(), Error> {
         let refreshing = self.refreshing.lock();
         let _refreshing = refreshing.unwrap_or_else(PoisonError::into_inner);
         let mut loaded = self.known().read.clone();
         // Other threads may have loaded files that are newer than the listing.
         listed.extend(loaded.difference(before));
-        // After a prune the index is rebuilt aside, so that other threads never see a part of it.
+        // After a prune, rebuild the index separately, so that other threads never see a partial one.
         let mut rebuilt = (!loaded.is_subset(&listed)).then(Known::default);
         if rebuilt.is_some() {
             loaded.clear();
@@ -173,7 +173,7 @@ impl Repository {
         for _ in 0..PASSES {
             let mut vanished = false;
             for id in listed.into_iter().filter(|id| loaded.insert(*id)) {
-                // Without the lock on `known`: the store may hang.
+                // Read without holding the lock on `known`, because the store may hang.
                 match (self.index(id)?, &mut rebuilt) {
                     (None, _) => vanished = true,
                     (Some(index), Some(rebuilt)) => rebuilt.add_file(id, index),
@@ -188,15 +188,15 @@ impl Repository {
                 }
                 return Ok(());
             }
-            // A prune has removed it, so its replacement exists by now.
+            // A prune removed a listed file, so its replacement exists by now.
             listed = BTreeSet::from_iter(self.list(Kind::Index)?);
         }
         let why = "the index of the backup repository is being rewritten; try again";
         Err(Error::Files(why.into()))
     }
 
-    /// Reads an index; `None`: it is not there any more. A damaged one lists nothing: its packs say themselves
-    /// what they hold.
+    /// Reads an index file, or returns `None` if it no longer exists. A corrupt file is treated as empty, because its
+    /// entries can be recovered from the pack headers.
     pub(crate) fn index(&self, id: Id) -> Result<Option<Index>, Error> {
         match self.load(Kind::Index, id) {
             Err(Error::Damaged { .. }) => Ok(Some(Index::default())),
@@ -209,7 +209,7 @@ impl Repository {
         Ok(listed.into_iter().map(|(id, _)| id).collect())
     }
 
-    /// Puts on record what packs hold. Before that they count for nothing.
+    /// Writes index entries for new packs. Their chunks are not used for deduplication until then.
     pub(crate) fn record(&self, packs: Vec<Packed>) -> Result<(), Error> {
         let index = Index {
             packs,
@@ -222,18 +222,19 @@ impl Repository {
         Ok(())
     }
 
-    /// Writes an index or a snapshot.
+    /// Compresses, encrypts and writes an index or snapshot file.
     pub(crate) fn save(&self, kind: Kind, what: &impl Serialize) -> Result<Id, Error> {
         let plain = serde_json::to_vec(what).map_err(|error| Error::Files(error.into()))?;
-        let mut small = vec![SMALL];
-        small.extend(zstd::bulk::compress(&plain, 0).map_err(|error| Error::Files(error.into()))?);
-        let sealed = self.key.seal(&small);
+        let mut compressed = vec![COMPRESSED];
+        compressed
+            .extend(zstd::bulk::compress(&plain, 0).map_err(|error| Error::Files(error.into()))?);
+        let sealed = self.key.seal(&compressed);
         let id = hash(&sealed);
         self.files.write(kind, id, &sealed)?;
         Ok(id)
     }
 
-    /// Reads an index or a snapshot; `None`: it is not there any more.
+    /// Reads an index or snapshot file. Returns `None` if it no longer exists.
     pub(crate) fn load<T: for<'de> Deserialize<'de>>(
         &self,
         kind: Kind,
@@ -245,10 +246,10 @@ impl Repository {
         let damaged = || self.damaged(kind.path(id));
         let plain = self.key.open(&sealed).ok_or_else(damaged)?;
         let plain = match plain.split_first() {
-            Some((&SMALL, small)) => {
+            Some((&COMPRESSED, compressed)) => {
                 let mut plain = Vec::new();
-                let read =
-                    zstd::Decoder::new(small).and_then(|mut from| from.read_to_end(&mut plain));
+                let read = zstd::Decoder::new(compressed)
+                    .and_then(|mut from| from.read_to_end(&mut plain));
                 read.map_err(|_| damaged())?;
                 plain
             }
@@ -259,7 +260,7 @@ impl Repository {
             .map_err(|_| damaged())
     }
 
-    /// Whether a chunk is on record.
+    /// Whether the chunk is indexed in a pack that new backups may reference.
     pub(crate) fn has(&self, id: Id) -> bool {
         self.known().holds(id)
     }

@@ -1,4 +1,4 @@
-//! The index as files: lists them, writes them in bounded sizes, and replaces those that a prune changes.
+//! Lists index files, writes them in bounded sizes, and replaces the ones that a prune changes.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -9,13 +9,13 @@ use super::index::Index;
 use super::pack::Packed;
 use super::{Error, Id, Kind, Repository};
 
-/// The most chunks in an index file, unless one pack has more: about 6 MB of JSON, as in restic.
-const FULL: usize = 50_000;
+/// The limit per index file, unless a single pack has more. It amounts to about 6 MB of JSON, as in restic.
+const MAX_CHUNKS: usize = 50_000;
 
-/// What an index file says of a pack: its ID, whether it is marked, its time, and its number of chunks.
+/// A pack's entry in an index file: its ID, whether it is marked for deletion, its timestamp and its chunk count.
 type Listing = (Id, bool, Option<Timestamp>, usize);
 
-/// An index file as a prune has read it.
+/// The summary of an index file that a prune has read.
 pub(crate) struct IndexFile {
     id: Id,
     listings: Vec<Listing>,
@@ -25,7 +25,7 @@ fn listing(pack: &Packed, marked: bool) -> Listing {
     (pack.id, marked, pack.time, pack.blobs.len())
 }
 
-/// A pack whose own list is damaged has no chunks, and takes space all the same.
+/// A pack with a corrupt header has no known chunks, but its index entry still takes space.
 fn weight(chunks: usize) -> usize {
     chunks.max(1)
 }
@@ -54,12 +54,12 @@ impl Index {
         }
     }
 
-    /// Its content in files of bounded size; none if it is empty.
+    /// Splits the index into files of bounded size. An empty index yields no files.
     pub(crate) fn split(self) -> Vec<Self> {
         let (mut parts, mut part, mut size) = (Vec::new(), Self::default(), 0);
         for (pack, marked) in self.into_packs() {
             let more = weight(pack.blobs.len());
-            if size > 0 && size + more > FULL {
+            if size > 0 && size + more > MAX_CHUNKS {
                 parts.push(std::mem::take(&mut part));
                 size = 0;
             }
@@ -72,9 +72,9 @@ impl Index {
 }
 
 impl Repository {
-    /// The index files. A listing is not atomic: beside a prune it can miss both a new file and those that
-    /// it replaces. So it counts only if it equals `known`, or has all files of the listing just before it.
-    /// Otherwise a removal was seen. A prune saves all files before it removes any, so the next listing is complete.
+    /// Lists the index files. A listing is not atomic: during a prune it can miss both a new file and the files that it
+    /// replaces. It is therefore accepted only if it equals `known` or includes the whole previous listing. Otherwise a
+    /// removal has been seen, and since a prune writes all new files before removing any, the next listing is complete.
     pub(crate) fn list_index(&self, known: &BTreeSet<Id>) -> Result<BTreeSet<Id>, Error> {
         let list = || self.list(Kind::Index).map(BTreeSet::from_iter);
         let earlier = list()?;
@@ -88,13 +88,13 @@ impl Repository {
         }
     }
 
-    /// Every index file, and each pack that they list, once. One that vanishes was replaced: the next try
-    /// reads that.
+    /// Reads all index files and returns them with a deduplicated list of their packs. Fails if a file disappears
+    /// meanwhile; the next attempt reads its replacement.
     pub(crate) fn every_index(&self) -> Result<(Vec<IndexFile>, Index), Error> {
         let mut files = Vec::new();
         let mut packs: Vec<(Packed, bool)> = Vec::new();
         let mut positions = HashMap::new();
-        // Of two listings the one wins that keeps the pack longer.
+        // If a pack is listed twice, prefer the entry that keeps it longer.
         let rank = |pack: &Packed, marked: bool| (!marked, !pack.blobs.is_empty(), pack.time);
         for id in self.list_index(&BTreeSet::new())? {
             let index = self.index(id)?;
@@ -124,8 +124,8 @@ impl Repository {
         Ok((files, all))
     }
 
-    /// Makes the files that were `read` say what `wanted` says. Those that are correct and at least half
-    /// full stay. Until the last of the others is gone, some packs are listed twice.
+    /// Replaces the index files in `read` so that they match `wanted`. Files that are correct and at least half full
+    /// are kept. Some packs are listed twice until the last outdated file has been removed.
     pub(crate) fn replace_index(&self, read: &[IndexFile], mut wanted: Index) -> Result<(), Error> {
         let mut unwritten: HashSet<Listing> = wanted.listings().collect();
         // A pack that is listed twice may belong to a stalled prune, which will still remove either file.
@@ -137,7 +137,7 @@ impl Repository {
         for file in read {
             let mut listings = file.listings.iter();
             let is_correct = listings.all(|it| unwritten.contains(it) && may_stay(it));
-            if is_correct && (FULL / 2..=FULL).contains(&file.weight()) {
+            if is_correct && (MAX_CHUNKS / 2..=MAX_CHUNKS).contains(&file.weight()) {
                 for listing in &file.listings {
                     unwritten.remove(listing);
                 }
@@ -147,7 +147,7 @@ impl Repository {
         }
         // A single small file has nothing to be merged with.
         if let [file] = outdated.as_slice()
-            && (1..=FULL).contains(&file.weight())
+            && (1..=MAX_CHUNKS).contains(&file.weight())
             && unwritten == HashSet::from_iter(file.listings.iter().copied())
         {
             return Ok(());
@@ -157,7 +157,7 @@ impl Repository {
             (&mut wanted.packs_to_delete, true),
         ] {
             packs.retain(|pack| unwritten.contains(&listing(pack, marked)));
-            // Packs of one age tend to expire together, which leaves the other files unchanged.
+            // Packs of similar age tend to expire together, so grouping them leaves the other files unchanged.
             packs.sort_by_key(|pack| pack.time);
         }
         for part in wanted.split() {

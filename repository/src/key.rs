@@ -1,7 +1,7 @@
-//! The key of a repository, and the file that holds it, locked with a password.
+//! The repository's master key, and the password-encrypted key files that hold it.
 //!
-//! Who gives no password gets [`crate::OPEN`]'s: the key lies beside the data then, and is protected as the
-//! data is. restic opens it all the same.
+//! If the user sets no password, the well-known [`crate::OPEN`] is used, so the data is protected only by the store's
+//! access control. restic can open the repository either way.
 
 use std::collections::BTreeSet;
 
@@ -14,26 +14,26 @@ use serde_json::json;
 
 use super::{Error, Files, Id, Kind};
 
-/// The random beginning of what is sealed, and the proof at its end.
+/// The sizes of the random nonce before the ciphertext and of the authentication tag after it.
 const NONCE: usize = 16;
 const TAG: usize = 16;
-/// What sealing adds.
+/// The number of bytes that encryption adds.
 pub(crate) const OVERHEAD: usize = NONCE + TAG;
 
-/// scrypt's cost as `(log N, p)`, with and without a password that is worth guessing. The first takes 32 MiB
-/// for a moment.
-const DEAR: (u32, u64) = (15, 4);
-const CHEAP: (u32, u64) = (10, 1);
-/// The limits on what a key file may ask of scrypt. A failed allocation aborts the process.
+/// scrypt costs as `(log N, p)`: strong for a user's password, which briefly takes 32 MiB, and weak for the well-known
+/// default password.
+const STRONG_COST: (u32, u64) = (15, 4);
+const WEAK_COST: (u32, u64) = (10, 1);
+/// Limits on a key file's scrypt parameters, because a failed allocation would abort the process.
 const MAX_MIB: u128 = 256;
 const MAX_R: u64 = 32;
 const MAX_P: u64 = 16;
 
-/// An irreducible polynomial, as restic wants one in every configuration. Our chunks are cut without it; it is
-/// the one of restic's own documentation.
+/// restic requires an irreducible chunker polynomial in every configuration. Our chunker does not use it, so this is
+/// the example from restic's documentation.
 const POLYNOMIAL: &str = "25b468838dcb75";
 
-/// The key that opens everything else, in a key file: bytes are in base 64.
+/// The master key as it is serialized inside a key file, with base64-encoded fields.
 #[derive(Serialize, Deserialize)]
 struct Master {
     mac: Mac,
@@ -46,9 +46,9 @@ struct Mac {
     r: String,
 }
 
-/// A key file. What it holds is sealed with what scrypt makes of the password.
+/// The JSON of a key file. `data` is the master key, encrypted with a key that scrypt derives from the password.
 #[derive(Serialize, Deserialize)]
-struct Locked {
+struct KeyFileJson {
     kdf: String,
     #[serde(rename = "N")]
     n: u64,
@@ -61,15 +61,15 @@ struct Locked {
     replaces: BTreeSet<Id>,
 }
 
-impl Locked {
+impl KeyFileJson {
     fn is_within_limits(&self) -> bool {
         self.r <= MAX_R
             && self.p <= MAX_P
             && 128 * u128::from(self.n) * u128::from(self.r) <= MAX_MIB << 20
     }
 
-    /// What opens it, by this password.
-    fn lock(&self, password: &str) -> Option<Key> {
+    /// Derives the key that encrypts `data` from `password`.
+    fn derive_key(&self, password: &str) -> Option<Key> {
         let cost = u8::try_from(self.n.checked_ilog2()?).ok()?;
         let cost =
             scrypt::Params::new(cost, self.r.try_into().ok()?, self.p.try_into().ok()?).ok()?;
@@ -81,7 +81,8 @@ impl Locked {
 
     fn open(&self, password: &str) -> Option<Key> {
         let sealed = BASE64_STANDARD.decode(&self.data).ok()?;
-        let master: Master = serde_json::from_slice(&self.lock(password)?.open(&sealed)?).ok()?;
+        let master: Master =
+            serde_json::from_slice(&self.derive_key(password)?.open(&sealed)?).ok()?;
         let parts = [master.encrypt, master.mac.k, master.mac.r];
         let parts = parts.map(|part| BASE64_STANDARD.decode(part).ok());
         let parts: Option<Vec<_>> = parts.into_iter().collect();
@@ -89,13 +90,13 @@ impl Locked {
     }
 }
 
-/// Seals and opens everything but the key files.
+/// A key for authenticated encryption. The master key encrypts everything except the key files.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Key([u8; 64]);
 
-/// The hash of some bytes, by which restic names everything.
+/// The SHA-256 hash, which restic uses as the ID of every file and chunk.
 pub(crate) fn hash(bytes: &[u8]) -> Id {
-    // Unlike `sha2`, ring uses vector instructions where a processor has none for SHA.
+    // Unlike `sha2`, ring falls back to SIMD on CPUs without SHA instructions.
     let mut id = [0; 32];
     id.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref());
     Id(id)
@@ -112,7 +113,7 @@ impl Key {
         self.seal_with(nonce, plain)
     }
 
-    /// Gives the same bytes each time. The nonce is the hash of `plain`, which must not be a secret.
+    /// Encrypts reproducibly, with a nonce derived from the hash of `plain`. `plain` must not be secret.
     pub(crate) fn seal_deterministically(&self, plain: &[u8]) -> Vec<u8> {
         self.seal_with(*Nonce::from_slice(hash(plain).0.split_at(NONCE).0), plain)
     }
@@ -122,13 +123,13 @@ impl Key {
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
         let body = sealed.get_mut(NONCE..).unwrap_or_default();
-        // It fails above 2^36 bytes alone; a tag of zeros would be refused by every reader.
+        // Encryption fails only above 2^36 bytes, and every reader would reject the resulting all-zero tag.
         let tag = self.cipher().encrypt_in_place_detached(&nonce, &[], body);
         sealed.extend_from_slice(&tag.unwrap_or_default());
         sealed
     }
 
-    /// `None`: it was not sealed with this key, or has changed.
+    /// Decrypts `sealed`. Returns `None` if it was modified or encrypted with a different key.
     pub(crate) fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = sealed.split_at_checked(NONCE)?;
         let (body, tag) = rest.split_at_checked(rest.len().checked_sub(TAG)?)?;
@@ -141,7 +142,7 @@ impl Key {
     }
 }
 
-/// The key of a repository, and the file that held it.
+/// The master key, and the key file that it was decrypted from.
 pub(crate) type Unlocked = (Key, KeyFile);
 
 /// A key file as it is stored.
@@ -151,15 +152,15 @@ pub(crate) struct KeyFile {
     pub(crate) replaces: BTreeSet<Id>,
 }
 
-/// What a password opens.
+/// The result of trying one password on all key files.
 pub(crate) struct Keys {
     pub(crate) opened: Vec<Unlocked>,
-    /// Why a key file was not tried.
+    /// The error to report if a key file was skipped for exceeding the scrypt limits.
     refused: Option<String>,
 }
 
-/// Tries the password on every key file. Keys count only if `is_ours`: tasks that lost the race to create
-/// the repository may have left a key that opens nothing.
+/// Tries the password on every key file. Only keys that pass `is_ours` are returned, because tasks that lost the race
+/// to create the repository may have left keys that decrypt nothing.
 pub(crate) fn unlock(
     files: &dyn Files,
     password: &str,
@@ -171,28 +172,28 @@ pub(crate) fn unlock(
             continue;
         };
         let bytes = file.trim_ascii_end().to_vec();
-        let Ok(locked) = serde_json::from_slice::<Locked>(&bytes) else {
+        let Ok(parsed) = serde_json::from_slice::<KeyFileJson>(&bytes) else {
             continue;
         };
-        if !locked.is_within_limits() {
+        if !parsed.is_within_limits() {
             let (path, place) = (Kind::Key.path(id), files.describe());
-            let Locked { n, r, p, .. } = locked;
+            let KeyFileJson { n, r, p, .. } = parsed;
             refused = Some(format!(
-                "the password opens no key file of the backup repository {place}, and {path} was not tried: \
+                "the password does not match any key file of the backup repository {place}, and {path} was skipped: \
                  its scrypt parameters (N={n}, r={r}, p={p}) exceed the limits ({MAX_MIB} MiB, r={MAX_R}, \
                  p={MAX_P}); check the password, or restore keys/ from a copy of the store"
             ));
         } else if tried.insert(hash(&bytes))
-            && let Some(key) = locked.open(password).filter(&is_ours)
+            && let Some(key) = parsed.open(password).filter(&is_ours)
         {
-            let replaces = locked.replaces;
+            let replaces = parsed.replaces;
             opened.push((key, KeyFile { bytes, replaces }));
         }
     }
     Ok(Keys { opened, refused })
 }
 
-/// The latest of some key files: each one replaces all that its predecessor replaces, and that one.
+/// Picks the newest key file. It has the longest `replaces` list, which includes its predecessor and all earlier ones.
 pub(crate) fn newest<T>(
     candidates: impl Iterator<Item = T>,
     file: impl Fn(&T) -> &KeyFile,
@@ -200,11 +201,11 @@ pub(crate) fn newest<T>(
     candidates.max_by_key(|it| file(it).replaces.len())
 }
 
-/// The key of the repository that is there, by the first password that opens it; `None`: there is none.
+/// Finds the master key with the first password that works. Returns `None` if no repository exists yet.
 pub(crate) fn find(files: &dyn Files, passwords: &[&str]) -> Result<Option<Unlocked>, Error> {
     let config = files.read(Kind::Config, NO_ID)?;
     let mut sealed: Vec<_> = config.into_iter().collect();
-    // The configuration may be lost or damaged. These tell as well that there is a repository, and its key.
+    // The configuration may be missing or corrupt, so also check the key against an index and a snapshot file.
     for kind in [Kind::Index, Kind::Snapshot] {
         let smallest = files.list(kind)?.into_iter().min_by_key(|(_, size)| *size);
         if let Some((id, _)) = smallest {
@@ -232,17 +233,17 @@ pub(crate) fn find(files: &dyn Files, passwords: &[&str]) -> Result<Option<Unloc
     })
 }
 
-/// A configuration for restic. Nothing else depends on what it says.
+/// Creates the encrypted configuration file. Only restic uses its contents.
 pub(crate) fn new_config(key: &Key) -> Vec<u8> {
     let random = Id(rand::random());
     let config = json!({"version": 2, "id": random.to_string(), "chunker_polynomial": POLYNOMIAL});
     key.seal(config.to_string().as_bytes())
 }
 
-/// What the configuration is called, of which there is one.
+/// The placeholder ID of the configuration file, which has no ID of its own.
 pub(crate) const NO_ID: Id = Id([0; 32]);
 
-/// Makes the repository. Its configuration is what decides who does; the others open it by `passwords`.
+/// Creates the repository. The task that writes the configuration first wins; the others open it with `passwords`.
 pub(crate) fn make(
     files: &dyn Files,
     password: &str,
@@ -251,17 +252,17 @@ pub(crate) fn make(
     let key = Key(random());
     let file = KeyFile::new(&key, password, BTreeSet::new()).ok_or_else(|| Error::Damaged {
         place: files.describe(),
-        what: "a key that was made just now".to_owned(),
+        what: "the newly generated key".to_owned(),
     })?;
     let copies = file.copies();
-    // First, so that nobody finds a repository without its key.
+    // Write the key files first, so that a configuration never exists without its key.
     for (id, copy) in &copies {
         files.write(Kind::Key, *id, copy)?;
     }
     let config = new_config(&key);
     let written = files.write(Kind::Config, NO_ID, &config);
     match files.read(Kind::Config, NO_ID)? {
-        Some(there) if there == config => Ok((key, file)),
+        Some(stored) if stored == config => Ok((key, file)),
         Some(_) => {
             for (id, _) in &copies {
                 files.remove(Kind::Key, *id)?;
@@ -274,7 +275,7 @@ pub(crate) fn make(
         None => Err(written.err().map_or_else(
             || Error::Damaged {
                 place: files.describe(),
-                what: "the configuration, written just now,".to_owned(),
+                what: "the newly written configuration".to_owned(),
             },
             Error::Files,
         )),
@@ -288,13 +289,13 @@ fn random() -> [u8; 64] {
 }
 
 impl KeyFile {
-    /// It is stored twice, under two names: without one nothing can be read.
+    /// The two copies to store, which differ by a trailing newline. Losing the only key file would lose all backups.
     pub(crate) fn copies(&self) -> [(Id, Vec<u8>); 2] {
         let copies = [self.bytes.clone(), [self.bytes.as_slice(), b"\n"].concat()];
         copies.map(|copy| (hash(&copy), copy))
     }
 
-    /// Its own names, and those that it replaces.
+    /// The IDs of both copies of this key file and of all key files that it replaces.
     pub(crate) fn lineage(&self) -> Vec<Id> {
         let own = self.copies().map(|(id, _)| id);
         self.replaces.iter().copied().chain(own).collect()
@@ -302,10 +303,10 @@ impl KeyFile {
 
     pub(crate) fn new(key: &Key, password: &str, replaces: BTreeSet<Id>) -> Option<Self> {
         let (cost, p) = match password == crate::OPEN {
-            true => CHEAP,
-            false => DEAR,
+            true => WEAK_COST,
+            false => STRONG_COST,
         };
-        let mut file = Locked {
+        let mut file = KeyFileJson {
             kdf: "scrypt".to_owned(),
             n: 1 << cost,
             r: 8,
@@ -324,7 +325,7 @@ impl KeyFile {
             encrypt: BASE64_STANDARD.encode(encrypt),
         };
         let sealed = file
-            .lock(password)?
+            .derive_key(password)?
             .seal(&serde_json::to_vec(&master).ok()?);
         file.data = BASE64_STANDARD.encode(sealed);
         Some(Self {

@@ -1,11 +1,11 @@
-//! A restic repository: big files go in as streams, what is there already is not written again, and
-//! `restic snapshots`, `check` and `dump` read it.
+//! Streams large files into and out of a deduplicating restic repository that `restic snapshots`, `check` and `dump`
+//! can read.
 //!
-//! The format is restic's (its doc/design.rst, "Repository Format"), of which this writes the little that it
-//! needs: chunks may be cut anywhere, and a stream has no size before its end, which the library for this
-//! format wants first. Nor can that one build a file from the chunks of an earlier one.
+//! This implements the small part of restic's format (doc/design.rst, "Repository Format") that backups need; the
+//! format allows any chunk boundaries. The existing Rust library for it does not fit: it needs a file's size before
+//! reading it, and it cannot build a file from the chunks of an earlier one.
 //!
-//! It must not know what a file means. Every call blocks, possibly for ever.
+//! File contents are opaque to this crate. Every call blocks, possibly forever.
 
 mod files;
 mod in_flight;
@@ -39,34 +39,34 @@ pub use self::read::Reader;
 pub use self::snapshot::{Node, Snapshot};
 pub use self::write::{Span, Writer, Written};
 
-/// The password of a repository whose data is not encrypted against anybody who can read the store.
+/// The well-known default password. With it, anyone who can read the store can decrypt the backups.
 pub const OPEN: &str = "qdrant";
 
-/// What can go wrong.
+/// An error from a repository operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The place where the repository lies said so.
+    /// An error from the storage backend.
     #[error(transparent)]
     Files(#[from] Fault),
-    /// Something of the repository is not there, or is not what it was.
-    #[error("{what} of the backup repository {place} is damaged or missing")]
+    /// A file or chunk of the repository is corrupt or missing.
+    #[error("{what} of the backup repository {place} is corrupt or missing")]
     Damaged {
-        /// The repository.
+        /// The repository's location.
         place: String,
-        /// The file, or the chunk.
+        /// A description of the affected file or chunk.
         what: String,
     },
-    /// No key opens with this password.
+    /// The password does not decrypt any of the repository's key files.
     #[error(
-        "the password does not open the backup repository {place}: give the one that it was made with"
+        "wrong password for the backup repository {place}; set the password that it is encrypted with"
     )]
     Password {
-        /// The repository.
+        /// The repository's location.
         place: String,
     },
 }
 
-/// A repository that is open. One is enough for all threads of a process.
+/// An open repository. All threads of a process can share one instance.
 pub struct Repository {
     files: Arc<dyn Files>,
     key: Key,
@@ -74,25 +74,26 @@ pub struct Repository {
     /// When each chunk was last read for a verification.
     verified: Mutex<HashMap<Id, Instant>>,
     known: Mutex<Known>,
-    /// Held while index files are read, so that threads do not each build an index of their own.
+    /// Held while index files are loaded, so that threads do not each rebuild the index.
     refreshing: Mutex<()>,
 }
 
 impl Repository {
-    /// Opens the repository in `files`, and makes it when there is none. Of any number of tasks that make it
-    /// at once one does, and all open the same.
+    /// Opens the repository in `files`, creating it if it does not exist. If several tasks create it concurrently, one
+    /// wins and all of them open that repository.
     ///
     /// # Errors
-    /// [`Error::Password`]: there is one, and it stays as it is; [`Error::Files`].
+    /// [`Error::Password`] if the repository has a different password (it is left unchanged), or [`Error::Files`].
     pub fn open(files: Arc<dyn Files>, password: &str) -> Result<Self, Error> {
         Self::open_with_previous(files, password, None)
     }
 
-    /// The same during a password change: `previous` opens it too. [`Repository::mend`] then adds a key file
-    /// for `password`, and removes those of `previous` once the repository is opened without it.
+    /// Like [`Repository::open`], but also accepts the `previous` password during a password change.
+    /// [`Repository::mend`] then adds a key file for `password`, and removes the old key files once the repository is
+    /// opened without `previous`.
     ///
     /// # Errors
-    /// As [`Repository::open`].
+    /// Same as [`Repository::open`].
     pub fn open_with_previous(
         files: Arc<dyn Files>,
         password: &str,
@@ -119,16 +120,16 @@ impl Repository {
         })
     }
 
-    /// Whether it is there as it was opened. Of a store that was emptied, or filled by others since, it is not.
+    /// Whether the store still holds the repository that was opened, rather than nothing or a different repository.
     ///
     /// # Errors
-    /// Those of the place.
+    /// Any backend error.
     pub fn is_still_there(&self) -> Result<bool, Error> {
         let config = self.files.read(Kind::Config, key::NO_ID)?;
         Ok(config.is_some_and(|config| self.key.open(&config).is_some()))
     }
 
-    /// Where it is, for messages.
+    /// The repository's location, for use in messages.
     #[must_use]
     pub fn describe(&self) -> String {
         self.files.describe()

@@ -1,4 +1,4 @@
-//! One lost file must not cost everything: finds what is gone, and brings back what can be.
+//! Detects lost or corrupt repository files and repairs what it can, so that one lost file does not lose every backup.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -8,38 +8,38 @@ use super::key::{NO_ID, new_config};
 use super::pack::{Packed, read_contents};
 use super::{Error, Id, Kind, Repository};
 
-/// Up to so many packs, one listing of all is cheaper than one for each of their 256 folders.
+/// Up to this many packs, one full listing is cheaper than listing each of the 256 pack folders.
 const FEW_PACKS: usize = 4096;
-/// The most folders that are listed at once.
+/// The maximum number of folders listed concurrently.
 const LISTINGS: usize = 16;
 
 impl Repository {
-    /// Writes the configuration and both key files again where they are lost or damaged, and doubts the packs
-    /// that are gone or cut short, so that the next writer does not rely on them. Gives the files concerned.
-    /// It also keeps the lock that stops `restic prune`, and takes the next step of a password change.
+    /// Rewrites the configuration and both key files if they are missing or corrupt, and marks missing or truncated
+    /// packs as suspect so that new backups do not reference them. Returns the paths of the affected files.
+    /// It also maintains the lock that blocks `restic prune`, and performs the next step of a password change.
     ///
     /// # Errors
-    /// Those of the place; [`Error::Password`] when another repository is there now.
+    /// Any backend error, or [`Error::Password`] if the store now holds a different repository.
     pub fn mend(&self) -> Result<Vec<String>, Error> {
         self.refresh()?;
-        let mut mended = Vec::new();
+        let mut repaired = Vec::new();
         if !self.is_still_there()? {
-            // Only an index that our key opens tells a damaged configuration from somebody else's.
+            // Only an index that our key decrypts proves that this is our repository with a corrupt configuration.
             if self.known().pack_ends().is_empty() {
                 let place = self.describe();
                 return Err(Error::Password { place });
             }
-            mended.push(self.write_again(Kind::Config, NO_ID, &new_config(&self.key))?);
+            repaired.push(self.rewrite(Kind::Config, NO_ID, &new_config(&self.key))?);
         }
-        mended.extend(self.mend_keys()?);
-        mended.extend(self.doubt_lost_packs()?);
+        repaired.extend(self.repair_keys()?);
+        repaired.extend(self.mark_lost_packs()?);
         self.ensure_lock()?;
-        Ok(mended)
+        Ok(repaired)
     }
 
-    /// Checks every pack on which a writer may rely: it deduplicates against all of them.
-    fn doubt_lost_packs(&self) -> Result<Vec<String>, Error> {
-        // Before the list: a pack is written before it is on record.
+    /// Checks every pack that new backups may reference, because a writer deduplicates against all of them.
+    fn mark_lost_packs(&self) -> Result<Vec<String>, Error> {
+        // Read the index before listing: a pack is written before it is indexed, so the listing must include it.
         let ends = self.known().pack_ends();
         let by_folder = match ends.len() > FEW_PACKS {
             true => self.suspects_by_folder(&ends)?,
@@ -51,16 +51,16 @@ impl Repository {
         };
         let mut lost = Vec::new();
         for (pack, end) in suspects {
-            // A list may be behind.
+            // The listing may be stale, so confirm with a read.
             if self.files.piece(pack, end, 1)?.is_none() {
-                self.doubt(pack)?;
+                self.mark_suspect(pack)?;
                 lost.push(Kind::Pack.path(pack));
             }
         }
         Ok(lost)
     }
 
-    /// `None`: the store cannot list single folders.
+    /// Finds suspect packs by listing folders concurrently. Returns `None` if the store cannot list single folders.
     fn suspects_by_folder(&self, ends: &[(Id, u64)]) -> Result<Option<Vec<(Id, u64)>>, Error> {
         let mut folders: BTreeMap<u8, Vec<(Id, u64)>> = BTreeMap::new();
         for &(pack @ Id([folder, ..]), end) in ends {
@@ -85,19 +85,19 @@ impl Repository {
         }
     }
 
-    pub(crate) fn write_again(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<String, Error> {
+    pub(crate) fn rewrite(&self, kind: Kind, id: Id, bytes: &[u8]) -> Result<String, Error> {
         self.files.remove(kind, id)?;
         self.files.write(kind, id, bytes)?;
         Ok(kind.path(id))
     }
 
-    /// Puts on record that nothing new may rely on this pack.
-    pub(crate) fn doubt(&self, pack: Id) -> Result<(), Error> {
+    /// Writes a marker that stops new backups from referencing this pack.
+    pub(crate) fn mark_suspect(&self, pack: Id) -> Result<(), Error> {
         Ok(self.files.write(Kind::Doubt, pack, b"damaged or missing")?)
     }
 
-    /// Makes the packs readable that no index lists, by the list that each has at its end. Writes nothing, so a
-    /// store that can only be read will do; the next prune puts them on record.
+    /// Makes unindexed packs readable by loading their headers. Nothing is written, so this works on a read-only
+    /// store; the next prune adds them to the index.
     pub(crate) fn find_unlisted_packs(&self) -> Result<(), Error> {
         let listed = self.known().packs();
         for (id, size) in self.files.list(Kind::Pack)? {
@@ -109,7 +109,7 @@ impl Repository {
         Ok(())
     }
 
-    /// What a pack says that it holds; nothing where that is damaged.
+    /// Builds an index entry from the pack's header. It has no chunks if the header is corrupt.
     pub(crate) fn unlisted(&self, id: Id, size: u64) -> Result<Packed, Error> {
         let blobs = read_contents(&self.key, self.files.as_ref(), id, size)?;
         Ok(Packed {
@@ -120,7 +120,7 @@ impl Repository {
     }
 }
 
-/// The packs that are not listed, or end before their last chunk does.
+/// The packs that are missing from the listing or too short to contain their last chunk.
 fn suspects(mut ends: Vec<(Id, u64)>, listed: Vec<(Id, u64)>) -> Vec<(Id, u64)> {
     let sizes: HashMap<Id, u64> = listed.into_iter().collect();
     ends.retain(|(pack, end)| sizes.get(pack).is_none_or(|size| size <= end));

@@ -1,16 +1,16 @@
-//! Packs: many chunks in one file, each sealed by itself, with a list of them at the end.
+//! Pack files: many individually encrypted chunks, followed by a header that lists them.
 
 use serde::{Deserialize, Serialize};
 
 use super::key::{Key, OVERHEAD, hash};
 use super::{Error, Files, Id, Kind};
 
-/// A pack is written when it holds so much. It is in memory until then.
-const FULL: usize = 8 * 1024 * 1024;
-/// zstd's level. Vectors hardly shrink, whatever it costs.
+/// A pack is buffered in memory until it reaches this size.
+const TARGET_SIZE: usize = 8 * 1024 * 1024;
+/// The fastest zstd level, because vectors barely compress at any level.
 const LEVEL: i32 = 1;
 
-/// What a chunk is. Chunks of both never share a pack.
+/// The type of a chunk. Data and tree chunks never share a pack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Of {
@@ -18,7 +18,7 @@ pub(crate) enum Of {
     Tree,
 }
 
-/// A chunk in a pack, as an index lists it.
+/// A chunk's entry in an index file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Blob {
     pub(crate) id: Id,
@@ -26,17 +26,17 @@ pub(crate) struct Blob {
     pub(crate) of: Of,
     pub(crate) offset: u32,
     pub(crate) length: u32,
-    /// Its own length, when it is packed smaller.
+    /// Present only if the chunk is compressed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) uncompressed_length: Option<u32>,
 }
 
-/// A pack, as an index lists it.
+/// A pack's entry in an index file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Packed {
     pub(crate) id: Id,
     pub(crate) blobs: Vec<Blob>,
-    /// When it was written, for whoever prunes: one that is young may belong to a backup that is not finished.
+    /// When the pack was written or marked for deletion. A prune keeps recent packs, whose backup may still be running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) time: Option<jiff::Timestamp>,
 }
@@ -62,23 +62,23 @@ impl Pack {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.bytes.len() >= FULL
+        self.bytes.len() >= TARGET_SIZE
     }
 
     pub(crate) fn add(&mut self, key: &Key, id: Id, plain: &[u8]) {
-        let small = zstd::bulk::compress(plain, LEVEL).ok();
-        let small = small.filter(|small| small.len() < plain.len());
-        let sealed = key.seal(small.as_deref().unwrap_or(plain));
-        if self.bytes.capacity() < FULL {
-            // Growing would copy it. What is never written to takes no memory.
-            self.bytes.reserve_exact(2 * FULL);
+        let compressed = zstd::bulk::compress(plain, LEVEL).ok();
+        let compressed = compressed.filter(|compressed| compressed.len() < plain.len());
+        let sealed = key.seal(compressed.as_deref().unwrap_or(plain));
+        if self.bytes.capacity() < TARGET_SIZE {
+            // Allocate once to avoid copying on growth. Pages that are never written use no physical memory.
+            self.bytes.reserve_exact(2 * TARGET_SIZE);
         }
         self.blobs.push(Blob {
             id,
             of: self.of,
-            offset: short(self.bytes.len()),
-            length: short(sealed.len()),
-            uncompressed_length: small.map(|_| short(plain.len())),
+            offset: to_u32(self.bytes.len()),
+            length: to_u32(sealed.len()),
+            uncompressed_length: compressed.map(|_| to_u32(plain.len())),
         });
         self.bytes.extend_from_slice(&sealed);
     }
@@ -89,7 +89,7 @@ impl Pack {
             mut bytes,
             blobs,
         } = self;
-        let mut list = Vec::new();
+        let mut header = Vec::new();
         for blob in &blobs {
             let kind = match (of, blob.uncompressed_length) {
                 (Of::Data, None) => 0,
@@ -97,16 +97,16 @@ impl Pack {
                 (Of::Data, Some(_)) => 2,
                 (Of::Tree, Some(_)) => 3_u8,
             };
-            list.push(kind);
-            list.extend_from_slice(&blob.length.to_le_bytes());
+            header.push(kind);
+            header.extend_from_slice(&blob.length.to_le_bytes());
             if let Some(length) = blob.uncompressed_length {
-                list.extend_from_slice(&length.to_le_bytes());
+                header.extend_from_slice(&length.to_le_bytes());
             }
-            list.extend_from_slice(&blob.id.0);
+            header.extend_from_slice(&blob.id.0);
         }
-        let list = key.seal(&list);
-        bytes.extend_from_slice(&list);
-        bytes.extend_from_slice(&short(list.len()).to_le_bytes());
+        let header = key.seal(&header);
+        bytes.extend_from_slice(&header);
+        bytes.extend_from_slice(&to_u32(header.len()).to_le_bytes());
         let id = hash(&bytes);
         files.write(Kind::Pack, id, &bytes)?;
         Ok(Packed {
@@ -117,7 +117,7 @@ impl Pack {
     }
 }
 
-/// The list at the end of a pack of this size; `None`: it is damaged, or the pack is gone.
+/// Reads the header at the end of a pack of `size` bytes. Returns `None` if it is corrupt or the pack is missing.
 pub(crate) fn read_contents(
     key: &Key,
     files: &dyn Files,
@@ -135,17 +135,17 @@ pub(crate) fn read_contents(
     Ok(sealed.and_then(|sealed| parse_contents(&key.open(&sealed)?)))
 }
 
-fn parse_contents(mut list: &[u8]) -> Option<Vec<Blob>> {
+fn parse_contents(mut header: &[u8]) -> Option<Vec<Blob>> {
     let (mut blobs, mut offset) = (Vec::new(), 0_u32);
-    while let Some([kind]) = take(&mut list) {
-        let length = u32::from_le_bytes(take(&mut list)?);
+    while let Some([kind]) = take(&mut header) {
+        let length = u32::from_le_bytes(take(&mut header)?);
         let uncompressed_length = match kind {
             0 | 1 => None,
-            2 | 3 => Some(u32::from_le_bytes(take(&mut list)?)),
+            2 | 3 => Some(u32::from_le_bytes(take(&mut header)?)),
             _ => return None,
         };
         blobs.push(Blob {
-            id: Id(take(&mut list)?),
+            id: Id(take(&mut header)?),
             of: if kind & 1 == 0 { Of::Data } else { Of::Tree },
             offset,
             length,
@@ -162,7 +162,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     Some(*first)
 }
 
-/// What a chunk was before it was packed; `None`: it is not what its name says.
+/// Decrypts and decompresses a chunk. Returns `None` if that fails or the contents do not match `id`.
 pub(crate) fn unpack(key: &Key, id: Id, sealed: &[u8], raw: Option<u32>) -> Option<Vec<u8>> {
     let opened = key.open(sealed)?;
     let plain = match raw {
@@ -172,12 +172,12 @@ pub(crate) fn unpack(key: &Key, id: Id, sealed: &[u8], raw: Option<u32>) -> Opti
     (hash(&plain) == id).then_some(plain)
 }
 
-/// Packs end long before 4 GiB: the largest chunk is a thousandth of that.
-fn short(length: usize) -> u32 {
+/// Never saturates in practice: packs stay far below 4 GiB, and the largest chunk is 4 MiB.
+fn to_u32(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }
 
-/// How long a chunk is, of whatever a pack says of it.
+/// A chunk's plaintext length, from its stored length and, if it is compressed, its uncompressed length.
 pub(crate) fn plain_length(length: u32, raw: Option<u32>) -> u64 {
     let own = || u64::from(length).saturating_sub(OVERHEAD as u64);
     raw.map_or_else(own, u64::from)

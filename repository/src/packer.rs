@@ -9,30 +9,30 @@ use super::key::hash;
 use super::pack::{Of, Pack, Packed};
 use super::{Error, Id, Repository};
 
-/// The most packs that are uploaded at once. Each is in memory, beside the one that is being filled.
+/// The maximum number of concurrent uploads. Each holds a pack in memory, in addition to the one being filled.
 const UPLOADS: usize = 4;
-/// The packs before the first checkpoint. The number doubles up to the second value, so a short
-/// attempt keeps something and a long one writes few index files.
+/// The initial and maximum number of packs between index checkpoints. The number doubles each time, so a short attempt
+/// keeps some progress and a long one writes few index files.
 const CHECKPOINT_PACKS: (usize, usize) = (4, 256);
-/// A slow upload has a checkpoint after this time, however few its packs.
+/// A slow upload is checkpointed after this long, regardless of the number of packs.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(120);
 
-/// Chunks on their way into packs.
+/// Buffers new chunks into packs and tracks their uploads.
 pub(crate) struct Packer {
     data: Pack,
     trees: Pack,
-    /// In this pack or an earlier one of ours.
+    /// The chunks that this packer has already added, to avoid storing one twice.
     new: HashSet<Id>,
     uploads: InFlight<Result<Packed, Error>>,
-    /// Durable, and in no index yet.
+    /// Packs that are durable but not yet indexed.
     uploaded: Vec<Packed>,
     added: u64,
-    /// The next checkpoint is due with this many packs, or at this time.
+    /// The next checkpoint is due at this pack count or at this time, whichever comes first.
     checkpoint: Option<(usize, Instant)>,
 }
 
 impl Packer {
-    /// It records its packs at the end, so those of a failed attempt are pruned.
+    /// Creates a packer that indexes its packs only at the end, so the packs of a failed attempt are pruned.
     pub(crate) fn new() -> Self {
         Self {
             data: Pack::new(Of::Data),
@@ -45,7 +45,7 @@ impl Packer {
         }
     }
 
-    /// It records its packs as it goes, so the next attempt does not upload them again.
+    /// Creates a packer that indexes its packs at checkpoints, so a retry does not upload them again.
     pub(crate) fn resumable() -> Self {
         Self {
             checkpoint: Some((CHECKPOINT_PACKS.0, Instant::now() + CHECKPOINT_INTERVAL)),
@@ -53,17 +53,17 @@ impl Packer {
         }
     }
 
-    /// Adds a chunk that is not there yet; gives its name.
+    /// Adds a chunk unless the repository already has it, and returns its ID.
     pub(crate) fn add(&mut self, to: &Repository, of: Of, plain: &[u8]) -> Result<Id, Error> {
         let id = hash(plain);
         if !to.has(id) {
-            self.again(to, of, id, plain)?;
+            self.add_copy(to, of, id, plain)?;
         }
         Ok(id)
     }
 
-    /// Adds a chunk whether it is there or not, but not twice.
-    pub(crate) fn again(
+    /// Adds a chunk even if the repository already has it, but at most once per packer.
+    pub(crate) fn add_copy(
         &mut self,
         to: &Repository,
         of: Of,
@@ -82,7 +82,7 @@ impl Packer {
         Ok(())
     }
 
-    /// Writes what is left, and then the index. Gives how much was new.
+    /// Uploads the remaining packs, then writes the index. Returns the number of bytes added.
     pub(crate) fn finish(mut self, to: &Repository) -> Result<u64, Error> {
         self.upload(to, Of::Data)?;
         self.upload(to, Of::Tree)?;
@@ -108,7 +108,7 @@ impl Packer {
         self.uploads.start(move || pack.write(&key, files.as_ref()))
     }
 
-    /// Takes the uploads that have ended, and waits until at most `running` are left.
+    /// Collects finished uploads, and waits until at most `running` remain in flight.
     fn collect(&mut self, running: usize) -> Result<(), Error> {
         while (self.uploads.len() > running || self.uploads.is_ready())
             && let Some(uploaded) = self.uploads.wait()

@@ -12,31 +12,31 @@ use super::{Error, Id, Kind, Repository};
 
 /// The key file of this task's password.
 pub(crate) struct Credentials {
-    /// Until `pending` is done, it may be that of the previous password.
+    /// While `pending` is set, this may still be the previous password's key file.
     pub(crate) file: KeyFile,
-    /// The new password and the previous one, until the new one is known to have its key file.
+    /// The new and the previous password, until the new one is known to have a key file.
     pub(crate) pending: Option<(String, String)>,
-    /// Tasks with the previous password may still start.
+    /// Whether to keep the previous password's key files, because tasks that use it may still start.
     pub(crate) keeps_previous: bool,
 }
 
 impl Repository {
     /// Restores the key files of this task's password and takes the next step of a password change.
-    /// Gives the files that were lost or damaged.
-    pub(crate) fn mend_keys(&self) -> Result<Vec<String>, Error> {
+    /// Returns the paths of the files that were missing or corrupt.
+    pub(crate) fn repair_keys(&self) -> Result<Vec<String>, Error> {
         let credentials = self.credentials.lock();
         let mut credentials = credentials.unwrap_or_else(PoisonError::into_inner);
         if let Some((password, previous)) = &credentials.pending {
             credentials.file = self.add_password(password, previous)?;
             credentials.pending = None;
         }
-        let mut mended = Vec::new();
+        let mut repaired = Vec::new();
         for (id, copy) in credentials.file.copies() {
             if self.files.read(Kind::Key, id)?.as_ref() != Some(&copy) {
-                mended.push(self.write_again(Kind::Key, id, &copy)?);
+                repaired.push(self.rewrite(Kind::Key, id, &copy)?);
             }
         }
-        // Last: both copies of ours were just read back.
+        // Remove old key files last, after both copies of ours have been verified.
         if !credentials.keeps_previous && !credentials.file.replaces.is_empty() {
             for id in self.list(Kind::Key)? {
                 if credentials.file.replaces.contains(&id) {
@@ -44,10 +44,10 @@ impl Repository {
                 }
             }
         }
-        Ok(mended)
+        Ok(repaired)
     }
 
-    /// A key file for `password` that replaces all those of `previous`. It is written unless it exists.
+    /// Returns a key file for `password` that replaces all key files of `previous`, writing it if it does not exist.
     fn add_password(&self, password: &str, previous: &str) -> Result<KeyFile, Error> {
         let opened_by = |password| -> Result<Vec<KeyFile>, Error> {
             let is_ours = |key: &Key| *key == self.key;
@@ -62,7 +62,7 @@ impl Repository {
         }
         replaces.extend(current.iter().flat_map(KeyFile::lineage));
         let file = KeyFile::new(&self.key, password, replaces)
-            .ok_or_else(|| self.damaged("a key that was made just now"))?;
+            .ok_or_else(|| self.damaged("the newly generated key"))?;
         for (id, copy) in file.copies() {
             self.files.write(Kind::Key, id, &copy)?;
         }

@@ -1,10 +1,9 @@
-//! Removes what no snapshot needs, in two steps that are days apart: a pack that nobody needs is marked, and one
-//! that was marked for long enough and is still not needed goes.
+//! Removes unreferenced data in two phases that are days apart: a pack that no snapshot needs is first marked, and is
+//! deleted later if it is still not needed.
 //!
-//! Writers are not asked to stop. Who wrote a pack lately may have no snapshot yet, so what is young is left
-//! alone. Who found a chunk before its pack was marked, and has a snapshot since, gets the pack back: for as long
-//! as it is marked it can be read. Killed at any step it leaves a repository in which everything is on record,
-//! some of it twice.
+//! Writers keep running during a prune. Recent packs are left alone, because their backup may not have a snapshot yet.
+//! A marked pack stays readable, and is unmarked if a later snapshot references it. A prune that is killed at any step
+//! leaves every needed pack indexed, some possibly twice.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -16,12 +15,12 @@ use super::packer::Packer;
 use super::snapshot::Record;
 use super::{Error, Id, Kind, Repository};
 
-/// What a prune goes by.
+/// The grace periods of a prune.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
-    /// What is younger is never marked: it may be of a backup that has no snapshot yet.
+    /// Packs younger than this are never marked, because they may belong to a backup that has no snapshot yet.
     pub young: SignedDuration,
-    /// For so long a mark stands before anything goes.
+    /// How long a pack stays marked before it is deleted.
     pub marked: SignedDuration,
 }
 
@@ -34,31 +33,31 @@ impl Default for Patience {
     }
 }
 
-/// A pack is written anew when less than one part in so many of it is needed.
-const WASTE: u64 = 2;
+/// A pack is repacked if less than 1/`REPACK_RATIO` of it is still needed.
+const REPACK_RATIO: u64 = 2;
 
-/// A time that is further ahead comes from a wrong clock, not from skew.
+/// A timestamp further in the future than this comes from a wrong clock rather than from skew.
 const MAX_SKEW: SignedDuration = SignedDuration::from_hours(24);
 
-/// The time since a pack was written or marked. A missing time, or one from a clock that was ahead, becomes `now`.
+/// The time since a pack was written or marked. A missing or far-future timestamp is reset to `now`.
 fn age(pack: &mut Packed, now: Timestamp) -> SignedDuration {
     pack.time
         .take_if(|time| time.duration_since(now) > MAX_SKEW);
     now.duration_since(*pack.time.get_or_insert(now))
 }
 
-/// What a prune came to, in packs.
+/// The result of a prune, as numbers of packs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pruned {
-    /// Marked: nobody needs them, or what was needed of them was written anew.
+    /// Packs marked for deletion, because they are unreferenced or their needed chunks were repacked.
     pub marked: u64,
-    /// Removed.
+    /// Packs deleted after their grace period.
     pub removed: u64,
-    /// Taken back: somebody needs them after all.
+    /// Packs unmarked, because a snapshot needs them again.
     pub recovered: u64,
 }
 
-/// What an index will say, and which packs go when it does.
+/// The contents of the new index, and the packs to delete once it is written.
 #[derive(Default)]
 struct Plan {
     packs: Vec<Packed>,
@@ -68,19 +67,19 @@ struct Plan {
 }
 
 impl Repository {
-    /// Removes what was marked for long enough, and marks what no snapshot needs. One at a time: the caller's to
-    /// see to. `now` is the wall clock.
+    /// Deletes packs that have been marked long enough, and marks packs that no snapshot needs. The caller must run
+    /// only one prune at a time. `now` is the wall-clock time.
     ///
     /// # Errors
-    /// Whatever was done until then is safe, and the next one goes on.
+    /// A failure at any point leaves the repository consistent, and the next prune continues the work.
     pub fn prune(&self, now: Timestamp, patience: Patience) -> Result<Pruned, Error> {
         self.prune_into(Some(Packer::new()), now, patience)
     }
 
-    /// The same for a place that is full: it writes no pack, so those stay of which anything is needed.
+    /// Like [`Repository::prune`], but for a full store: it does not repack, so partly needed packs are kept.
     ///
     /// # Errors
-    /// As [`Repository::prune`].
+    /// Same as [`Repository::prune`].
     pub fn prune_in_place(&self, now: Timestamp, patience: Patience) -> Result<Pruned, Error> {
         self.prune_into(None, now, patience)
     }
@@ -94,7 +93,7 @@ impl Repository {
         let (read, mut all) = self.every_index()?;
         self.mark_unlisted(&mut all)?;
         let needed = match self.needed() {
-            // Nothing may go, perhaps for months. Every backup adds index files meanwhile, and all are listed.
+            // Deletion may be blocked for months, so still compact the index: every backup adds files to list.
             Err(damage @ Error::Damaged { .. }) => {
                 self.replace_index(&read, all)?;
                 return Err(damage);
@@ -107,32 +106,34 @@ impl Repository {
             .chain(&all.packs_to_delete)
             .flat_map(|pack| &pack.blobs);
         let listed: HashSet<Id> = blobs.map(|blob| blob.id).collect();
-        // A chunk that is needed and listed nowhere may be in a pack whose own list is damaged.
+        // A needed chunk that is in no index may be in a pack whose header is corrupt.
         let all_found = needed.is_subset(&listed);
-        // They are marked from now on: what only they have keeps them, and the rest is elsewhere by now.
-        let doubted: BTreeSet<Id> = self.list(Kind::Doubt)?.into_iter().collect();
-        let (packs, mut doubtful): (_, Vec<_>) = all
+        // Mark suspect packs for deletion. They are recovered below only if they hold the only copy of a needed chunk.
+        let suspect_ids: BTreeSet<Id> = self.list(Kind::Doubt)?.into_iter().collect();
+        let (packs, mut suspect_packs): (_, Vec<_>) = all
             .packs
             .into_iter()
-            .partition(|pack| !doubted.contains(&pack.id));
+            .partition(|pack| !suspect_ids.contains(&pack.id));
         all.packs = packs;
-        doubtful.iter_mut().for_each(|pack| pack.time = Some(now));
-        all.packs_to_delete.extend(doubtful);
-        // Of two that have a chunk the first is taken back, so that is a good one.
+        suspect_packs
+            .iter_mut()
+            .for_each(|pack| pack.time = Some(now));
+        all.packs_to_delete.extend(suspect_packs);
+        // If two marked packs hold a needed chunk, the first one is recovered, so sort the intact packs first.
         all.packs_to_delete
-            .sort_by_key(|pack| doubted.contains(&pack.id));
+            .sort_by_key(|pack| suspect_ids.contains(&pack.id));
         let mut plan = Plan::default();
-        let mut there = HashSet::new();
+        let mut live = HashSet::new();
         for pack in all.packs {
-            there.extend(pack.blobs.iter().map(|blob| blob.id));
-            self.judge(pack, &needed, now, patience, packer.as_mut(), &mut plan)?;
+            live.extend(pack.blobs.iter().map(|blob| blob.id));
+            self.plan_unmarked_pack(pack, &needed, now, patience, packer.as_mut(), &mut plan)?;
         }
         for mut pack in all.packs_to_delete {
-            let missed = |id| needed.contains(&id) && !there.contains(&id);
+            let missed = |id| needed.contains(&id) && !live.contains(&id);
             let since = age(&mut pack, now);
             if pack.blobs.iter().any(|blob| missed(blob.id)) {
-                if !doubted.contains(&pack.id) {
-                    there.extend(pack.blobs.iter().map(|blob| blob.id));
+                if !suspect_ids.contains(&pack.id) {
+                    live.extend(pack.blobs.iter().map(|blob| blob.id));
                 }
                 plan.pruned.recovered += 1;
                 plan.packs.push(pack);
@@ -156,8 +157,7 @@ impl Repository {
         Ok(plan.pruned)
     }
 
-    /// Adds the packs that no index lists as marked ones: their writer has ended early or is still at work, or
-    /// their index is lost.
+    /// Adds unindexed packs to the marked list. Their writer has failed or is still running, or their index was lost.
     fn mark_unlisted(&self, all: &mut Index) -> Result<(), Error> {
         let listed = all.packs.iter().chain(&all.packs_to_delete);
         let listed: HashSet<Id> = listed.map(|pack| pack.id).collect();
@@ -169,8 +169,8 @@ impl Repository {
         Ok(())
     }
 
-    /// What becomes of a pack that is not marked.
-    fn judge(
+    /// Decides whether to keep an unmarked pack, or to repack its needed chunks and mark it.
+    fn plan_unmarked_pack(
         &self,
         mut pack: Packed,
         needed: &HashSet<Id>,
@@ -187,8 +187,8 @@ impl Repository {
                 .filter(|blob| all || needed.contains(&blob.id));
             blobs.map(|blob| u64::from(blob.length)).sum()
         };
-        let stuck = packer.is_none() && size(false) > 0;
-        if stuck || since < patience.young || size(false) * WASTE >= size(true) {
+        let cannot_repack = packer.is_none() && size(false) > 0;
+        if cannot_repack || since < patience.young || size(false) * REPACK_RATIO >= size(true) {
             plan.packs.push(pack);
             return Ok(());
         }
@@ -196,7 +196,7 @@ impl Repository {
         for blob in pack.blobs.iter().filter(|blob| needed.contains(&blob.id)) {
             match self.chunk(blob.id) {
                 Ok(plain) => left.insert(blob.id, (blob.of, plain)),
-                // Whoever reads it says so. Until then the rest of the pack stays where it is.
+                // Keep the pack as it is. The corruption is reported when the chunk is next read.
                 Err(Error::Damaged { .. }) => {
                     plan.packs.push(pack);
                     return Ok(());
@@ -206,7 +206,7 @@ impl Repository {
         }
         if let Some(packer) = packer {
             for (id, (of, plain)) in left {
-                packer.again(self, of, id, &plain)?;
+                packer.add_copy(self, of, id, &plain)?;
             }
         }
         pack.time = Some(now);
@@ -215,25 +215,25 @@ impl Repository {
         Ok(())
     }
 
-    /// The names of all chunks that a snapshot needs. What cannot be read ends it: it would hide what is needed.
+    /// The IDs of all chunks that snapshots reference. Fails on any unreadable tree, which could hide needed chunks.
     fn needed(&self) -> Result<HashSet<Id>, Error> {
         let mut needed = HashSet::new();
-        let mut ahead = Vec::new();
+        let mut pending = Vec::new();
         for id in self.list(Kind::Snapshot)? {
-            // One that went meanwhile needs nothing.
+            // Skip a snapshot that was removed after the listing.
             if let Some(record) = self.load::<Record>(Kind::Snapshot, id)? {
-                ahead.push(record.tree);
+                pending.push(record.tree);
             }
         }
-        // Now: what a snapshot needs was on record before there was the snapshot.
+        // Refresh after reading the snapshots, because a snapshot's chunks are indexed before it is written.
         self.refresh()?;
-        while let Some(tree) = ahead.pop() {
+        while let Some(tree) = pending.pop() {
             if !needed.insert(tree) {
                 continue;
             }
             for entry in self.tree(tree)?.nodes {
                 needed.extend(entry.content.into_iter().flatten());
-                ahead.extend(entry.subtree);
+                pending.extend(entry.subtree);
             }
         }
         Ok(needed)

@@ -1,4 +1,4 @@
-//! One file on its way out of the repository, chunk by chunk.
+//! Reads a file from the repository, chunk by chunk.
 
 use std::collections::HashMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -8,26 +8,26 @@ use super::pack::{plain_length, unpack};
 use super::read_ahead::ReadAhead;
 use super::{Error, Id, Repository};
 
-/// A verified chunk is remembered for at least this long: all readers of the process share that memory.
-const REMEMBERED: Duration = Duration::from_secs(15 * 24 * 3600);
+/// The minimum time for which a chunk's verification is remembered. All readers in the process share that record.
+const VERIFIED_TTL: Duration = Duration::from_secs(15 * 24 * 3600);
 
-/// A file that is being read, from its beginning to its end.
+/// A sequential reader for one file in the repository.
 pub struct Reader {
     repository: Arc<Repository>,
     size: u64,
     content: ReadAhead,
     chunk: Vec<u8>,
-    /// So much of it was given.
-    given: usize,
-    /// What is read counts as verified.
+    /// The number of bytes of `chunk` already returned.
+    position: usize,
+    /// Whether the chunks that are read are recorded as verified.
     verifies: bool,
 }
 
 impl Repository {
-    /// Opens the file that [`super::Writer::finish`] put into this folder. All of its chunks are on record.
+    /// Opens the file that [`super::Writer::finish`] stored in `tree`, after checking that all its chunks are known.
     ///
     /// # Errors
-    /// [`Error::Damaged`] when something of it is not there.
+    /// [`Error::Damaged`] if the tree or any chunk is missing.
     pub fn read(self: &Arc<Self>, tree: Id) -> Result<Reader, Error> {
         self.refresh()?;
         let (size, content) = self.file(tree)?;
@@ -40,16 +40,16 @@ impl Repository {
             size,
             content: ReadAhead::new(Arc::clone(self), content),
             chunk: Vec::new(),
-            given: 0,
+            position: 0,
             verifies,
         }
     }
 
-    /// Opens those chunks of a file of `size` bytes that were not read in this way `within` so long, or are doubted
-    /// since. Who reads them to the end has verified the file, at the cost of what is new in it.
+    /// Opens only those chunks of a `size`-byte file that were not verified in the last `within` or have since become
+    /// suspect. Reading to the end verifies the whole file at the cost of reading only its new data.
     ///
     /// # Errors
-    /// As [`Repository::read`].
+    /// Same as [`Repository::read`].
     pub fn read_unverified(
         self: &Arc<Self>,
         tree: Id,
@@ -59,12 +59,12 @@ impl Repository {
         self.refresh()?;
         let (stored, mut content) = self.file(tree)?;
         let mut verified = self.verified();
-        verified.retain(|_, at| at.elapsed() < within.max(REMEMBERED));
+        verified.retain(|_, at| at.elapsed() < within.max(VERIFIED_TTL));
         let is_recent = |id: &Id| verified.get(id).is_some_and(|at| at.elapsed() < within);
         content.retain(|id| !(is_recent(id) && self.has(*id)));
         drop(verified);
         let left = self.size_of(&content)?.filter(|_| stored == size);
-        let left = left.ok_or_else(|| self.damaged(format!("the file in the folder {tree}")))?;
+        let left = left.ok_or_else(|| self.damaged(format!("the file in tree {tree}")))?;
         Ok(self.reader(left, content, true))
     }
 
@@ -72,7 +72,7 @@ impl Repository {
         self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The bytes of these chunks together; `None`: one of them is nowhere.
+    /// The total size of these chunks, or `None` if any of them cannot be found.
     fn size_of(&self, chunks: &[Id]) -> Result<Option<u64>, Error> {
         let length = |id: &Id| {
             let (_, chunk) = self.known().places(*id).next()?;
@@ -84,39 +84,39 @@ impl Repository {
         Ok(chunks.iter().map(length).sum())
     }
 
-    /// Whether the file in this folder is on record with all that it needs, and nothing of that is marked to go,
-    /// unless that may be taken back.
+    /// Whether all chunks of the file in `tree` exist in packs that new backups may reference. With `marked_too`, any
+    /// known pack counts, including those marked for deletion.
     pub(crate) fn is_whole(&self, tree: Id, marked_too: bool) -> Result<bool, Error> {
         let (_, content) = self.file(tree)?;
         let known = self.known();
         Ok(marked_too || known.holds(tree) && content.iter().all(|id| known.holds(*id)))
     }
 
-    /// The size and the chunks of the only file in this folder.
+    /// The size and chunk IDs of the single file in `tree`.
     pub(crate) fn file(&self, tree: Id) -> Result<(u64, Vec<Id>), Error> {
         let file = self.tree(tree)?.nodes.pop();
-        let file = file.ok_or_else(|| self.damaged(format!("the folder {tree}")))?;
+        let file = file.ok_or_else(|| self.damaged(format!("tree {tree}")))?;
         let content = file.content.unwrap_or_default();
         match self.size_of(&content)? == Some(file.size) {
             true => Ok((file.size, content)),
-            false => Err(self.damaged(format!("a chunk of the file in the folder {tree}"))),
+            false => Err(self.damaged(format!("a chunk of the file in tree {tree}"))),
         }
     }
 
-    /// A chunk. Where it is not there, or another one, twice, its pack is doubted: the next backup that has what
-    /// is in there writes it again, and then every older one has it as well.
-    pub(crate) fn sure(&self, id: Id) -> Result<Vec<u8>, Error> {
-        let again = |_| {
+    /// Reads a chunk, retrying once with a refreshed index. If it is still missing or corrupt, marks its packs as
+    /// suspect, so that the next backup with the same data uploads it again, which also repairs older backups.
+    pub(crate) fn chunk_with_recovery(&self, id: Id) -> Result<Vec<u8>, Error> {
+        let retry = |_| {
             self.refresh()?;
             self.find_unlisted_packs()?;
             self.chunk(id)
         };
-        match self.chunk(id).or_else(again) {
+        match self.chunk(id).or_else(retry) {
             Err(damaged @ Error::Damaged { .. }) => {
                 let packs: Vec<Id> = self.known().places(id).map(|(pack, _)| pack).collect();
                 for pack in packs {
-                    // It may be doubted already; and that it is damaged is what the caller has to hear.
-                    let _ = self.doubt(pack);
+                    // Ignore the result: the pack may already be marked, and the caller needs the corruption error.
+                    let _ = self.mark_suspect(pack);
                 }
                 Err(damaged)
             }
@@ -124,7 +124,7 @@ impl Repository {
         }
     }
 
-    /// A chunk, which is exactly what was written.
+    /// Reads a chunk from the first location where it passes its integrity check.
     pub(crate) fn chunk(&self, id: Id) -> Result<Vec<u8>, Error> {
         let places: Vec<_> = self.known().places(id).collect();
         for (pack, chunk) in &places {
@@ -135,27 +135,25 @@ impl Repository {
                 return Ok(plain);
             }
         }
-        let at = places
-            .iter()
-            .map(|(pack, _)| format!(" in the pack {pack}"));
-        Err(self.damaged(format!("the chunk {id}{}", at.collect::<String>())))
+        let at = places.iter().map(|(pack, _)| format!(" in pack {pack}"));
+        Err(self.damaged(format!("chunk {id}{}", at.collect::<String>())))
     }
 }
 
 impl Reader {
-    /// Its size in bytes.
+    /// The total number of bytes that this reader returns.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Reads the next bytes into `buffer` and gives their number, 0 at the end.
+    /// Reads the next bytes into `buffer` and returns their count, or 0 at the end of the file.
     ///
     /// # Errors
-    /// After any error this can only be dropped.
+    /// After any error the reader can only be dropped.
     pub fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
-        while self.given == self.chunk.len() {
-            (self.chunk, self.given) = (Vec::new(), 0);
+        while self.position == self.chunk.len() {
+            (self.chunk, self.position) = (Vec::new(), 0);
             let Some((next, chunk)) = self.content.next_chunk()? else {
                 return Ok(0);
             };
@@ -164,12 +162,12 @@ impl Reader {
                 self.repository.verified().insert(next, Instant::now());
             }
         }
-        let left = self.chunk.get(self.given..).unwrap_or_default();
+        let left = self.chunk.get(self.position..).unwrap_or_default();
         let length = left.len().min(buffer.len());
         if let (Some(to), Some(from)) = (buffer.get_mut(..length), left.get(..length)) {
             to.copy_from_slice(from);
         }
-        self.given += length;
+        self.position += length;
         Ok(length)
     }
 }

@@ -1,5 +1,5 @@
-//! Fetches the chunks of a file ahead of its reader: neighbours in a pack with one range read, and
-//! several range reads at once.
+//! Prefetches a file's chunks. Adjacent chunks in a pack are fetched with one range read, and several range reads run
+//! concurrently.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use super::index::Chunk;
 use super::pack::unpack;
 use super::{Error, Fault, Id, Repository};
 
-/// The most bytes in one range read, unless it is a single chunk.
+/// The maximum size of a range read, unless a single chunk is larger.
 const RANGE: u64 = 4 * 1024 * 1024;
-/// The most ranges in memory, counting the one that is being unpacked: 16 MiB for each reader.
+/// The maximum number of ranges in memory, including the one being decoded. This is 16 MiB per reader.
 const RANGES: usize = 4;
 
-/// Chunks that follow each other in the file and in one pack.
+/// Chunks that are consecutive both in the file and in one pack.
 #[derive(Default)]
 struct Run {
     chunks: VecDeque<(Id, Option<Chunk>)>,
-    /// Where `bytes` begin in the pack.
+    /// The offset of `bytes` in the pack.
     offset: u64,
-    /// Empty if the range read has failed.
+    /// Empty if the range read failed.
     bytes: Vec<u8>,
 }
 
@@ -52,7 +52,7 @@ impl ReadAhead {
                 self.request()?;
             }
             if let Some((run, bytes)) = self.requests.wait() {
-                // After a failure each chunk is retried alone below, which reports an error that lasts.
+                // If the range read failed, each chunk is retried individually below, which reports persistent errors.
                 let bytes = bytes.ok().flatten().unwrap_or_default();
                 self.current = Run { bytes, ..run };
             }
@@ -62,7 +62,7 @@ impl ReadAhead {
         };
         let plain = match chunk.and_then(|chunk| self.unpack(id, chunk)) {
             Some(plain) => plain,
-            None => self.repository.sure(id)?,
+            None => self.repository.chunk_with_recovery(id)?,
         };
         Ok(Some((id, plain)))
     }
@@ -74,7 +74,7 @@ impl ReadAhead {
         unpack(&self.repository.key, id, sealed, chunk.raw())
     }
 
-    /// Starts to read the next run.
+    /// Starts fetching the next run of adjacent chunks.
     fn request(&mut self) -> Result<(), Error> {
         let Some(first) = self.unrequested.pop_front() else {
             return Ok(());

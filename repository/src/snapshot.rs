@@ -1,4 +1,4 @@
-//! Snapshots: what is kept, as a tree of folders that explains itself.
+//! restic snapshots, each of which references a self-describing tree of folders and files.
 
 use std::sync::Arc;
 
@@ -9,15 +9,15 @@ use super::packer::Packer;
 use super::tree::Entry;
 use super::{Error, Id, Kind, Repository};
 
-/// What a snapshot says of itself.
+/// The metadata of a restic snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// When.
+    /// The timestamp that `restic snapshots` shows.
     pub time: jiff::Timestamp,
-    /// Of whom: restic groups by it.
+    /// The source of the backup. restic groups snapshots by this field.
     #[serde(default)]
     pub hostname: String,
-    /// What it is called.
+    /// Labels that identify the snapshot.
     #[serde(default)]
     pub tags: Vec<String>,
 }
@@ -31,38 +31,43 @@ pub(crate) struct Record {
     paths: Vec<String>,
 }
 
-/// A thing in a snapshot.
+/// An entry in a snapshot's tree.
 #[derive(Clone, Debug)]
 pub enum Node {
-    /// A small file.
+    /// A small file, with its name and contents.
     File(String, Vec<u8>),
-    /// A folder with what is in it.
+    /// A folder, with its name and children.
     Folder(String, Vec<Node>),
-    /// A folder that [`super::Writer::finish`] made.
+    /// A named folder whose tree was created by [`super::Writer::finish`].
     Written(String, Id),
 }
 
 impl Repository {
-    /// Keeps what is in `root` as a snapshot. Before it is written every chunk that it needs was seen to be on
-    /// record. `again`: also where it is marked to go, which the next prune takes back; so no prune may be under way.
+    /// Creates a snapshot of `root`, after checking that every chunk it needs is indexed. `allow_marked` also accepts
+    /// packs that are marked for deletion, which the next prune unmarks; no prune may be running in that case.
     ///
     /// # Errors
-    /// [`Error::Damaged`] when one is not: nothing is kept.
+    /// [`Error::Damaged`] if a chunk is missing. No snapshot is created then.
     pub fn keep(
         self: &Arc<Self>,
         about: Snapshot,
         root: Vec<Node>,
-        again: bool,
+        allow_marked: bool,
     ) -> Result<Id, Error> {
         self.refresh()?;
         let mut packer = Packer::new();
-        let tree = self.folder(&mut packer, root, again)?;
+        let tree = self.folder(&mut packer, root, allow_marked)?;
         packer.finish(self)?;
         let paths = vec!["/".to_owned()];
         self.save(Kind::Snapshot, &Record { about, tree, paths })
     }
 
-    fn folder(&self, packer: &mut Packer, nodes: Vec<Node>, again: bool) -> Result<Id, Error> {
+    fn folder(
+        &self,
+        packer: &mut Packer,
+        nodes: Vec<Node>,
+        allow_marked: bool,
+    ) -> Result<Id, Error> {
         let mut listed = Vec::new();
         for node in nodes {
             let (name, subtree) = match node {
@@ -71,8 +76,10 @@ impl Repository {
                     listed.push(Entry::file(&name, content.len() as u64, vec![id]));
                     continue;
                 }
-                Node::Folder(name, inside) => (name, self.folder(packer, inside, again)?),
-                Node::Written(name, written) if self.is_whole(written, again)? => (name, written),
+                Node::Folder(name, inside) => (name, self.folder(packer, inside, allow_marked)?),
+                Node::Written(name, written) if self.is_whole(written, allow_marked)? => {
+                    (name, written)
+                }
                 Node::Written(name, _) => {
                     return Err(self.damaged(format!("a chunk of {name}")));
                 }
@@ -82,16 +89,16 @@ impl Repository {
         packer.folder(self, listed)
     }
 
-    /// All snapshots that are not damaged.
+    /// Lists all snapshots, skipping corrupt ones.
     ///
     /// # Errors
-    /// It is complete, or not given.
+    /// Any backend error. A partial list is never returned.
     pub fn snapshots(&self) -> Result<Vec<(Id, Snapshot)>, Error> {
         let mut all = Vec::new();
         for id in self.list(Kind::Snapshot)? {
             match self.load::<Record>(Kind::Snapshot, id) {
                 Ok(Some(record)) => all.push((id, record.about)),
-                // It went meanwhile; or it is as good as lost, and the next prune names it.
+                // Skip snapshots that were just removed or are corrupt. The next prune reports the corrupt ones.
                 Ok(None) | Err(Error::Damaged { .. }) => {}
                 Err(other) => return Err(other),
             }
@@ -99,10 +106,10 @@ impl Repository {
         Ok(all)
     }
 
-    /// A [`Node::File`] at the root of a snapshot; `None`: there is none.
+    /// Reads a [`Node::File`] at the root of a snapshot. Returns `None` if the snapshot or the file does not exist.
     ///
     /// # Errors
-    /// Those of the place; [`Error::Damaged`].
+    /// Any backend error, or [`Error::Damaged`].
     pub fn small_file(&self, snapshot: Id, name: &str) -> Result<Option<Vec<u8>>, Error> {
         let Some(record) = self.load::<Record>(Kind::Snapshot, snapshot)? else {
             return Ok(None);
@@ -113,13 +120,15 @@ impl Repository {
             .into_iter()
             .find(|entry| entry.is_named(name));
         let chunk = file.and_then(|file| file.content?.pop());
-        chunk.map(|chunk| self.sure(chunk)).transpose()
+        chunk
+            .map(|chunk| self.chunk_with_recovery(chunk))
+            .transpose()
     }
 
-    /// Gives up a snapshot. What only it needed stays until somebody prunes.
+    /// Removes a snapshot. Data that only this snapshot referenced remains until it is pruned.
     ///
     /// # Errors
-    /// Those of the place.
+    /// Any backend error.
     pub fn forget(&self, id: Id) -> Result<(), Error> {
         Ok(self.files.remove(Kind::Snapshot, id)?)
     }

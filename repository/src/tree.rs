@@ -1,4 +1,4 @@
-//! Folders: chunks that list files and other folders, as restic reads them.
+//! restic trees: chunks that list the files and subfolders of a folder.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,13 +6,13 @@ use super::pack::Of;
 use super::packer::Packer;
 use super::{Error, Id, Repository};
 
-/// A folder. restic wants its entries in the order of their names.
+/// A folder listing. restic requires the entries to be sorted by name.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Tree {
     pub(crate) nodes: Vec<Entry>,
 }
 
-/// A file or a folder in a folder.
+/// A file or subfolder in a tree.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     name: String,
@@ -24,7 +24,7 @@ pub(crate) struct Entry {
     /// The chunks of a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) content: Option<Vec<Id>>,
-    /// The folder itself.
+    /// The ID of a subfolder's tree.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) subtree: Option<Id>,
 }
@@ -36,7 +36,7 @@ enum Kind {
     Dir,
 }
 
-/// Go's mark of a folder in a mode.
+/// The directory bit of a Go file mode (`os.ModeDir`).
 const FOLDER: u32 = 1 << 31;
 
 impl Entry {
@@ -67,7 +67,7 @@ impl Entry {
     }
 }
 
-/// restic writes names as Go quotes them.
+/// Escapes a name like Go's `strconv.Quote`, as restic does.
 fn escaped(name: &str) -> String {
     let mut escaped = String::with_capacity(name.len());
     for character in name.chars() {
@@ -81,21 +81,21 @@ fn escaped(name: &str) -> String {
 }
 
 impl Packer {
-    /// Adds a folder; gives its name.
+    /// Adds a tree with these entries and returns its ID.
     pub(crate) fn folder(&mut self, to: &Repository, mut nodes: Vec<Entry>) -> Result<Id, Error> {
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
         let tree = serde_json::to_vec(&Tree { nodes });
         let mut tree = tree.map_err(|why| Error::Files(why.into()))?;
-        // As restic writes it, so that equal folders have equal names.
+        // restic appends a newline. Do the same, so that identical trees get identical IDs.
         tree.push(b'\n');
         self.add(to, Of::Tree, &tree)
     }
 }
 
 impl Repository {
-    /// What is in a folder.
+    /// Reads and parses a tree.
     pub(crate) fn tree(&self, id: Id) -> Result<Tree, Error> {
-        let tree = serde_json::from_slice(&self.sure(id)?);
-        tree.map_err(|_| self.damaged(format!("the folder {id}")))
+        let tree = serde_json::from_slice(&self.chunk_with_recovery(id)?);
+        tree.map_err(|_| self.damaged(format!("tree {id}")))
     }
 }

@@ -1,5 +1,5 @@
-//! One file on its way into the repository: cut into chunks where its content says so, so that what has not
-//! changed is cut as before and found again.
+//! Writes a file to the repository with content-defined chunking, so that unchanged data produces the same chunks and
+//! is deduplicated.
 
 use std::sync::Arc;
 
@@ -10,44 +10,44 @@ use super::packer::Packer;
 use super::tree::Entry;
 use super::{Error, Id, Repository};
 
-/// Chunks as restic has them.
-const SMALLEST: u32 = 512 * 1024;
-const USUAL: u32 = 1024 * 1024;
-const LARGEST: u32 = 4 * 1024 * 1024;
+/// Chunk sizes similar to restic's own.
+const MIN_CHUNK: u32 = 512 * 1024;
+const AVERAGE_CHUNK: u32 = 1024 * 1024;
+const MAX_CHUNK: u32 = 4 * 1024 * 1024;
 
-/// A file that is being written. If it is dropped before [`Writer::finish`], the next writer reuses most of what
-/// it has uploaded. A prune marks the rest once it is no longer young.
+/// A streaming writer for one file. If it is dropped before [`Writer::finish`], the next writer reuses most of the
+/// uploaded data, and a prune marks the rest after the grace period.
 pub struct Writer {
     repository: Arc<Repository>,
-    /// Not cut yet.
+    /// Buffered bytes that have not been chunked yet.
     rest: Vec<u8>,
     size: u64,
     content: Vec<Id>,
-    /// Where the present span begins: in `content`, and in bytes.
+    /// The start of the current span, as an index into `content` and as a byte offset.
     span: (usize, u64),
     packer: Packer,
 }
 
-/// A stretch of a file in chunks of its own, which a later file can have without anybody reading it.
+/// A range of a file that starts and ends at chunk boundaries, so that a later file can reuse it without reading it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     chunks: Vec<Id>,
     size: u64,
 }
 
-/// What a file came to.
+/// The result of writing a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The folder that holds it and nothing else.
+    /// The ID of the tree that contains only this file.
     pub tree: Id,
-    /// Its size in bytes.
+    /// The file's size in bytes.
     pub size: u64,
-    /// What was new of it, in bytes, packed.
+    /// The number of new bytes stored, after deduplication and compression.
     pub added: u64,
 }
 
 impl Repository {
-    /// Begins to write a file.
+    /// Starts writing a file.
     ///
     /// # Errors
     /// The index could not be read.
@@ -68,21 +68,21 @@ impl Writer {
     /// Appends `bytes`.
     ///
     /// # Errors
-    /// After any error this can only be dropped.
+    /// After any error the writer can only be dropped.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.size += bytes.len() as u64;
         self.rest.extend_from_slice(bytes);
-        // With less than the largest chunk in sight the cut would depend on how the bytes come.
-        while self.rest.len() >= LARGEST as usize {
+        // Cut only with a maximum-size chunk buffered, so that boundaries do not depend on the sizes of the writes.
+        while self.rest.len() >= MAX_CHUNK as usize {
             self.cut()?;
         }
         Ok(())
     }
 
-    /// Ends a chunk here, and gives all that was pushed since the last such end.
+    /// Forces a chunk boundary and returns the span written since the previous forced boundary.
     ///
     /// # Errors
-    /// As [`Writer::push`].
+    /// Same as [`Writer::push`].
     pub fn end_span(&mut self) -> Result<Span, Error> {
         while !self.rest.is_empty() {
             self.cut()?;
@@ -94,16 +94,16 @@ impl Writer {
         })
     }
 
-    /// Whether all of a span of an earlier file is there to stay.
+    /// Whether all chunks of a span from an earlier file are in packs that new backups may reference.
     #[must_use]
     pub fn may_reuse(&self, span: &Span) -> bool {
         span.chunks.iter().all(|id| self.repository.has(*id))
     }
 
-    /// The same of an earlier file as a whole.
+    /// Like [`Writer::may_reuse`], for the whole file in `tree`.
     ///
     /// # Errors
-    /// Those of the place.
+    /// Any backend error.
     pub fn may_reuse_file(&self, tree: Id) -> Result<bool, Error> {
         match self.repository.is_whole(tree, false) {
             Err(Error::Damaged { .. }) => Ok(false),
@@ -111,10 +111,10 @@ impl Writer {
         }
     }
 
-    /// Appends a span of an earlier file. [`Repository::keep`] looks again whether it is there.
+    /// Appends a span from an earlier file. [`Repository::keep`] checks again that its chunks still exist.
     ///
     /// # Errors
-    /// As [`Writer::push`].
+    /// Same as [`Writer::push`].
     pub fn reuse(&mut self, span: &Span) -> Result<(), Error> {
         self.end_span()?;
         self.content.extend(&span.chunks);
@@ -123,7 +123,7 @@ impl Writer {
     }
 
     fn cut(&mut self) -> Result<(), Error> {
-        let chunker = FastCDC::new(&self.rest, SMALLEST, USUAL, LARGEST);
+        let chunker = FastCDC::new(&self.rest, MIN_CHUNK, AVERAGE_CHUNK, MAX_CHUNK);
         let (_, length) = chunker.cut(0, self.rest.len());
         let chunk = self.rest.drain(..length.clamp(1, self.rest.len()));
         let id = self
@@ -133,11 +133,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Says that there are no more bytes. The file is durable, under this name in a folder of its own, when this
-    /// returns.
+    /// Completes the file and stores it as `name` in a tree of its own. The file is durable when this returns.
     ///
     /// # Errors
-    /// Nothing refers to what was written.
+    /// On error, nothing references the uploaded data, so it is eventually pruned.
     pub fn finish(mut self, name: &str) -> Result<Written, Error> {
         self.end_span()?;
         let file = Entry::file(name, self.size, self.content);

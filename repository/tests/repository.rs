@@ -1,4 +1,4 @@
-//! Files through a repository and back, beside restic itself.
+//! Round-trip, repair and prune tests, cross-checked with restic itself.
 
 #![allow(
     clippy::unwrap_used,
@@ -35,7 +35,7 @@ fn open(dir: &Path) -> Arc<Repository> {
 
 fn write(to: &Arc<Repository>, content: &[u8]) -> Written {
     let mut writer = to.write().unwrap();
-    // Of an odd length, so that no boundary falls on one of ours.
+    // Use an odd write size, so that writes do not align with chunk boundaries.
     for piece in content.chunks(70_001) {
         writer.push(piece).unwrap();
     }
@@ -73,7 +73,7 @@ fn keep(of: &Arc<Repository>, tag: &str, tree: Id) -> Id {
 }
 
 #[test]
-fn what_is_written_is_read_again_by_others_and_by_restic() {
+fn a_written_file_is_readable_by_other_instances_and_by_restic() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     for content in [Vec::new(), noise(1, 1), noise(2, 40 * MIB)] {
@@ -95,14 +95,14 @@ fn what_is_written_is_read_again_by_others_and_by_restic() {
 }
 
 #[test]
-fn what_is_there_is_not_written_again() {
+fn existing_data_is_deduplicated() {
     let dir = TempDir::new().unwrap();
     let mut content = noise(4, 60 * MIB);
     let first = write(&open(dir.path()), &content);
     assert!(first.added >= 60 * MIB as u64);
     let again = write(&open(dir.path()), &content);
     assert_eq!((again.tree, again.added), (first.tree, 0));
-    // A hundred bytes more, in the middle: everything after them has moved.
+    // Insert 100 bytes in the middle, which shifts everything after them.
     content.splice(30 * MIB..30 * MIB, noise(5, 100));
     let changed = write(&open(dir.path()), &content);
     assert!(changed.added < 5 * MIB as u64, "{changed:?}");
@@ -110,7 +110,7 @@ fn what_is_there_is_not_written_again() {
 }
 
 #[test]
-fn of_many_who_make_it_one_does_and_all_open_the_same() {
+fn concurrent_creators_all_open_the_same_repository() {
     let dir = TempDir::new().unwrap();
     let at = dir.path();
     let written = std::thread::scope(|scope| {
@@ -128,7 +128,7 @@ fn of_many_who_make_it_one_does_and_all_open_the_same() {
 }
 
 #[test]
-fn a_wrong_password_is_said_and_changes_nothing() {
+fn a_wrong_password_is_reported_and_changes_nothing() {
     let dir = TempDir::new().unwrap();
     let files = Arc::new(Folder(dir.path().to_owned()));
     let ours = Arc::new(Repository::open(files.clone(), "correct horse").unwrap());
@@ -142,7 +142,7 @@ fn a_wrong_password_is_said_and_changes_nothing() {
 }
 
 #[test]
-fn every_damage_is_found_and_nothing_else_is_called_one() {
+fn every_corrupt_pack_is_detected_without_false_positives() {
     let dir = TempDir::new().unwrap();
     let content = noise(7, 3 * MIB);
     let written = write(&open(dir.path()), &content);
@@ -169,13 +169,13 @@ fn every_damage_is_found_and_nothing_else_is_called_one() {
         }
         fs::write(&at, before).unwrap();
     }
-    // Two files, each with a pack of data and one of its folder, damaged in three ways.
+    // Two files, each with a data pack and a tree pack, each corrupted in three ways.
     assert_eq!(found, 12);
     assert!(read(&open(dir.path()), written.tree).unwrap() == content);
 }
 
 #[test]
-fn nothing_is_kept_that_lacks_a_chunk() {
+fn no_snapshot_is_created_if_a_chunk_is_missing() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     let written = write(&ours, &noise(9, 2 * MIB));
@@ -191,7 +191,6 @@ fn nothing_is_kept_that_lacks_a_chunk() {
     assert!(ours.snapshots().unwrap().is_empty());
 }
 
-/// So many hours from now.
 fn later(hours: i64) -> Timestamp {
     Timestamp::now() + SignedDuration::from_hours(hours)
 }
@@ -206,7 +205,7 @@ fn size(dir: &Path) -> u64 {
 }
 
 #[test]
-fn what_nobody_needs_goes_in_two_steps_and_what_is_needed_never() {
+fn unreferenced_packs_are_deleted_in_two_phases_and_needed_ones_never() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     let (kept, gone) = (noise(10, 5 * MIB), noise(11, 20 * MIB));
@@ -215,7 +214,7 @@ fn what_nobody_needs_goes_in_two_steps_and_what_is_needed_never() {
     let forgotten = keep(&ours, "gone", second.tree);
     ours.forget(forgotten).unwrap();
     let full = size(dir.path());
-    // It is young, whatever its snapshot says.
+    // Recent packs are not marked, even though their snapshot is gone.
     assert_eq!(prune(&ours, 1), Pruned::default());
     assert!(prune(&ours, 25).marked > 0);
     assert_eq!(prune(&ours, 72).removed, 0);
@@ -234,12 +233,12 @@ fn what_nobody_needs_goes_in_two_steps_and_what_is_needed_never() {
 }
 
 #[test]
-fn packs_that_are_needed_in_part_are_written_anew() {
+fn partly_needed_packs_are_repacked() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     let mut content = noise(14, 12 * MIB);
     let first = write(&ours, &content);
-    // One chunk in the middle stays, or two.
+    // Only one or two chunks in the middle remain in use.
     content.drain(..5 * MIB);
     content.truncate(3 * MIB);
     let second = write(&ours, &content);
@@ -262,13 +261,13 @@ fn packs_that_are_needed_in_part_are_written_anew() {
 }
 
 #[test]
-fn a_backup_that_a_prune_overtook_is_taken_back() {
+fn a_backup_overtaken_by_a_prune_succeeds_on_retry() {
     let dir = TempDir::new().unwrap();
     let slow = open(dir.path());
     let content = noise(12, 3 * MIB);
     let written = write(&slow, &content);
     prune(&open(dir.path()), 25);
-    // All of it is there and may go any day, so no snapshot may rely on it; it can still be read.
+    // The packs are marked for deletion: they are still readable, but a new snapshot must not reference them.
     let root = || vec![Node::Written("shard-0".to_owned(), written.tree)];
     assert!(slow.keep(about("a"), root(), false).is_err());
     assert!(read(&slow, written.tree).unwrap() == content);
@@ -280,7 +279,7 @@ fn a_backup_that_a_prune_overtook_is_taken_back() {
 }
 
 #[test]
-fn a_snapshot_that_somebody_removed_is_kept_again_with_what_was_marked() {
+fn a_removed_snapshot_can_be_recreated_from_marked_packs() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     let content = noise(15, 3 * MIB);
@@ -296,7 +295,7 @@ fn a_snapshot_that_somebody_removed_is_kept_again_with_what_was_marked() {
 }
 
 #[test]
-fn no_single_file_but_a_pack_costs_any_data() {
+fn losing_any_single_file_except_a_pack_loses_no_data() {
     let damages: [fn(&Path); 3] = [
         |at| fs::remove_file(at).unwrap(),
         |at| fs::write(at, &fs::read(at).unwrap()[..10]).unwrap(),
@@ -313,7 +312,7 @@ fn no_single_file_but_a_pack_costs_any_data() {
             let before = open(dir.path());
             let tree = write(&before, &content).tree;
             keep(&before, "a", tree);
-            // One index has everything now.
+            // The prune merges everything into a single index file.
             prune(&before, 1);
             let files = Folder(dir.path().to_owned());
             let (id, _) = files.list(kind).unwrap()[0];
@@ -330,13 +329,13 @@ fn no_single_file_but_a_pack_costs_any_data() {
                 keep(&ours, "a", tree);
             }
             if kind == Kind::Snapshot && files.read(kind, id).unwrap().is_some() {
-                // Nobody knows what it needs, so nothing goes until a person has removed it.
+                // A corrupt snapshot could reference anything, so pruning fails until an operator removes it.
                 write(&ours, &noise(17, MIB));
                 let refused = ours.prune(later(25), Patience::default()).unwrap_err();
                 assert_eq!(
                     files.list(Kind::Index).unwrap().len(),
                     1,
-                    "they do not pile up"
+                    "index files are still compacted"
                 );
                 assert!(refused.to_string().contains(&kind.path(id)), "{refused}");
                 files.remove(kind, id).unwrap();
@@ -353,7 +352,7 @@ fn no_single_file_but_a_pack_costs_any_data() {
 }
 
 #[test]
-fn the_configuration_of_another_repository_is_not_mended() {
+fn the_configuration_of_another_repository_is_not_overwritten() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     write(&ours, &noise(17, 10));
@@ -388,7 +387,7 @@ fn a_span_is_reused_until_its_pack_is_gone() {
 }
 
 #[test]
-fn a_verification_reads_what_it_has_not_read_lately() {
+fn verification_skips_recently_verified_chunks() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     let verify = |file: Written, within| {
@@ -407,7 +406,7 @@ fn a_verification_reads_what_it_has_not_read_lately() {
     assert!(verify(Written { size: 1, ..first }, Duration::MAX).is_err());
 }
 
-/// A repository with a backup of this content, in one pack of which it needs a third.
+/// Creates a backup of `content` that needs only a third of its data pack.
 fn partly_needed(dir: &Path, content: &[u8]) -> Id {
     let ours = open(dir);
     let mut mixed = ours.write().unwrap();
@@ -421,14 +420,14 @@ fn partly_needed(dir: &Path, content: &[u8]) -> Id {
 }
 
 #[test]
-fn a_prune_that_hangs_for_days_at_any_step_takes_nothing_from_those_who_went_on() {
+fn a_prune_that_stalls_for_days_at_any_step_does_not_harm_later_backups() {
     let (content, wanted_again) = (noise(21, MIB / 2), noise(22, MIB));
     for step in 0.. {
         let dir = TempDir::new().unwrap();
         let tree = partly_needed(dir.path(), &content);
         let (at, left) = (dir.path().to_owned(), AtomicI32::new(step));
         let (made, backup) = std::sync::mpsc::channel();
-        // Meanwhile another task backs up what the prune takes for garbage, and prunes as well.
+        // During the stall, another task backs up data that the stalled prune considers garbage, and also prunes.
         let hang = move || {
             if left.fetch_sub(1, Ordering::Relaxed) == 0 {
                 let other = open(&at);
@@ -459,7 +458,7 @@ fn a_prune_that_hangs_for_days_at_any_step_takes_nothing_from_those_who_went_on(
 }
 
 #[test]
-fn a_prune_that_is_killed_at_any_step_takes_nothing_that_is_needed() {
+fn a_prune_killed_at_any_step_deletes_nothing_that_is_needed() {
     let content = noise(21, MIB / 2);
     for changes in 0.. {
         let dir = TempDir::new().unwrap();
@@ -491,7 +490,7 @@ fn a_prune_that_is_killed_at_any_step_takes_nothing_that_is_needed() {
 }
 
 #[test]
-fn what_was_lost_is_written_again_by_the_next_backup() {
+fn the_next_backup_uploads_lost_chunks_again() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     let content = noise(13, 20 * MIB);
@@ -504,9 +503,9 @@ fn what_was_lost_is_written_again_by_the_next_backup() {
     assert!(matches!(error, Error::Damaged { .. }), "{error}");
     let again = write(&ours, &content);
     assert!(again.added > 5 * MIB as u64, "{again:?}");
-    // The older backup has it as well.
+    // The new upload also repairs the older backup.
     assert!(read(&open(dir.path()), written.tree).unwrap() == content);
-    // What took its place is on record, and what was lost no more.
+    // After pruning, the index lists the replacement pack and no longer the lost one.
     prune(&ours, 25);
     prune(&ours, 80);
     assert!(read(&open(dir.path()), written.tree).unwrap() == content);
@@ -514,7 +513,7 @@ fn what_was_lost_is_written_again_by_the_next_backup() {
 }
 
 #[test]
-fn a_time_from_a_clock_that_was_ahead_does_not_keep_a_pack() {
+fn a_far_future_timestamp_does_not_keep_a_pack() {
     let dir = TempDir::new().unwrap();
     let ours = open(dir.path());
     write(&ours, &noise(23, 10));
@@ -542,10 +541,10 @@ fn a_lock_stops_restic_prune() {
         .env("RESTIC_PASSWORD", OPEN)
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&pruned.stderr);
+    let stderr = String::from_utf8_lossy(&pruned.stderr);
     assert!(
-        !pruned.status.success() && said.contains("already locked"),
-        "{said}"
+        !pruned.status.success() && stderr.contains("already locked"),
+        "{stderr}"
     );
     assert_eq!(size(dir.path()), full);
 }

@@ -1,4 +1,4 @@
-//! A repository in a directory, as restic finds it.
+//! Test support: a repository backend in a local directory that restic can also open.
 
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 
 use repository::{Fault, Files, Id, Kind, OPEN};
 
-/// Files in a directory.
+/// A backend that stores the repository in a directory.
 pub struct Folder(pub PathBuf);
 
 impl Folder {
@@ -16,7 +16,7 @@ impl Folder {
     }
 }
 
-fn there<T>(result: std::io::Result<T>) -> Result<Option<T>, Fault> {
+fn if_exists<T>(result: std::io::Result<T>) -> Result<Option<T>, Fault> {
     match result {
         Ok(read) => Ok(Some(read)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -26,7 +26,7 @@ fn there<T>(result: std::io::Result<T>) -> Result<Option<T>, Fault> {
 
 fn files(below: &Path) -> Result<Vec<(Id, u64)>, Fault> {
     let mut found = Vec::new();
-    for entry in there(fs::read_dir(below))?.into_iter().flatten() {
+    for entry in if_exists(fs::read_dir(below))?.into_iter().flatten() {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             found.extend(files(&entry.path())?);
@@ -45,7 +45,7 @@ impl Files for Folder {
     fn list(&self, kind: Kind) -> Result<Vec<(Id, u64)>, Fault> {
         match kind {
             Kind::Config => {
-                let config = there(fs::metadata(self.0.join("config")))?;
+                let config = if_exists(fs::metadata(self.0.join("config")))?;
                 Ok(config
                     .map(|it| (Id([0; 32]), it.len()))
                     .into_iter()
@@ -56,11 +56,11 @@ impl Files for Folder {
     }
 
     fn read(&self, kind: Kind, id: Id) -> Result<Option<Vec<u8>>, Fault> {
-        there(fs::read(self.at(kind, id)))
+        if_exists(fs::read(self.at(kind, id)))
     }
 
     fn piece(&self, pack: Id, offset: u64, length: usize) -> Result<Option<Vec<u8>>, Fault> {
-        let Some(mut file) = there(fs::File::open(self.at(Kind::Pack, pack)))? else {
+        let Some(mut file) = if_exists(fs::File::open(self.at(Kind::Pack, pack)))? else {
             return Ok(None);
         };
         file.seek(SeekFrom::Start(offset))?;
@@ -79,7 +79,7 @@ impl Files for Folder {
     }
 
     fn remove(&self, kind: Kind, id: Id) -> Result<(), Fault> {
-        there(fs::remove_file(self.at(kind, id))).map(drop)
+        if_exists(fs::remove_file(self.at(kind, id))).map(drop)
     }
 
     fn list_pack_folder(&self, first_byte: u8) -> Result<Option<Vec<(Id, u64)>>, Fault> {
@@ -92,7 +92,7 @@ impl Files for Folder {
     }
 }
 
-/// The same, where something comes before each change: a kill, or a long wait.
+/// A directory backend that calls a hook before each write or removal, to simulate a kill or a long stall.
 pub struct Disturbed<F>(pub Folder, pub F);
 
 impl<F: Fn() -> Result<(), Fault> + Send + Sync + 'static> Files for Disturbed<F> {
@@ -123,7 +123,7 @@ impl<F: Fn() -> Result<(), Fault> + Send + Sync + 'static> Files for Disturbed<F
     }
 }
 
-/// Runs restic on the repository; `None`, with a word, where there is no restic.
+/// Runs restic on the repository. If restic is not installed, prints a notice and returns `None`.
 pub fn restic(repository: &Path, args: &[&str]) -> Option<Output> {
     let run = Command::new("restic")
         .args(["--no-cache", "--no-lock", "--repo"])
@@ -133,19 +133,19 @@ pub fn restic(repository: &Path, args: &[&str]) -> Option<Output> {
         .output();
     match run {
         Ok(output) => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            assert!(output.status.success(), "restic {args:?}: {said}");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success(), "restic {args:?}: {stderr}");
             Some(output)
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            println!("skipped: there is no restic here");
+            println!("skipped: restic is not installed");
             None
         }
         Err(error) => panic!("restic: {error}"),
     }
 }
 
-/// Bytes that differ everywhere.
+/// Deterministic pseudo-random bytes, which neither compress nor deduplicate.
 pub fn noise(seed: u32, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9) | 1;
     let next = |_| {

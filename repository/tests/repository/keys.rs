@@ -1,4 +1,4 @@
-//! Password changes, and key files that ask too much of scrypt.
+//! Tests password changes and key files with excessive scrypt parameters.
 
 use std::fs;
 use std::path::Path;
@@ -67,7 +67,7 @@ fn a_password_change_can_be_reversed_half_way() {
         (keys(dir), opens(dir, OPEN), opens(dir, "new")),
         (2, true, false)
     );
-    // restic accepts a key file that names those it replaces.
+    // restic accepts a key file with our extra `replaces` field.
     restic(dir, &["snapshots"]);
 }
 

@@ -1,4 +1,4 @@
-//! Large repositories and slow stores: how many requests are made, and how many at once.
+//! Tests the number and concurrency of requests, which matter for large repositories and slow stores.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,7 +20,7 @@ struct Calls {
     most: usize,
 }
 
-/// Counts calls, and holds the first ones back until `wanted` of them run at once.
+/// Counts calls, and blocks the first ones until `wanted` of them run concurrently.
 #[derive(Default)]
 struct Meter {
     wanted: usize,
@@ -62,7 +62,7 @@ struct Metered {
     data_reads: Meter,
     pack_writes: Meter,
     pack_listings: Meter,
-    /// The next listing of the index shows nothing, as one beside a prune can.
+    /// Makes the next index listing empty, as can happen during a concurrent prune.
     torn: AtomicBool,
     /// Runs after each listing of the index.
     index_listed: Box<dyn Fn() + Send + Sync>,
@@ -114,7 +114,7 @@ impl Files for Metered {
     fn piece(&self, pack: Id, offset: u64, length: usize) -> Result<Option<Vec<u8>>, Fault> {
         assert!(length <= 4 * MIB + 32, "{length}");
         let read = || self.folder.piece(pack, offset, length);
-        // Shorter ones are trees.
+        // Shorter reads fetch trees, which are not counted.
         match length > MIB / 16 {
             true => self.data_reads.measure(read),
             false => read(),
@@ -144,7 +144,7 @@ fn write_chunks(to: &Arc<Repository>, content: &[u8], size: usize) -> Id {
     writer.finish("a").unwrap().tree
 }
 
-/// Eight different bytes for each number.
+/// Eight unique bytes for each number in the range.
 fn numbers(range: std::ops::Range<u64>) -> Vec<u8> {
     range.flat_map(u64::to_le_bytes).collect()
 }
@@ -171,7 +171,7 @@ fn four_packs_are_written_and_four_ranges_are_read_at_once() {
     let reads = files.data_reads.calls();
     assert_eq!((reads.total, reads.most), (18, 4));
 
-    // A reader that is not drained fetches no more than its bound.
+    // A reader that stops early prefetches no more than its limit.
     let mut reader = ours.read(tree).unwrap();
     reader.read(&mut [0]).unwrap();
     drop(reader);
@@ -179,7 +179,7 @@ fn four_packs_are_written_and_four_ranges_are_read_at_once() {
 }
 
 #[test]
-fn an_upload_that_was_cut_off_resumes_even_after_a_prune() {
+fn an_interrupted_upload_resumes_even_after_a_prune() {
     let dir = TempDir::new().unwrap();
     let content = noise(31, 90 * MIB);
     let mut first = open(dir.path()).write().unwrap();
@@ -240,7 +240,7 @@ fn a_listing_that_misses_index_files_is_not_trusted() {
     }
 }
 
-/// Opens the repository. `hook` runs after each later listing of the index, and gets its number.
+/// Opens the repository. `hook` runs after each subsequent index listing, with that listing's sequence number.
 fn open_with_hook(dir: &Path, hook: impl Fn(usize) + Send + Sync + 'static) -> Arc<Repository> {
     let count = Arc::new(Mutex::new(None));
     let listings = Arc::clone(&count);
@@ -260,7 +260,7 @@ fn open_with_hook(dir: &Path, hook: impl Fn(usize) + Send + Sync + 'static) -> A
     repository
 }
 
-/// Prunes, and puts back the index files that the prune has removed, as if it had stalled before that.
+/// Simulates a prune that stalled before removing the old index files, by pruning and then restoring them.
 fn stalled_prune(dir: &Path, hours: i64) -> BTreeSet<Id> {
     let folder = Folder(dir.to_owned());
     let content = |id| (id, folder.read(Kind::Index, id).unwrap().unwrap());
@@ -344,7 +344,7 @@ fn overlapping_prunes_leave_every_pack_in_the_index() {
 #[test]
 fn the_folders_of_a_large_repository_are_searched_concurrently() {
     let dir = TempDir::new().unwrap();
-    // All begin first, while the index is still quick to list.
+    // Create all writers first, while the index is still small and quick to list.
     let writer = open(dir.path());
     let writers: Vec<_> = (0..2050).map(|_| writer.write().unwrap()).collect();
     for (n, mut writer) in writers.into_iter().enumerate() {
