@@ -1,11 +1,11 @@
-//! Every precondition of destruction, refusing and granting.
+//! Tests every precondition of a destructive action, both when it allows and when it refuses.
 
 #![allow(
     clippy::type_complexity,
     clippy::unwrap_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "tables of named changes, and helpers of tests that may fail loudly"
+    reason = "tests use tables of named changes, and their helpers may panic"
 )]
 
 use planner::decision::{DiscardReason, QuarantineReason};
@@ -106,7 +106,7 @@ fn claim_lost() -> DiscardReason {
     }
 }
 
-/// A survivor whose claim to generation 2 is open, and the store that says so.
+/// A survivor with an open claim to generation 2, and a store that records the claim.
 fn claimant() -> (Disk, Observed<Store>) {
     let mut disk = disk(Stage::Member, true);
     let label = disk.label.as_mut().unwrap();
@@ -120,7 +120,7 @@ fn claimant() -> (Disk, Observed<Store>) {
         begun: false,
     });
     let Observed::Known(mut there) = store("ours", formed()) else {
-        panic!("it is known")
+        panic!("the store is readable")
     };
     let mut open = there.generations[&1].clone();
     open.claim.token = "two".into();
@@ -143,16 +143,19 @@ fn change(store: &mut Observed<Store>) -> &mut Store {
 }
 
 #[test]
-fn raft_starts_over_only_for_our_own_open_claim_upon_the_highest_generation() {
+fn raft_is_reset_only_for_our_own_open_claim_on_the_highest_generation() {
     let (disk, store) = claimant();
     assert_eq!(may_reinit(&disk, false, &store), Ok(()));
-    assert!(may_reinit(&disk, true, &store).is_err(), "it runs");
+    assert!(
+        may_reinit(&disk, true, &store).is_err(),
+        "Qdrant is running"
+    );
     let of_disk: [(&str, &dyn Fn(&mut Disk)); 6] = [
         ("no data label", &|d| d.label = None),
         ("no claim", &|d| {
             d.label.as_mut().unwrap().recovery_claim = None
         }),
-        ("no member", &|d| {
+        ("not a member", &|d| {
             d.label.as_mut().unwrap().stage = Stage::Joining
         }),
         ("no data", &|d| d.collections = false),
@@ -194,13 +197,16 @@ fn raft_starts_over_only_for_our_own_open_claim_upon_the_highest_generation() {
 }
 
 #[test]
-fn a_peer_goes_on_in_its_old_generation_only_before_raft_began_anew_and_after_the_claim() {
+fn a_peer_resumes_its_old_generation_only_if_its_claim_failed_before_raft_was_reset() {
     let (mut disk, mut store) = claimant();
-    assert!(may_resume(&disk, &store).is_err(), "it is open");
+    assert!(may_resume(&disk, &store).is_err(), "the claim is open");
     assert!(may_resume(&disk, &Observed::Unknown("it hangs".to_owned())).is_err());
     let mut gone = store.clone();
     change(&mut gone).generations.remove(&2);
-    assert!(may_resume(&disk, &gone).is_err(), "it may land late");
+    assert!(
+        may_resume(&disk, &gone).is_err(),
+        "the claim may still arrive late"
+    );
     let mut lost = store.clone();
     change(&mut lost)
         .generations
@@ -213,12 +219,12 @@ fn a_peer_goes_on_in_its_old_generation_only_before_raft_began_anew_and_after_th
     assert_eq!(may_resume(&disk, &store), Ok(()));
     let label = disk.label.as_mut().unwrap();
     label.recovery_claim.as_mut().unwrap().begun = true;
-    assert!(may_resume(&disk, &store).is_err(), "Raft began anew");
+    assert!(may_resume(&disk, &store).is_err(), "Raft was reset");
     assert!(may_resume(&self::disk(Stage::Member, true), &store).is_err());
 }
 
 #[test]
-fn a_survivor_rejoins_only_into_the_highest_generation_that_counts_on_it() {
+fn a_survivor_rejoins_only_the_highest_generation_and_only_if_listed_in_it() {
     let second = ClusterIdentity {
         format: FORMAT,
         service: "vectors".to_owned(),
@@ -256,7 +262,7 @@ fn a_survivor_rejoins_only_into_the_highest_generation_that_counts_on_it() {
     assert_eq!(may_rejoin(&second, &again, false, Some(&proven)), Ok(()));
     assert!(
         may_rejoin(&second, &member, true, Some(&proven)).is_err(),
-        "it runs"
+        "Qdrant is running"
     );
     for proven in [None, Some(id(1, "ours")), Some(id(3, "three"))] {
         assert!(may_rejoin(&second, &member, false, proven.as_ref()).is_err());
@@ -281,7 +287,7 @@ fn a_survivor_rejoins_only_into_the_highest_generation_that_counts_on_it() {
 }
 
 #[test]
-fn a_copy_is_dropped_after_going_over_only_where_a_settled_member_has_one() {
+fn a_replica_is_dropped_after_a_rejoin_only_if_a_settled_member_has_one() {
     let settled = [PeerId(1)].into();
     assert_eq!(
         may_drop_own_copy(&[PeerId(1), PeerId(2)].into(), &settled),
@@ -293,7 +299,7 @@ fn a_copy_is_dropped_after_going_over_only_where_a_settled_member_has_one() {
 }
 
 #[test]
-fn an_abandoned_claim_frees_its_disk_and_nothing_less_does() {
+fn a_claimants_disk_is_wiped_only_if_its_own_claim_was_abandoned() {
     let founding = disk(Stage::Founding, false);
     let there = store("ours", abandoned());
     assert!(may_discard(&claim_abandoned(), &founding, false, &there).is_ok());
@@ -326,7 +332,7 @@ fn a_claim_is_lost_only_when_another_has_its_number() {
 }
 
 #[test]
-fn a_member_is_never_wiped_on_the_ground_of_a_claim() {
+fn a_member_is_never_wiped_because_of_a_claim() {
     for stage in [Stage::Member, Stage::Joining] {
         for ground in [claim_abandoned(), claim_lost()] {
             for there in [store("ours", abandoned()), store("theirs", None)] {

@@ -1,4 +1,4 @@
-//! How long a task that was asked to stop waits for the others to take over.
+//! Tests how long a stopping task waits for the other nodes to take over its replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -79,7 +79,7 @@ fn report(n: u8) -> NodeReport {
     }
 }
 
-/// Three peers, of which we are number 1 and number 2 leads; one shard in three copies.
+/// Three peers and one shard with three replicas. This task is peer 1, and peer 2 is the leader.
 struct Scene {
     seen: Observation,
     collections: Collections,
@@ -140,13 +140,13 @@ impl Scene {
             handover: HandOver::default(),
         };
         for n in [2, 3] {
-            scene.hear(n, |_| ());
+            scene.report_from(n, |_| ());
         }
         scene.copies(3, &[(1, true), (2, true), (3, true)]);
         scene
     }
 
-    fn hear(&mut self, n: u8, change: impl FnOnce(&mut NodeReport)) {
+    fn report_from(&mut self, n: u8, change: impl FnOnce(&mut NodeReport)) {
         let mut report = report(n);
         change(&mut report);
         let probe = Probe::Task {
@@ -163,7 +163,7 @@ impl Scene {
         }
     }
 
-    /// The copies of shard `c/0`: peer, and whether it is Active.
+    /// Sets the replicas of shard `c/0`, each as a peer id and whether it is Active.
     fn copies(&mut self, factor: u32, copies: &[(u64, bool)]) {
         let copy = |active| Copy {
             state: match active {
@@ -191,7 +191,7 @@ impl Scene {
         self.collections = Observed::Known([(name, Observed::Known(collection))].into());
     }
 
-    /// Our copy of `c/0` is on its way to peer 2, or not.
+    /// Starts or ends a transfer of the local replica of `c/0` to peer 2.
     fn moves(&mut self, moves: bool) {
         let transfer = planner::repair::cluster_view::Transfer {
             shard: ShardId(0),
@@ -208,8 +208,8 @@ impl Scene {
         }
     }
 
-    fn look(&mut self) -> HandOverDecision {
-        let look = HandOverInput {
+    fn decide(&mut self) -> HandOverDecision {
+        let decide = HandOverInput {
             seen: &self.seen,
             collections: &self.collections,
             held: self.held,
@@ -217,7 +217,7 @@ impl Scene {
             backup_is_due: self.backup_is_due,
             passed: STEP,
         };
-        self.handover.verdict(&settings(), look)
+        self.handover.verdict(&settings(), decide)
     }
 
     fn short(&self) -> Vec<String> {
@@ -227,51 +227,51 @@ impl Scene {
 }
 
 #[test]
-fn it_waits_while_somebody_can_take_over() {
+fn waits_while_another_node_can_take_over() {
     let mut scene = Scene::new();
     for _ in 0..60 {
-        assert_eq!(scene.look(), HandOverDecision::Wait);
+        assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
-    // Ours is dropped already: one step further, and nothing is short.
+    // Once the local replica is dropped, no shard is reported as under-replicated.
     scene.copies(3, &[(2, true), (3, true)]);
     assert_eq!(
-        (scene.look(), scene.short()),
+        (scene.decide(), scene.short()),
         (HandOverDecision::Wait, vec![])
     );
 }
 
 #[test]
-fn it_is_done_when_the_cluster_does_not_list_it() {
+fn is_done_once_the_cluster_no_longer_lists_the_peer() {
     let mut scene = Scene::new();
-    scene.hear(3, |report| report.peers = peers([2, 3]));
+    scene.report_from(3, |report| report.peers = peers([2, 3]));
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::Wait,
-        "only the leader's word counts"
+        "only the leader's report counts"
     );
-    scene.hear(2, |report| report.peers = peers([2, 3]));
-    assert_eq!(scene.look(), HandOverDecision::Done { quiet: false });
+    scene.report_from(2, |report| report.peers = peers([2, 3]));
+    assert_eq!(scene.decide(), HandOverDecision::Done { quiet: false });
     scene.qdrant(|qdrant| qdrant.consensus_stopped = true);
-    assert_eq!(scene.look(), HandOverDecision::Done { quiet: true });
+    assert_eq!(scene.decide(), HandOverDecision::Done { quiet: true });
     let mut scene = Scene::new();
     scene.qdrant(|qdrant| qdrant.consensus_stopped = true);
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::Wait,
         "consensus may have broken"
     );
     scene.qdrant(|qdrant| qdrant.peers = peers([1]));
-    assert_eq!(scene.look(), HandOverDecision::Done { quiet: true });
-    // Of another generation, or another service, it says nothing of ours.
+    assert_eq!(scene.decide(), HandOverDecision::Done { quiet: true });
+    // A leader of another generation or service is irrelevant.
     let mut scene = Scene::new();
-    scene.hear(2, |report| {
+    scene.report_from(2, |report| {
         report.peers = peers([2, 3]);
         report.generation = None;
     });
-    assert_eq!(scene.look(), HandOverDecision::Wait);
-    // A leader that lists nobody has not looked yet.
-    scene.hear(2, |report| report.peers.clear());
-    assert_eq!(scene.look(), HandOverDecision::Wait);
+    assert_eq!(scene.decide(), HandOverDecision::Wait);
+    // A leader with an empty peer list has not queried its Qdrant yet.
+    scene.report_from(2, |report| report.peers.clear());
+    assert_eq!(scene.decide(), HandOverDecision::Wait);
 }
 
 #[test]
@@ -280,33 +280,33 @@ fn a_leader_that_removed_itself_is_done_although_its_qdrant_is_suspended() {
         let mut scene = Scene::new();
         scene.seen.child = Child::Running(Observed::Unknown("it is suspended".to_owned()));
         for n in [2, 3] {
-            scene.hear(n, |report| {
+            scene.report_from(n, |report| {
                 (report.leads, report.peers) = (false, peers([2, 3]))
             });
         }
         scene
     };
-    assert_eq!(removed().look(), HandOverDecision::Done { quiet: false });
+    assert_eq!(removed().decide(), HandOverDecision::Done { quiet: false });
 
     let mut minority = removed();
-    minority.hear(3, |_| ());
-    assert_eq!(minority.look(), HandOverDecision::Wait);
+    minority.report_from(3, |_| ());
+    assert_eq!(minority.decide(), HandOverDecision::Wait);
 
     // The followers' reports are older than our join.
     let mut listed_by_leader = removed();
-    listed_by_leader.hear(4, |report| report.leads = true);
-    assert_eq!(listed_by_leader.look(), HandOverDecision::Wait);
+    listed_by_leader.report_from(4, |report| report.leads = true);
+    assert_eq!(listed_by_leader.decide(), HandOverDecision::Wait);
     let mut answering = removed();
     answering.seen.child = Scene::new().seen.child;
-    assert_eq!(answering.look(), HandOverDecision::Wait);
+    assert_eq!(answering.decide(), HandOverDecision::Wait);
 }
 
 #[test]
-fn who_is_no_member_waits_for_nobody() {
+fn a_non_member_does_not_wait() {
     let mut scene = Scene::new();
     scene.seen.child = Child::Stopped;
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::NoPeer)
     );
     let mut scene = Scene::new();
@@ -314,168 +314,168 @@ fn who_is_no_member_waits_for_nobody() {
         label.stage = Stage::Joining;
     }
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::NoPeer)
     );
     let mut scene = Scene::new();
     scene.qdrant(|qdrant| qdrant.peers = peers([1]));
     scene.seen.peers.clear();
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::Alone)
     );
-    // A Qdrant that does not answer may still be taken over from.
+    // The other nodes can still take over from an unresponsive Qdrant.
     let mut scene = Scene::new();
     scene.seen.child = Child::Running(Observed::Unknown("slow".to_owned()));
-    assert_eq!(scene.look(), HandOverDecision::Wait);
+    assert_eq!(scene.decide(), HandOverDecision::Wait);
 }
 
 #[test]
-fn it_gives_up_when_all_end_or_nobody_answers() {
+fn stops_waiting_when_all_members_are_stopping_or_unreachable() {
     let mut scene = Scene::new();
-    scene.hear(2, |report| report.details.ending = true);
-    assert_eq!(scene.look(), HandOverDecision::Wait);
-    scene.hear(3, |report| report.details.ending = true);
+    scene.report_from(2, |report| report.details.ending = true);
+    assert_eq!(scene.decide(), HandOverDecision::Wait);
+    scene.report_from(3, |report| report.details.ending = true);
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::AllEnd)
     );
-    assert_eq!(scene.short(), ["c/0 has 0 of 3 copies elsewhere"]);
+    assert_eq!(scene.short(), ["c/0 has 0 of 3 replicas elsewhere"]);
     let mut scene = Scene::new();
     scene.seen.peers.clear();
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::Wait,
-        "one question may get lost"
+        "a single probe may fail"
     );
-    assert_eq!(scene.look(), HandOverDecision::Wait);
+    assert_eq!(scene.decide(), HandOverDecision::Wait);
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::NobodyAnswers)
     );
 }
 
 #[test]
-fn an_election_is_waited_for_and_a_lost_quorum_is_not() {
+fn waits_for_an_election_but_not_for_a_lost_quorum() {
     let mut scene = Scene::new();
     scene.qdrant(|qdrant| qdrant.has_leader = false);
     let rounds = ELECTION.as_secs();
     for _ in 0..rounds {
-        assert_eq!(scene.look(), HandOverDecision::Wait);
+        assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::NoConsensus)
     );
-    // One that ends in time begins the count anew.
+    // An election that finishes in time resets the timer.
     let mut scene = Scene::new();
     for _ in 0..3 {
         scene.qdrant(|qdrant| qdrant.commits = Some(false));
         for _ in 0..rounds {
-            assert_eq!(scene.look(), HandOverDecision::Wait);
+            assert_eq!(scene.decide(), HandOverDecision::Wait);
         }
         scene.qdrant(|qdrant| qdrant.commits = Some(true));
-        assert_eq!(scene.look(), HandOverDecision::Wait);
+        assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
 }
 
 #[test]
-fn a_controller_that_may_do_nothing_is_not_waited_for() {
+fn does_not_wait_for_a_paused_controller() {
     let mut scene = Scene::new();
     scene.held = true;
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::Held)
     );
 }
 
 #[test]
-fn who_has_taken_all_others_out_is_not_out_itself() {
+fn the_last_remaining_peer_does_not_count_as_removed() {
     let mut scene = Scene::new();
-    scene.hear(2, |report| report.details.ending = true);
+    scene.report_from(2, |report| report.details.ending = true);
     scene.seen.peers.remove(&address(3));
-    // The others are out, and one of them still answers.
+    // The other peers were removed, but one of them is still reachable.
     scene.qdrant(|qdrant| {
         qdrant.peers = peers([1]);
         qdrant.leads = true;
     });
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::Alone)
     );
-    // It has taken itself out last.
+    // Finally the peer has removed itself too.
     scene.qdrant(|qdrant| qdrant.consensus_stopped = true);
-    assert_eq!(scene.look(), HandOverDecision::Done { quiet: true });
+    assert_eq!(scene.decide(), HandOverDecision::Done { quiet: true });
 }
 
 #[test]
-fn that_all_end_is_believed_at_once_only_when_everybody_who_is_listed_says_so() {
+fn a_full_shutdown_is_accepted_immediately_only_if_every_listed_peer_reports_it() {
     let ends = |report: &mut NodeReport| report.details.ending = true;
     let mut scene = Scene::new();
-    scene.hear(2, ends);
-    scene.hear(3, ends);
+    scene.report_from(2, ends);
+    scene.report_from(3, ends);
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::AllEnd)
     );
-    // The third may serve, and only its answer was lost.
+    // The third peer may still be serving, with only its response lost.
     let mut scene = Scene::new();
-    scene.hear(2, ends);
+    scene.report_from(2, ends);
     scene.seen.peers.remove(&address(3));
     for _ in 0..2 {
-        assert_eq!(scene.look(), HandOverDecision::Wait);
+        assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::AllEnd)
     );
 }
 
 #[test]
-fn an_only_copy_is_waited_for_when_it_should_have_others() {
+fn waits_for_an_only_replica_if_the_replication_factor_is_higher() {
     let mut scene = Scene::new();
     scene.copies(3, &[(1, true), (2, false)]);
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::Wait,
-        "the controller makes one at once"
+        "the controller creates another replica immediately"
     );
-    assert_eq!(scene.short(), ["c/0 has 0 of 3 copies elsewhere"]);
+    assert_eq!(scene.short(), ["c/0 has 0 of 3 replicas elsewhere"]);
     scene.copies(1, &[(1, true)]);
-    // Nothing is moved while clients are still answered here.
+    // Nothing is moved while this task is still serving clients.
     scene.lingers = true;
     for _ in 0..30 {
-        assert_eq!(scene.look(), HandOverDecision::Wait);
+        assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
     scene.lingers = false;
-    // The controller moves it, and while it does that it is waited for.
+    // The task keeps waiting while the controller is moving the replica.
     for _ in 0..11 {
-        assert_eq!(scene.look(), HandOverDecision::Wait);
+        assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
     scene.moves(true);
     for _ in 0..30 {
-        assert_eq!(scene.look(), HandOverDecision::Wait);
+        assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
     scene.moves(false);
     for _ in 0..12 {
-        assert_eq!(scene.look(), HandOverDecision::Wait);
+        assert_eq!(scene.decide(), HandOverDecision::Wait);
     }
-    let HandOverDecision::GiveUp(HandOverHopeless::OnlyCopies(shards)) = scene.look() else {
-        panic!("{:?}", scene.look());
+    let HandOverDecision::GiveUp(HandOverHopeless::OnlyCopies(shards)) = scene.decide() else {
+        panic!("{:?}", scene.decide());
     };
     assert_eq!(shards.len(), 1);
-    // A copy on one who ends, or whose Qdrant is down, is none.
+    // A replica does not count if its task is stopping or its Qdrant is down.
     scene.copies(2, &[(1, true), (2, true)]);
-    scene.hear(2, |report| report.details.ending = true);
-    assert_eq!(scene.short(), ["c/0 has 0 of 2 copies elsewhere"]);
-    scene.hear(2, |report| report.serves = false);
-    assert_eq!(scene.short(), ["c/0 has 0 of 2 copies elsewhere"]);
-    scene.hear(2, |_| ());
-    assert_eq!(scene.short(), ["c/0 has 1 of 2 copies elsewhere"]);
-    // What cannot be read is no reason to hurry.
+    scene.report_from(2, |report| report.details.ending = true);
+    assert_eq!(scene.short(), ["c/0 has 0 of 2 replicas elsewhere"]);
+    scene.report_from(2, |report| report.serves = false);
+    assert_eq!(scene.short(), ["c/0 has 0 of 2 replicas elsewhere"]);
+    scene.report_from(2, |_| ());
+    assert_eq!(scene.short(), ["c/0 has 1 of 2 replicas elsewhere"]);
+    // Unreadable collections are no reason to stop waiting.
     scene.collections = Observed::Unknown("busy".to_owned());
     assert_eq!(
-        (scene.look(), scene.short()),
+        (scene.decide(), scene.short()),
         (HandOverDecision::Wait, vec![])
     );
 }
@@ -485,22 +485,30 @@ fn a_move_of_the_only_replica_yields_to_a_final_backup() {
     let mut scene = Scene::new();
     scene.backup_is_due = true;
     scene.seen.disk.voters = peers([1, 2]);
-    assert_eq!(scene.look(), HandOverDecision::Wait, "others have replicas");
+    assert_eq!(
+        scene.decide(),
+        HandOverDecision::Wait,
+        "others have replicas"
+    );
     scene.copies(1, &[(1, true), (2, false)]);
     scene.moves(true);
     assert_eq!(
-        scene.look(),
+        scene.decide(),
         HandOverDecision::GiveUp(HandOverHopeless::TooSlow)
     );
     scene.backup_is_due = false;
-    assert_eq!(scene.look(), HandOverDecision::Wait);
+    assert_eq!(scene.decide(), HandOverDecision::Wait);
     scene.backup_is_due = true;
     scene.seen.disk.voters = peers([1, 2, 3]);
-    assert_eq!(scene.look(), HandOverDecision::Wait, "a majority goes on");
+    assert_eq!(
+        scene.decide(),
+        HandOverDecision::Wait,
+        "a majority keeps running"
+    );
 }
 
 #[test]
-fn the_record_of_a_peer_that_the_others_still_list_stays_as_a_witness_of_its_end() {
+fn the_heartbeat_record_is_kept_while_other_peers_still_list_the_peer() {
     let mut scene = Scene::new();
     let out = HandOverDecision::Done { quiet: true };
     assert!(!is_missed(Some(&out), &scene.seen));
@@ -518,7 +526,7 @@ fn the_record_of_a_peer_that_the_others_still_list_stays_as_a_witness_of_its_end
     ] {
         assert!(is_missed(short.as_ref(), &scene.seen), "{short:?}");
     }
-    // A Qdrant that only rests is a peer; one that never joined is none.
+    // A Qdrant in its restart backoff is still a peer; one that never joined is not.
     let resting = HandOverDecision::GiveUp(HandOverHopeless::NoPeer);
     assert!(is_missed(Some(&resting), &scene.seen));
     scene.seen.disk.joined = false;
@@ -531,11 +539,11 @@ fn is_shut(report: &mut NodeReport) {
     report.details.shut = Some(700);
 }
 
-/// Everybody ends, no client reaches anybody, and our Qdrant leads.
+/// All tasks are stopping and closed to clients, and the local Qdrant is the leader.
 fn shut() -> Scene {
     let mut scene = Scene::new();
     for n in [2, 3] {
-        scene.hear(n, is_shut);
+        scene.report_from(n, is_shut);
     }
     scene.qdrant(|qdrant| qdrant.leads = true);
     scene
@@ -558,7 +566,7 @@ impl Scene {
 }
 
 #[test]
-fn a_final_backup_is_made_by_who_leads_once_no_client_reaches_anybody() {
+fn the_leader_makes_the_final_backup_once_all_nodes_are_closed_to_clients() {
     let made = shut().together(&mut SharedShutdown::default());
     let Last::Make(Participants { peers, absent }) = made else {
         panic!("{made:?}")
@@ -585,14 +593,14 @@ fn a_final_backup_is_made_by_who_leads_once_no_client_reaches_anybody() {
             |s| s.qdrant(|q| q.commits = Some(false)),
             SharedBackupWaits::NotOurs,
         ),
-        // It serves clients, whether it ends or not.
+        // The peer is still serving clients, whether or not it is stopping.
         (
-            |s| s.hear(3, |h| h.details.ending = true),
+            |s| s.report_from(3, |h| h.details.ending = true),
             SharedBackupWaits::Open(PeerId(3)),
         ),
         (
             |s| {
-                s.hear(3, |report| {
+                s.report_from(3, |report| {
                     is_shut(report);
                     report.serves = false;
                 });
@@ -611,10 +619,10 @@ fn a_final_backup_is_made_by_who_leads_once_no_client_reaches_anybody() {
 }
 
 #[test]
-fn who_was_taken_out_meanwhile_has_no_part_in_it() {
+fn a_peer_removed_in_the_meantime_takes_no_part_in_the_final_backup() {
     let mut scene = shut();
     scene.qdrant(|qdrant| qdrant.leads = false);
-    scene.hear(2, |report| {
+    scene.report_from(2, |report| {
         is_shut(report);
         report.leads = true;
         report.peers = peers([2, 3]);
@@ -626,24 +634,24 @@ fn who_was_taken_out_meanwhile_has_no_part_in_it() {
         qdrant.consensus_stopped = true;
     });
     assert_eq!(knows.together(&mut SharedShutdown::default()), Last::Out);
-    // Also when nobody answers any more.
+    // The same holds once no other task is reachable.
     knows.seen.peers.clear();
     assert_eq!(knows.together(&mut SharedShutdown::default()), Last::Out);
 }
 
 #[test]
-fn somebody_who_serves_clients_is_waited_for_also_when_he_is_not_listed() {
+fn waits_for_a_serving_member_even_if_raft_does_not_list_it() {
     let mut scene = shut();
     scene.qdrant(|qdrant| qdrant.peers = peers([1, 2]));
-    scene.hear(3, |report| report.details.ending = true);
+    scene.report_from(3, |report| report.details.ending = true);
     let waits = scene.together(&mut SharedShutdown::default());
     assert_eq!(waits, Last::Wait(SharedBackupWaits::Open(PeerId(3))));
 }
 
 #[test]
-fn who_has_just_come_and_serves_nobody_is_not_waited_for() {
+fn does_not_wait_for_a_new_member_that_serves_no_clients() {
     let mut scene = shut();
-    scene.hear(4, |report| report.details.ready = false);
+    scene.report_from(4, |report| report.details.ready = false);
     let made = scene.together(&mut SharedShutdown::default());
     let Last::Make(Participants { peers, absent }) = made else {
         panic!("{made:?}")
@@ -653,10 +661,10 @@ fn who_has_just_come_and_serves_nobody_is_not_waited_for() {
 }
 
 #[test]
-fn nothing_ends_when_a_member_goes_on_that_clients_are_sent_to() {
+fn no_final_backup_is_made_while_a_ready_member_keeps_running() {
     let mut scene = shut();
     scene.qdrant(|qdrant| qdrant.leads = false);
-    scene.hear(3, |report| report.details.ready = true);
+    scene.report_from(3, |report| report.details.ready = true);
     let mut together = SharedShutdown::default();
     for _ in 0..4 {
         let open = Last::Wait(SharedBackupWaits::Open(PeerId(3)));
@@ -664,7 +672,7 @@ fn nothing_ends_when_a_member_goes_on_that_clients_are_sent_to() {
     }
     assert_eq!(scene.together(&mut together), Last::GoesOn(PeerId(3)));
     scene.qdrant(|qdrant| qdrant.leads = true);
-    // It was only told later.
+    // The member only received its stop signal later.
     let mut together = SharedShutdown::default();
     for _ in 0..4 {
         assert_eq!(
@@ -672,12 +680,12 @@ fn nothing_ends_when_a_member_goes_on_that_clients_are_sent_to() {
             Last::Wait(SharedBackupWaits::Open(PeerId(3)))
         );
     }
-    scene.hear(3, is_shut);
+    scene.report_from(3, is_shut);
     assert!(matches!(scene.together(&mut together), Last::Make(_)));
 }
 
 #[test]
-fn who_is_left_by_the_only_other_one_goes_on_alone() {
+fn a_peer_backs_up_alone_once_its_only_other_peer_is_dead() {
     let left = |of: std::ops::RangeInclusive<u64>| {
         let mut scene = shut();
         scene.qdrant(|qdrant| {
@@ -691,7 +699,7 @@ fn who_is_left_by_the_only_other_one_goes_on_alone() {
     let mut together = SharedShutdown::default();
     let waits = Last::Wait(SharedBackupWaits::NotOurs);
     for _ in 0..9 {
-        // One that answers may lead yet.
+        // A reachable peer may still become the leader.
         assert_eq!(scene.together(&mut together), waits);
     }
     scene.seen.peers.remove(&address(2));
@@ -699,7 +707,7 @@ fn who_is_left_by_the_only_other_one_goes_on_alone() {
         assert_eq!(scene.together(&mut together), waits);
     }
     assert_eq!(scene.together(&mut together), Last::Left(PeerId(1)));
-    // Two others may have decided something without us.
+    // Two other peers may have committed changes without this one.
     let mut three = left(1..=3);
     three.seen.peers.remove(&address(2));
     let mut together = SharedShutdown::default();
@@ -709,7 +717,7 @@ fn who_is_left_by_the_only_other_one_goes_on_alone() {
 }
 
 #[test]
-fn who_may_be_alive_and_cannot_be_read_is_waited_for_longer() {
+fn waits_longer_for_a_peer_whose_probe_is_inconclusive() {
     for probe in [
         Probe::Opaque("an open port".to_owned()),
         Probe::Unasked("no socket".to_owned()),
@@ -726,7 +734,7 @@ fn who_may_be_alive_and_cannot_be_read_is_waited_for_longer() {
 }
 
 #[test]
-fn who_does_not_answer_is_done_without_after_two_heartbeats_of_silence_in_a_row() {
+fn an_unreachable_peer_is_left_out_after_two_consecutive_heartbeats() {
     let mut scene = shut();
     scene.seen.peers.remove(&address(3));
     let mut together = SharedShutdown::default();
@@ -734,7 +742,7 @@ fn who_does_not_answer_is_done_without_after_two_heartbeats_of_silence_in_a_row(
     for _ in 0..4 {
         assert_eq!(scene.together(&mut together), waits);
     }
-    // An answer begins the count anew.
+    // A response resets the timer.
     shut().together(&mut together);
     for _ in 0..4 {
         assert_eq!(scene.together(&mut together), waits);

@@ -1,11 +1,11 @@
-//! The rules of `docs/architecture.md`, one test per behaviour.
+//! Tests the rules in `docs/architecture.md`, with one test per behaviour.
 #![allow(
     clippy::type_complexity,
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "tables of named changes, and helpers of tests that may fail loudly"
+    reason = "tests use tables of named changes, and their helpers may panic"
 )]
 
 #[path = "membership/clean_shutdown.rs"]

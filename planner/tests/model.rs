@@ -1,13 +1,13 @@
-//! The founding rules under a model checker: the real planner in a small world of crashes, pauses,
-//! lost answers, late writes, stale DNS and emptied stores.
+//! Model checks the membership rules: runs the real planner in a small world with crashes, pauses, lost responses, late
+//! writes, stale DNS and wiped stores.
 //!
-//! `MODEL_LONG=1` runs more schedules, `MODEL_DEEP=1` searches further as well: [`depth`].
+//! `MODEL_LONG=1` runs more schedules, and `MODEL_DEEP=1` also searches deeper; see [`depth`].
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "a world of known size, in tests that may fail loudly"
+    reason = "the model has a known size, and tests may panic"
 )]
 
 #[path = "model/acts.rs"]
@@ -74,16 +74,16 @@ fn three_tasks_and_one_fault() {
     holds(3, Start::Empty, 1, if deep() { 11 } else { 8 }, 64);
 }
 
-/// Long enough for a lost generation to be followed by the next one.
+/// Runs long enough for a lost generation to be replaced.
 #[test]
 fn three_members_and_one_fault() {
     holds(3, Start::Formed, 1, if deep() { 16 } else { 13 }, 64);
 }
 
-/// One of two is left: from just before it may claim until everybody is in the next generation.
+/// One of two nodes survives. Explores from just before it may claim until all tasks are in the next generation.
 #[test]
 fn one_of_two_survives() {
-    // Gone for good; or asleep, and it may wake at any moment.
+    // The other node is either permanently gone, or paused and able to resume at any moment.
     for (asleep, ticks) in [(0, 9), (1, 6)] {
         let start = Start::Lost {
             survivors: 1,
@@ -94,7 +94,7 @@ fn one_of_two_survives() {
     }
 }
 
-/// Two of four are left, one of which knows more; the others are gone, or may wake.
+/// Two of four nodes survive, one with a higher commit index. The others are gone or may resume.
 #[test]
 fn two_of_four_survive() {
     for (asleep, faults, ticks) in [(0, 1, 8), (1, 0, 9)] {
@@ -107,8 +107,7 @@ fn two_of_four_survive() {
     }
 }
 
-/// All are lost and their backups are left: from just before it may be claimed until the restore into the next
-/// generation is finished.
+/// All nodes are lost and backups exist. Explores from just before a claim is allowed until the restore finishes.
 #[test]
 fn a_lost_cluster_is_restored() {
     for (tasks, faults, ticks) in [(1, 1, 9), (2, 1, 5)] {
@@ -132,10 +131,13 @@ fn schedules_that_begin_with_a_lost_majority() {
     if let Err(found) = schedules::run(0..count, Sabotage::None, schedules::lost_schedule) {
         panic!("{found}");
     }
-    let regrouped = schedules::REGROUPED.load(Relaxed);
-    let over = schedules::WENT_OVER.load(Relaxed);
-    println!("{regrouped} of {count} schedules regrouped; {over} tasks with data belong to that");
-    assert!(regrouped * 4 > count, "the rule was hardly used");
+    let regrouped = schedules::RECOVERED.load(Relaxed);
+    let over = schedules::KEPT_DATA.load(Relaxed);
+    println!("{regrouped} of {count} schedules recovered the quorum; {over} tasks kept their data");
+    assert!(
+        regrouped * 4 > count,
+        "too few schedules exercised the rule"
+    );
 }
 
 #[test]
@@ -148,7 +150,7 @@ fn schedules_that_begin_with_a_total_loss() {
     let restores = schedules::RESTORES.load(Relaxed);
     let restored = schedules::RESTORED.load(Relaxed);
     println!("{restores} of {count} schedules began a restore; {restored} finished one in time");
-    assert!(restored > 0, "the rule was not used");
+    assert!(restored > 0, "no schedule exercised the rule");
 }
 
 #[test]
@@ -160,15 +162,13 @@ fn schedules_that_begin_with_a_cluster_of_one() {
     }
     let ended = schedules::ENDED.load(Relaxed);
     let followed = schedules::FOLLOWED.load(Relaxed);
-    println!(
-        "{ended} of {count} schedules ended in order; after {followed} the backup was restored"
-    );
-    assert!(followed > 0, "the rule was not used");
+    println!("{ended} of {count} schedules shut down cleanly; {followed} then restored the backup");
+    assert!(followed > 0, "no schedule exercised the rule");
 }
 
-/// A model that finds nothing proves nothing: rules broken on purpose are found out.
+/// Validates the model itself: it must detect each deliberately broken rule.
 #[test]
-fn broken_rules_are_found_out() {
+fn deliberately_broken_rules_are_detected() {
     for (sabotage, schedule) in [
         (Sabotage::Overwrite, schedules::schedule as fn(_, _) -> _),
         (Sabotage::NeverStuck, schedules::schedule),
@@ -182,7 +182,7 @@ fn broken_rules_are_found_out() {
         (Sabotage::Hasty, schedules::gone_schedule),
     ] {
         let found = schedules::run(0..200_000, sabotage, schedule);
-        let found = found.expect_err(&format!("{sabotage:?} was not found"));
+        let found = found.expect_err(&format!("{sabotage:?} was not detected"));
         let found = found.to_string();
         let first = found.lines().next().unwrap_or_default();
         println!("{sabotage:?}: {first}");

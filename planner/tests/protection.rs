@@ -1,4 +1,4 @@
-//! When a task asks ECS for protection, and when it gives it back.
+//! Tests when a task requests ECS scale-in protection and when it releases it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ fn seen(stage: Option<Stage>, joined: bool) -> Observation {
 }
 
 #[test]
-fn a_survivor_that_rejoins_is_protected_while_raft_knows_nothing_of_it() {
+fn a_rejoining_survivor_is_protected_before_raft_admits_it() {
     let mut going_over = seen(Some(Stage::Joining), false);
     let asks = |seen: &Observation| wanted_protection(&"task-1".into(), "vectors", seen, None);
     assert_eq!(asks(&going_over), EMPTY);
@@ -73,8 +73,8 @@ fn wants(tasks: u32) -> WantedService {
     }
 }
 
-/// Another task at this address, with what it says and reads.
-fn hear(
+/// Adds another task at this address, with its node report and the orders that it sees.
+fn report_from(
     seen: &mut Observation,
     at: u8,
     wanted: Option<WantedService>,
@@ -125,9 +125,9 @@ fn leaving(task: &str, peer: u64, released: bool) -> Option<ControllerOrders> {
 }
 
 #[test]
-fn who_holds_a_peer_is_protected_and_who_is_empty_is_not() {
+fn a_peer_is_protected_and_an_empty_task_is_not() {
     assert_eq!(ask(&seen(None, false)), EMPTY);
-    // A claim, or a join, that has not led to a cluster yet.
+    // A claim or join that has not yet made the task a member.
     assert_eq!(ask(&seen(Some(Stage::Founding), false)), EMPTY);
     assert_eq!(ask(&seen(Some(Stage::Joining), false)), EMPTY);
     assert_eq!(ask(&seen(Some(Stage::Joining), true)), PEER);
@@ -141,37 +141,41 @@ fn who_holds_a_peer_is_protected_and_who_is_empty_is_not() {
 }
 
 #[test]
-fn who_was_emptied_is_not_protected_though_its_qdrant_serves_on() {
+fn a_drained_task_is_not_protected_although_its_qdrant_keeps_serving() {
     let mut released = member();
-    hear(&mut released, 1, None, leaving("us", 7, true));
+    report_from(&mut released, 1, None, leaving("us", 7, true));
     assert_eq!(
         ask(&released),
         WantedProtection::Free(NoProtectionReason::Drained)
     );
     for (task, peer, done) in [("us", 7, false), ("other", 7, true), ("us", 8, true)] {
-        hear(&mut released, 1, None, leaving(task, peer, done));
+        report_from(&mut released, 1, None, leaving(task, peer, done));
         assert_eq!(ask(&released), PEER, "{task} {peer} {done}");
     }
 }
 
 #[test]
-fn no_wanted_task_ends_it_unless_somebody_says_otherwise() {
+fn a_desired_count_of_zero_ends_protection_unless_a_task_disagrees() {
     let told = |seen: &Observation, tasks| {
         wanted_protection(&"us".into(), "vectors", seen, Some(&wants(tasks)))
     };
     let mut seen = member();
     assert_eq!(told(&seen, 0), NONE_WANTED);
     assert_eq!(told(&seen, 6), PEER);
-    hear(&mut seen, 1, None, None);
-    assert_eq!(ask(&seen), PEER, "nobody knows");
-    hear(&mut seen, 2, Some(wants(0)), None);
-    assert_eq!(ask(&seen), NONE_WANTED, "another task was told");
+    report_from(&mut seen, 1, None, None);
+    assert_eq!(ask(&seen), PEER, "no task knows the desired count");
+    report_from(&mut seen, 2, Some(wants(0)), None);
+    assert_eq!(
+        ask(&seen),
+        NONE_WANTED,
+        "another task knows the desired count"
+    );
     assert_eq!(told(&seen, 3), PEER, "they contradict each other");
-    hear(&mut seen, 3, Some(wants(3)), None);
+    report_from(&mut seen, 3, Some(wants(3)), None);
     assert_eq!(told(&seen, 0), PEER, "they contradict each other");
     let Some(Probe::Task { report, .. }) = seen.peers.get_mut(&IpAddr::from([10, 0, 0, 3])) else {
-        panic!("it was heard");
+        panic!("the task is reachable");
     };
     report.service = "another".to_owned();
-    assert_eq!(told(&seen, 0), NONE_WANTED, "another service says nothing");
+    assert_eq!(told(&seen, 0), NONE_WANTED, "another service is ignored");
 }

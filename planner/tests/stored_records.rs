@@ -1,7 +1,7 @@
-//! Everything that tasks store or send is spelled as the first released version spells it, whatever it is
-//! called in the code: old and new tasks work side by side.
+//! Tests that all stored and sent records keep the JSON names of the first release, whatever their Rust names are, so
+//! that old and new tasks can run side by side.
 #![recursion_limit = "256"]
-#![allow(clippy::panic, clippy::unwrap_used, reason = "tests may fail loudly")]
+#![allow(clippy::panic, clippy::unwrap_used, reason = "tests may panic")]
 
 use planner::backup::restore::decision::RestoreDecision;
 use planner::records::backup::{
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 const SET: &str = "20260228T091500Z";
 const AT: &str = "2026-02-28T09:15:00Z";
 
-/// A record in which every field is there is read, and written again as it was.
+/// Asserts that a record with all fields set survives a deserialize and serialize round trip unchanged.
 fn keeps<Record: DeserializeOwned + Serialize>(record: &Value) {
     let read: Record = serde_json::from_value(record.clone()).unwrap();
     assert_eq!(serde_json::to_value(&read).unwrap(), *record);
@@ -119,7 +119,7 @@ fn the_node_report() {
 }
 
 #[test]
-fn records_of_the_key_map() {
+fn records_of_the_cluster_metadata() {
     keeps::<ClusterIdentity>(&formed());
     for (kind, why) in [
         ("join", "surplus"),

@@ -1,17 +1,17 @@
-//! How far the searches go: every `cargo test` runs a tenth of the random schedules and searches one step less far,
-//! `MODEL_LONG=1` does all of it, `MODEL_DEEP=1` ten times as much, in larger worlds.
+//! Sets the search depth. By default `cargo test` runs a tenth of the random schedules and searches one step less deep.
+//! `MODEL_LONG=1` runs everything, and `MODEL_DEEP=1` runs ten times as many schedules in larger worlds.
 
-/// Larger worlds are searched.
+/// Whether to search larger worlds.
 pub fn deep() -> bool {
     std::env::var_os("MODEL_DEEP").is_some()
 }
 
-/// Everything is searched.
+/// Whether to run the full search.
 pub fn long() -> bool {
     deep() || std::env::var_os("MODEL_LONG").is_some()
 }
 
-/// How many schedules are run, of so many.
+/// Scales a number of schedules to the configured depth.
 pub fn schedules(all: u64) -> u64 {
     match long() {
         _ if deep() => all * 10,

@@ -1,5 +1,5 @@
-//! The end of a generation that is on record: when a final backup is made, when its end may be
-//! said, who goes by it, and what becomes of the disk on which it ended.
+//! Tests clean shutdowns: when a final backup is made, when the shutdown may be recorded, when a new task may rely on
+//! the record, and what happens to the old disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,13 +24,13 @@ use planner::shutdown::final_backup::{
 use planner::shutdown::hand_over::{Collections, HandOverHopeless};
 
 use crate::scene::{
-    LOSS_TIMEOUT, SERVICE, Scene, abandoned, acts, alarmed, believed, claims, entry, formed, id,
+    LOSS_TIMEOUT, SERVICE, Scene, abandoned, acts, alarmed, claims, confirmed, entry, formed, id,
     joins, probe, qdrant, record, report, running, task, unknown, waits,
 };
 
-/// Until DNS has settled.
+/// The number of iterations until DNS has settled.
 const SETTLED: u64 = 4;
-/// Rounds of five seconds that complete the count of silence, the first of which only begins it.
+/// The number of five-second iterations until the loss timeout expires. The first one only starts the timer.
 const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 1;
 
 fn backup() -> BackupId {
@@ -58,7 +58,7 @@ fn final_backup() -> Scene {
     scene
 }
 
-/// A disk on which generation 1 has ended, whose task runs again.
+/// A task that restarts on a disk on which generation 1 has shut down.
 fn back() -> Scene {
     let mut scene = Scene::member();
     let label = scene.seen.disk.label.as_mut().unwrap();
@@ -69,7 +69,7 @@ fn back() -> Scene {
 }
 
 #[test]
-fn after_a_clean_shutdown_the_final_backup_is_restored_without_waiting_for_silence() {
+fn after_a_clean_shutdown_the_final_backup_is_restored_without_the_loss_timeout() {
     let mut scene = final_backup();
     let decision = scene.rounds(SETTLED);
     let claim = Action::Claim {
@@ -82,12 +82,12 @@ fn after_a_clean_shutdown_the_final_backup_is_restored_without_waiting_for_silen
         decision.reason,
         Reason::MayRestoreFinal(id(1, "one"), backup())
     );
-    // Nothing is lost.
+    // No data is lost, so there is no alarm.
     assert_eq!(decision.alarms, []);
 }
 
 #[test]
-fn without_a_valid_clean_shutdown_it_is_silence_that_counts() {
+fn without_a_valid_clean_shutdown_the_loss_timeout_applies() {
     let cases: [(&str, fn(&mut Scene)); 10] = [
         ("no final backup", |s| s.store().ended = None),
         ("of another generation", |s| {
@@ -100,20 +100,20 @@ fn without_a_valid_clean_shutdown_it_is_silence_that_counts() {
             let still = record(9, NodeState::Member, Some(id(1, "one")));
             s.store().members.insert(task(9), still);
         }),
-        ("somebody of it kept data", |s| {
+        ("a task of the generation holds data", |s| {
             let kept = record(9, NodeState::HoldsData, Some(id(1, "one")));
             s.store().members.insert(task(9), kept);
         }),
-        ("somebody holds data and does not say of which", |s| {
+        ("a task holds data of an unknown generation", |s| {
             let kept = record(9, NodeState::HoldsData, None);
             s.store().members.insert(task(9), kept);
         }),
-        ("it is listed and silent", |s| s.listed([9])),
-        ("it answers", |s| {
+        ("an address in DNS is unreachable", |s| s.listed([9])),
+        ("a member is reachable", |s| {
             let ending = report(9, NodeState::Member, Some(id(1, "one")));
             s.at(9, probe(ending, None));
         }),
-        ("somebody answers who cannot be read", |s| {
+        ("a probe is inconclusive", |s| {
             s.at(9, Probe::Opaque("401".to_owned()));
         }),
         ("our own heartbeat is not seen", |s| {
@@ -133,14 +133,14 @@ fn without_a_valid_clean_shutdown_it_is_silence_that_counts() {
     waits(&scene.rounds(2), "store");
 }
 
-/// Its Qdrant never came in, and the one that it was to join has ended.
+/// The task's Qdrant never joined, and the generation that it was joining has shut down.
 #[test]
 fn a_joiner_that_came_too_late_starts_over() {
     let mut scene = final_backup().disk(Stage::Joining, &formed(1, "one"));
     scene.seen.disk.joined = false;
     let decision = scene.rounds(SETTLED);
     acts(&decision, &Action::Discard(DiscardReason::Dataless));
-    // What Raft has brought here already is not thrown away.
+    // Data that was already replicated to this disk is not discarded.
     let mut brought = final_backup().disk(Stage::Joining, &formed(1, "one"));
     brought.seen.disk.collections = true;
     let decision = brought.rounds(SETTLED);
@@ -148,12 +148,12 @@ fn a_joiner_that_came_too_late_starts_over() {
     let mut silent = final_backup().disk(Stage::Joining, &formed(1, "one"));
     silent.seen.disk.joined = false;
     silent.store().ended = None;
-    waits(&silent.rounds(SETTLED), "nobody of it answers");
+    waits(&silent.rounds(SETTLED), "is reachable (no activity");
 }
 
-/// What is left of an earlier generation holds nothing of this one.
+/// Leftover tasks of an earlier generation hold no data of this one.
 #[test]
-fn the_records_of_earlier_generations_hold_up_nobody() {
+fn heartbeat_records_of_earlier_generations_do_not_block_the_restore() {
     let mut scene = final_backup();
     let before = ClusterIdentity {
         previous: Some(id(1, "one")),
@@ -166,20 +166,20 @@ fn the_records_of_earlier_generations_hold_up_nobody() {
     assert!(claims(&scene.rounds(SETTLED)));
 }
 
-/// The old task of a rollout runs while the new one starts.
+/// In a rolling update, the old task is still running when the new one starts.
 #[test]
-fn while_a_member_is_believed_it_is_joined_whatever_the_store_says() {
+fn a_confirmed_member_is_joined_regardless_of_the_store() {
     let mut scene = final_backup();
-    scene.at(9, believed(9, formed(1, "one")));
+    scene.at(9, confirmed(9, formed(1, "one")));
     scene.listed([9]);
     assert!(joins(&scene.rounds(COMPLETE)));
 }
 
 #[test]
-fn a_clean_shutdown_founds_nothing_empty_and_asks_a_person_where_one_is_to_be_asked() {
+fn a_clean_shutdown_never_speeds_up_an_empty_bootstrap_and_respects_manual_restore() {
     let mut scene = final_backup();
     scene.store().backups = Some(false);
-    waits(&scene.rounds(COMPLETE - 1), "nobody of it answers");
+    waits(&scene.rounds(COMPLETE - 1), "is reachable (no activity");
     let mut scene = final_backup();
     scene.settings.restore = false;
     let decision = scene.rounds(SETTLED);
@@ -190,9 +190,9 @@ fn a_clean_shutdown_founds_nothing_empty_and_asks_a_person_where_one_is_to_be_as
     assert!(!claims(&scene.rounds(COMPLETE)));
 }
 
-/// R3 once more, just before *formed*.
+/// R3 is checked again just before the claim is formed.
 #[test]
-fn a_claim_upon_a_clean_shutdown_is_held_up_by_whoever_shows_life_since() {
+fn a_claim_after_a_clean_shutdown_is_blocked_by_any_new_sign_of_life() {
     let cluster_identity = ClusterIdentity {
         restore: true,
         ..formed(2, "two")
@@ -209,15 +209,15 @@ fn a_claim_upon_a_clean_shutdown_is_held_up_by_whoever_shows_life_since() {
     scene.at(9, probe(back, None));
     let decision = scene.round();
     assert_ne!(decision.action, Action::Form, "{}", decision.reason);
-    scene.at(9, believed(9, formed(1, "one")));
+    scene.at(9, confirmed(9, formed(1, "one")));
     assert_ne!(scene.round().action, Action::Form);
-    // One of a later generation outranks it.
-    scene.at(9, believed(9, formed(3, "three")));
+    // A member of a later generation overrides the claim.
+    scene.at(9, confirmed(9, formed(3, "three")));
     assert!(matches!(scene.round().action, Action::Abandon { .. }));
 }
 
 #[test]
-fn what_has_shut_down_cleanly_runs_only_as_the_next_generation() {
+fn a_cleanly_shut_down_disk_runs_only_as_the_next_generation() {
     let claim = Action::ClaimRecovery {
         number: 2,
         previous: id(1, "one"),
@@ -233,16 +233,16 @@ fn what_has_shut_down_cleanly_runs_only_as_the_next_generation() {
     scene.seen.child = running(qdrant(Some(formed(1, "one"))));
     acts(&scene.round(), &Action::Kill);
 
-    // Whatever the store says, it never starts in the old one.
+    // Qdrant never starts in the old generation, whatever the state of the store.
     let cases: [(&str, fn(&mut Scene)); 5] = [
         ("the store hangs", |s| s.seen.store = unknown()),
         ("the store is another cluster's", |s| {
             s.identity("theirs", SERVICE, None);
         }),
-        ("its place is taken", |s| {
+        ("its generation number is taken", |s| {
             s.store().generations.insert(1, entry("other", None));
         }),
-        ("another claims", |s| {
+        ("another task has a claim", |s| {
             s.store().generations.insert(2, entry("two", None));
         }),
         ("no peer is on the disk", |s| s.seen.disk.peer_id = None),
@@ -256,9 +256,9 @@ fn what_has_shut_down_cleanly_runs_only_as_the_next_generation() {
     }
 }
 
-/// A claim must follow something.
+/// A claim needs a predecessor in the store.
 #[test]
-fn in_a_store_that_was_emptied_it_writes_its_generation_again_first() {
+fn a_shut_down_disk_first_recreates_its_generation_in_a_wiped_store() {
     let mut scene = back();
     scene.seen.store = Observed::Known(Store {
         own_heartbeat_seen: true,
@@ -270,7 +270,7 @@ fn in_a_store_that_was_emptied_it_writes_its_generation_again_first() {
 }
 
 #[test]
-fn its_claim_goes_on_without_silence_and_is_first_or_yields() {
+fn a_shut_down_disk_claims_without_the_loss_timeout_and_yields_if_it_loses() {
     let mut scene = back();
     let label = scene.seen.disk.label.as_mut().unwrap();
     label.recovery_claim = Some(ClaimMark {
@@ -289,7 +289,7 @@ fn its_claim_goes_on_without_silence_and_is_first_or_yields() {
     acts(&decision, &Action::StartReinit);
     assert_eq!(decision.alarms, [], "nothing was lost");
 
-    // Somebody else was first: it yields, with its data aside.
+    // Another task was first, so this one quarantines its data.
     let mut second = scene.clone();
     second.store().generations.insert(2, entry("theirs", None));
     acts(&second.round(), &Action::Resume);
@@ -301,7 +301,7 @@ fn its_claim_goes_on_without_silence_and_is_first_or_yields() {
         &Action::Quarantine(QuarantineReason::Superseded { newer }),
     );
 
-    // A claim of another that came to nothing ends nothing.
+    // Another task's failed claim has no effect.
     let mut third = back();
     let nothing = entry("theirs", Some(abandoned()));
     third.store().generations.insert(2, nothing);
@@ -310,7 +310,7 @@ fn its_claim_goes_on_without_silence_and_is_first_or_yields() {
         decision.action,
         Action::ClaimRecovery { number: 3, .. }
     ));
-    // One that died on the way is given up first.
+    // The claim of a dead claimant is abandoned first.
     let mut dead = back();
     dead.store().generations.insert(2, entry("theirs", None));
     let decision = dead.wait(crate::scene::CLAIM_TIMEOUT);
@@ -395,17 +395,15 @@ fn the_clean_shutdown_is_recorded_by_the_only_voter_of_a_generation_whose_final_
     let cases: [(&str, fn(&mut Last)); 19] = [
         ("still running", |l| l.runs = true),
         ("no data label", |l| l.scene.seen.disk.label = None),
-        ("not an undisputed member", |l| {
-            l.label().stage = Stage::Joining
-        }),
-        ("not an undisputed member", |l| {
+        ("not a full member", |l| l.label().stage = Stage::Joining),
+        ("not a full member", |l| {
             l.label().held = Some(planner::records::HoldMark {
                 task: task(2),
                 claim: id(2, "two"),
             });
         }),
         ("restore", |l| l.label().restore = true),
-        ("another peer", |l| l.alone.peer = PeerId(2)),
+        ("different peer id", |l| l.alone.peer = PeerId(2)),
         ("lists other peers", |l| {
             let _ = l.alone.peers.insert(PeerId(2));
         }),
@@ -426,8 +424,8 @@ fn the_clean_shutdown_is_recorded_by_the_only_voter_of_a_generation_whose_final_
         ("not every collection", |l| {
             l.manifest.collections[0].complete = false;
         }),
-        ("store is unknown", |l| l.scene.forget_store()),
-        ("store is not the one", |l| l.scene.store().identity = None),
+        ("store cannot be read", |l| l.scene.forget_store()),
+        ("store does not belong", |l| l.scene.store().identity = None),
         ("highest formed", |l| {
             l.scene.record_formed(&formed(2, "two"))
         }),
@@ -440,7 +438,10 @@ fn the_clean_shutdown_is_recorded_by_the_only_voter_of_a_generation_whose_final_
         let mut last = last();
         change(&mut last);
         let refused = last.word().unwrap_err().to_string();
-        assert!(refused.contains(why), "{refused:?} does not say {why:?}");
+        assert!(
+            refused.contains(why),
+            "{refused:?} does not contain {why:?}"
+        );
     }
 }
 
@@ -511,7 +512,7 @@ impl Ending {
 }
 
 #[test]
-fn a_final_backup_is_made_where_every_copy_is_and_nothing_else_speaks_against_it() {
+fn a_final_backup_is_made_if_all_replicas_are_local_and_nothing_prevents_it() {
     assert_eq!(ending().wanted(), Ok(FinalBackupWay::Alone));
     for futile in [
         HandOverHopeless::NobodyAnswers,
@@ -521,7 +522,7 @@ fn a_final_backup_is_made_where_every_copy_is_and_nothing_else_speaks_against_it
         ending.futile = futile;
         assert_eq!(ending.wanted(), Ok(FinalBackupWay::Alone));
     }
-    // It is asked again when nobody reaches it.
+    // The collections are read again once Qdrant is isolated.
     let mut unread = ending();
     unread.collections = unknown();
     assert_eq!(unread.wanted(), Ok(FinalBackupWay::Alone));
@@ -549,7 +550,7 @@ fn a_final_backup_is_made_where_every_copy_is_and_nothing_else_speaks_against_it
             |e| e.scene.seen.child = Child::Stopped,
             |w| *w == NoFinalBackup::NotTheEnd,
         ),
-        // Nobody else has what a Qdrant holds that does not run now.
+        // Qdrant is not running, and no other node has its data.
         (crashed_alone, |w| {
             *w == NoFinalBackup::NotRunning && w.is_a_loss()
         }),
@@ -574,7 +575,7 @@ fn a_final_backup_is_made_where_every_copy_is_and_nothing_else_speaks_against_it
             },
             |w| *w == NoFinalBackup::NotTheEnd,
         ),
-        // What has ended in order is in its final backup.
+        // After a clean shutdown, the data is already in the final backup.
         (
             |e| {
                 crashed_alone(e);
@@ -631,14 +632,14 @@ fn a_final_backup_is_made_where_every_copy_is_and_nothing_else_speaks_against_it
 }
 
 #[test]
-fn several_that_all_end_make_it_together_whoever_has_the_copies() {
+fn tasks_that_all_stop_back_up_together_wherever_the_replicas_are() {
     let together = |here: Collections| {
         let mut ending = ending();
         ending.futile = HandOverHopeless::AllEnd;
         ending.collections = here;
         ending
     };
-    // Who has none votes, and another may see it otherwise.
+    // A peer without replicas still votes, and another peer's view may differ.
     for here in [
         copies(&[1, 2]),
         copies(&[2, 3]),
@@ -650,7 +651,7 @@ fn several_that_all_end_make_it_together_whoever_has_the_copies() {
     }
     let none = together(Observed::Known([].into()));
     assert_eq!(none.wanted(), Err(NoFinalBackup::Empty));
-    // The others go on, or nobody knows whether they do.
+    // The other peers keep running, or their state is unknown.
     for futile in [
         HandOverHopeless::NobodyAnswers,
         HandOverHopeless::OnlyCopies(BTreeSet::new()),
@@ -681,7 +682,7 @@ fn several_that_all_end_make_it_together_whoever_has_the_copies() {
 }
 
 #[test]
-fn what_has_not_moved_in_time_is_backed_up_although_others_go_on() {
+fn collections_not_moved_in_time_are_backed_up_although_other_nodes_continue() {
     for futile in [
         HandOverHopeless::TooSlow,
         HandOverHopeless::NoConsensus,
@@ -692,7 +693,7 @@ fn what_has_not_moved_in_time_is_backed_up_although_others_go_on() {
         let (Observed::Known(all), Observed::Known(moved)) =
             (&mut ending.collections, copies(&[2]))
         else {
-            panic!("they are known")
+            panic!("the collections are known")
         };
         all.extend(
             moved
@@ -709,12 +710,12 @@ fn what_has_not_moved_in_time_is_backed_up_although_others_go_on() {
 }
 
 #[test]
-fn what_is_on_its_way_to_another_peer_is_not_here_alone() {
+fn a_shard_being_transferred_does_not_count_as_only_local() {
     let mut there = copies(&[1]);
     if let Observed::Known(all) = &mut there {
         for collection in all.values_mut() {
             let Observed::Known(collection) = collection else {
-                panic!("it is known")
+                panic!("the collection is known")
             };
             collection.transfers.push(Transfer {
                 shard: ShardId(0),
@@ -734,7 +735,7 @@ fn what_is_on_its_way_to_another_peer_is_not_here_alone() {
 }
 
 #[test]
-fn a_backup_is_tight_when_the_newest_took_most_of_the_time() {
+fn time_is_tight_when_the_latest_backup_took_most_of_it() {
     let s = Duration::from_secs;
     assert!(!is_tight(s(14), s(18)));
     assert!(is_tight(s(15), s(18)));
@@ -743,7 +744,7 @@ fn a_backup_is_tight_when_the_newest_took_most_of_the_time() {
 }
 
 #[test]
-fn the_record_is_read_as_it_was_written() {
+fn the_clean_shutdown_record_round_trips() {
     let json = serde_json::json!({
         "format": 1,
         "generation": {"number": 1, "token": "one"},

@@ -1,4 +1,4 @@
-//! R1, R2 and R9 as a member lives them: readiness, proof, mending the store, and making way.
+//! Tests R1, R2 and R9 for a member: readiness, publishing the cluster identity, repairing the store, and fencing.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use planner::observed::Observed;
 use planner::records::{ClusterIdentity, ControllerOrders, FORMAT, Grant, GrantKind, NodeState};
 
 use crate::scene::{
-    LOSS_TIMEOUT, Scene, abandoned, acts, alarmed, believed, entry, formed, id, probe, qdrant,
+    LOSS_TIMEOUT, Scene, abandoned, acts, alarmed, confirmed, entry, formed, id, probe, qdrant,
     report, running, task, unknown, waits,
 };
 
@@ -22,8 +22,8 @@ fn complete() -> ClusterIdentity {
     }
 }
 
-/// Members 2 and 3 answer and list us.
-fn in_company(mut scene: Scene) -> Scene {
+/// Adds members 2 and 3, which are reachable and list this peer.
+fn with_two_members(mut scene: Scene) -> Scene {
     for n in [2, 3] {
         let mut report = report(n, NodeState::Member, Some(id(1, "one")));
         report.peers = [PeerId(1), PeerId(2), PeerId(3)].into();
@@ -41,7 +41,7 @@ fn unlist_us(scene: &mut Scene) {
 }
 
 fn ready_member() -> Scene {
-    let mut scene = in_company(Scene::member());
+    let mut scene = with_two_members(Scene::member());
     scene.qdrant().cluster_identity = Observed::Known(Some(complete()));
     scene
 }
@@ -55,8 +55,8 @@ fn granted(grant: &Grant) -> Observed<ControllerOrders> {
 }
 
 #[test]
-fn nobody_is_ready_before_the_first_formation_is_complete() {
-    let mut scene = in_company(Scene::member());
+fn no_task_is_ready_before_the_cluster_reaches_its_initial_size() {
+    let mut scene = with_two_members(Scene::member());
     let forming = NotReady::Forming {
         members: 3,
         wanted: 3,
@@ -69,12 +69,12 @@ fn nobody_is_ready_before_the_first_formation_is_complete() {
     assert_eq!(
         scene.round().ready,
         Ok(()),
-        "complete once is complete for ever, and we came before"
+        "completeness never reverts, and this task joined before it"
     );
 }
 
 #[test]
-fn who_comes_later_serves_by_the_controllers_permission_and_then_for_life() {
+fn a_later_task_needs_permission_to_serve_and_then_stays_ready() {
     let mut scene = Scene::member();
     scene.qdrant().cluster_identity = Observed::Known(Some(complete()));
     assert_eq!(scene.round().ready, Err(NotReady::NotAdmitted(None)));
@@ -93,7 +93,7 @@ fn who_comes_later_serves_by_the_controllers_permission_and_then_for_life() {
     assert_eq!(scene.round().ready, Ok(()));
     scene.qdrant().orders = unknown();
     assert_eq!(scene.round().ready, Ok(()), "for the life of the task");
-    // A container that is started again in place, with its disk.
+    // The container restarts in place and keeps its disk.
     let mut again = Scene::member();
     again.qdrant().cluster_identity = Observed::Known(Some(complete()));
     again.seen.disk.served = true;
@@ -113,7 +113,7 @@ fn a_learner_and_a_qdrant_that_is_not_ready_get_no_traffic() {
 }
 
 #[test]
-fn who_hangs_is_unready_only_while_the_leader_says_that_nothing_is_lost() {
+fn a_hung_task_is_unready_only_while_the_leader_confirms_that_no_data_is_at_risk() {
     let mut scene = ready_member();
     assert_eq!(scene.round().ready, Ok(()));
     scene.seen.child = Child::Running(unknown());
@@ -133,7 +133,7 @@ fn who_hangs_is_unready_only_while_the_leader_says_that_nothing_is_lost() {
 }
 
 #[test]
-fn readiness_stays_through_restarts_and_fencing_while_data_is_here() {
+fn readiness_survives_restarts_and_fencing_while_the_disk_holds_data() {
     let mut scene = ready_member();
     assert_eq!(scene.round().ready, Ok(()));
     scene.seen.child = Child::Stopped;
@@ -141,7 +141,7 @@ fn readiness_stays_through_restarts_and_fencing_while_data_is_here() {
     scene.record_formed(&formed(2, "two"));
     let decision = scene.round();
     assert_eq!((decision.phase, decision.ready), (Phase::Fenced, Ok(())));
-    // What was quarantined may be the only copy of something, and must not end with the task.
+    // Quarantined data may hold the only replica of a shard, so ECS must not stop the task.
     scene.seen.disk = planner::observation::Disk {
         quarantined: true,
         ..planner::observation::Disk::EMPTY
@@ -151,19 +151,19 @@ fn readiness_stays_through_restarts_and_fencing_while_data_is_here() {
 }
 
 #[test]
-fn who_starts_over_with_nothing_waits_to_be_let_serve_again() {
+fn a_task_that_starts_over_empty_must_be_admitted_again() {
     let mut scene = ready_member();
     scene.seen.disk.served = true;
     assert_eq!(scene.round().ready, Ok(()));
     scene.record_formed(&formed(2, "two"));
     scene.round();
-    // Nothing was here, so it was discarded. The mark is still there.
+    // The disk held no collections and was wiped, but its `served` marker remains.
     scene.seen.disk = planner::observation::Disk {
         served: true,
         ..planner::observation::Disk::EMPTY
     };
     assert!(scene.round().ready.is_err());
-    // A member again, of a generation that is complete: as any newcomer.
+    // After rejoining a complete generation, the task is treated like any new one.
     let mut again = Scene::member();
     again.qdrant().cluster_identity = Observed::Known(Some(complete()));
     (scene.seen, scene.settings) = (again.seen, again.settings);
@@ -177,7 +177,7 @@ fn who_starts_over_with_nothing_waits_to_be_let_serve_again() {
 }
 
 #[test]
-fn only_the_leader_publishes_and_complete_only_when_enough_members_answer() {
+fn only_the_leader_publishes_and_marks_complete_only_with_enough_members() {
     let publish = |formed| Action::Publish(formed);
     let mut scene = Scene::member();
     scene.qdrant().cluster_identity = Observed::Known(None);
@@ -188,7 +188,7 @@ fn only_the_leader_publishes_and_complete_only_when_enough_members_answer() {
     waits(&scene.round(), "in the cluster");
     scene.qdrant().cluster_identity = Observed::Known(Some(formed(1, "one")));
     waits(&scene.round(), "in the cluster");
-    let mut scene = in_company(scene);
+    let mut scene = with_two_members(scene);
     acts(&scene.round(), &publish(complete()));
     scene.qdrant().leads = false;
     waits(&scene.round(), "in the cluster");
@@ -198,7 +198,7 @@ fn only_the_leader_publishes_and_complete_only_when_enough_members_answer() {
 }
 
 #[test]
-fn members_create_again_what_the_store_lost() {
+fn members_recreate_records_that_the_store_lost() {
     let mut scene = Scene::member();
     let known = scene.seen.store.clone();
     scene.store().generations.clear();
@@ -229,7 +229,7 @@ fn another_clusters_store_is_not_written_to() {
 }
 
 #[test]
-fn a_living_member_abandons_a_claim_and_one_in_doubt_does_not() {
+fn a_member_abandons_a_competing_claim_only_while_it_has_a_quorum() {
     let mut scene = Scene::member();
     scene.store().generations.insert(2, entry("two", None));
     let decision = scene.round();
@@ -243,9 +243,9 @@ fn a_living_member_abandons_a_claim_and_one_in_doubt_does_not() {
     acts(&stuck.round(), &Action::Wait);
 }
 
-/// Kill first; then the disk is quarantined, or wiped when nothing is on it.
+/// Asserts that Qdrant is killed first, and that the disk is then quarantined, or wiped if it has no collections.
 #[track_caller]
-fn makes_way(mut scene: Scene) {
+fn fenced_and_freed(mut scene: Scene) {
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Running(unknown());
     acts(&scene.round(), &Action::Kill);
@@ -266,20 +266,20 @@ fn makes_way(mut scene: Scene) {
 fn a_higher_formed_generation_in_the_store_ends_ours() {
     let mut scene = Scene::member();
     scene.record_formed(&formed(2, "two"));
-    makes_way(scene);
+    fenced_and_freed(scene);
 }
 
 #[test]
 fn the_identity_of_a_peer_ends_our_generation_without_the_store() {
     let mut scene = Scene::member();
-    scene.at(2, believed(2, formed(2, "two")));
-    makes_way(scene.clone());
+    scene.at(2, confirmed(2, formed(2, "two")));
+    fenced_and_freed(scene.clone());
     scene.forget_store();
-    makes_way(scene);
+    fenced_and_freed(scene);
 }
 
 #[test]
-fn a_claim_ends_nothing() {
+fn an_open_claim_does_not_end_the_generation() {
     for outcome in [None, Some(abandoned())] {
         let mut scene = Scene::member();
         scene.store().generations.insert(2, entry("two", outcome));
@@ -318,7 +318,7 @@ fn a_chain_that_is_broken_in_the_store_fences_and_keeps_everything() {
             previous: None,
             ..formed(2, "two")
         },
-        // Names itself.
+        // The generation names itself as its predecessor.
         ClusterIdentity {
             previous: Some(id(2, "two")),
             ..formed(2, "two")
@@ -347,7 +347,7 @@ fn a_chain_that_is_broken_in_a_peers_identity_fences_and_keeps_everything() {
     ] {
         let mut scene = Scene::member();
         scene.forget_store();
-        scene.at(2, believed(2, other));
+        scene.at(2, confirmed(2, other));
         fenced_and_kept(scene);
     }
 }
@@ -370,14 +370,14 @@ fn a_chain_of_several_generations_is_followed() {
 }
 
 #[test]
-fn the_generation_of_another_store_ends_nothing() {
+fn a_generation_of_another_store_does_not_end_ours() {
     let mut scene = Scene::member();
     let elsewhere = ClusterIdentity {
         store_id: "elsewhere".into(),
         ..formed(2, "two")
     };
     scene.round();
-    scene.at(2, believed(2, elsewhere));
+    scene.at(2, confirmed(2, elsewhere));
     acts(&scene.rounds(3), &Action::Wait);
     scene.seen.peers.clear();
     scene.record_formed(&formed(2, "two"));
@@ -385,7 +385,7 @@ fn the_generation_of_another_store_ends_nothing() {
     assert_eq!(scene.rounds(3).phase, Phase::Member);
 }
 
-/// Killed at once; data is kept for a person, nothing at all is freed.
+/// Asserts that Qdrant is killed immediately, and that the disk is kept if it has data and wiped if it has none.
 #[track_caller]
 fn removed(scene: &mut Scene, decision: &Decision) {
     acts(decision, &Action::Kill);
@@ -400,11 +400,11 @@ fn removed(scene: &mut Scene, decision: &Decision) {
 
 #[test]
 fn a_stopped_consensus_is_killed_at_once() {
-    let mut scene = in_company(Scene::member());
+    let mut scene = with_two_members(Scene::member());
     scene.rounds(3);
     scene.qdrant().consensus_stopped = true;
     acts(&scene.round(), &Action::Kill);
-    // Known again once the others, a majority, have taken note.
+    // The removal is detected again once a majority of the members reports it.
     unlist_us(&mut scene);
     scene.seen.child = Child::Stopped;
     let decision = scene.rounds(3);
@@ -414,7 +414,7 @@ fn a_stopped_consensus_is_killed_at_once() {
 
 #[test]
 fn a_member_that_a_majority_does_not_list_for_two_heartbeats_is_killed() {
-    let mut scene = in_company(Scene::member());
+    let mut scene = with_two_members(Scene::member());
     scene.rounds(3);
     unlist_us(&mut scene);
     assert_eq!(scene.round().phase, Phase::Member);
@@ -423,33 +423,33 @@ fn a_member_that_a_majority_does_not_list_for_two_heartbeats_is_killed() {
 }
 
 #[test]
-fn being_listed_once_more_starts_the_count_anew() {
-    let mut scene = in_company(Scene::member());
+fn being_listed_again_resets_the_timer() {
+    let mut scene = with_two_members(Scene::member());
     scene.rounds(3);
     for _ in 0..5 {
         unlist_us(&mut scene);
         assert_eq!(scene.round().phase, Phase::Member);
-        scene = in_company(scene);
+        scene = with_two_members(scene);
         assert_eq!(scene.round().phase, Phase::Member);
     }
 }
 
 #[test]
-fn half_is_no_majority() {
-    let mut scene = in_company(Scene::member());
+fn half_is_not_a_majority() {
+    let mut scene = with_two_members(Scene::member());
     unlist_us(&mut scene);
     scene.seen.peers.pop_last();
     assert_eq!(scene.wait(LOSS_TIMEOUT).phase, Phase::Member);
 }
 
 #[test]
-fn others_need_two_gaps_to_look_at_a_newcomer() {
+fn a_new_peer_gets_a_grace_period_of_two_gaps_to_be_listed() {
     for alone_first in [false, true] {
         let mut scene = Scene::member();
         if alone_first {
             scene.rounds(3);
         }
-        scene = in_company(scene);
+        scene = with_two_members(scene);
         unlist_us(&mut scene);
         scene.round();
         assert_eq!(scene.rounds(6).phase, Phase::Member, "{alone_first}");
@@ -475,9 +475,9 @@ fn data_starts_with_one_witness_and_waits_without_any() {
         acts(&no_dns_name.round(), &Action::StartMember);
         let mut listed = no_store.clone();
         listed.listed([2]);
-        waits(&listed.rounds(5), "10.0.0.2, which does not answer");
+        waits(&listed.rounds(5), "10.0.0.2, which is unreachable");
         listed.at(2, Probe::Opaque("a stranger".to_owned()));
-        waits(&listed.round(), "10.0.0.2, which does not answer");
+        waits(&listed.round(), "10.0.0.2, which is unreachable");
         listed.at(2, probe(report(2, NodeState::Empty, None), None));
         acts(&listed.round(), &Action::StartMember);
         waits(&no_store.round(), "1 of 3 answers");
@@ -485,14 +485,17 @@ fn data_starts_with_one_witness_and_waits_without_any() {
     }
     scene.forget_store();
     scene.dns_fails();
-    waits(&scene.wait(LOSS_TIMEOUT * 2), "nobody can say");
+    waits(
+        &scene.wait(LOSS_TIMEOUT * 2),
+        "cannot confirm that the local data",
+    );
     let mut peer = scene.clone();
-    peer.at(2, believed(2, formed(1, "one")));
+    peer.at(2, confirmed(2, formed(1, "one")));
     acts(&peer.round(), &Action::StartMember);
 }
 
 #[test]
-fn a_round_that_a_slow_store_held_up_was_no_sleep() {
+fn an_iteration_delayed_by_a_slow_store_does_not_count_as_a_pause() {
     let mut scene = Scene::member();
     scene.rounds(3);
     scene.forget_store();
@@ -503,32 +506,35 @@ fn a_round_that_a_slow_store_held_up_was_no_sleep() {
 }
 
 #[test]
-fn who_slept_as_well_is_no_witness() {
+fn a_member_that_was_also_paused_is_not_a_witness() {
     let mut scene = Scene::member();
     scene.seen.child = Child::Stopped;
     scene.forget_store();
     scene.dns_fails();
-    let mut also_slept = believed(2, formed(1, "one"));
+    let mut also_slept = confirmed(2, formed(1, "one"));
     if let Probe::Task { report, .. } = &mut also_slept {
         report.verified = false;
     }
     scene.at(2, also_slept);
-    waits(&scene.wait(LOSS_TIMEOUT * 2), "nobody can say");
+    waits(
+        &scene.wait(LOSS_TIMEOUT * 2),
+        "cannot confirm that the local data",
+    );
 }
 
 #[test]
-fn after_a_long_sleep_a_running_qdrant_is_killed_without_a_witness() {
+fn after_a_long_pause_a_running_qdrant_is_killed_without_a_witness() {
     let mut scene = Scene::member();
     scene.rounds(3);
     scene.forget_store();
     scene.dns_fails();
     assert_eq!(scene.rounds(50).phase, Phase::Member, "verified once");
     scene.after(LOSS_TIMEOUT / 2);
-    assert_eq!(scene.round().phase, Phase::Member, "a short sleep");
+    assert_eq!(scene.round().phase, Phase::Member, "a short pause");
     let decision = scene.after(LOSS_TIMEOUT / 2 + Duration::from_secs(1));
     acts(&decision, &Action::Kill);
     scene.seen.child = Child::Stopped;
-    waits(&scene.round(), "nobody can say");
+    waits(&scene.round(), "cannot confirm that the local data");
     scene.seen.store = Scene::member().seen.store;
     acts(&scene.round(), &Action::StartMember);
 }

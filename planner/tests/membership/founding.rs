@@ -1,4 +1,4 @@
-//! R3 and R4: who may found, and what becomes of a claim.
+//! Tests R3 and R4: which task may bootstrap a cluster, and the lifecycle of a claim.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use planner::observation::{Child, Disk, Dns, Probe};
 use planner::records::{ClaimMode, ClaimOutcome, NodeState, Stage};
 
 use crate::scene::{
-    CLAIM_TIMEOUT, LOSS_TIMEOUT, ROUND, SETTLE, Scene, abandoned, acts, address, alarmed, believed,
-    claims, entry, formed, id, probe, qdrant, record, report, running, task, unknown, waits,
+    CLAIM_TIMEOUT, LOSS_TIMEOUT, ROUND, SETTLE, Scene, abandoned, acts, address, alarmed, claims,
+    confirmed, entry, formed, id, probe, qdrant, record, report, running, task, unknown, waits,
 };
 
 const FIRST: Action = Action::Claim {
@@ -18,7 +18,7 @@ const FIRST: Action = Action::Claim {
 };
 
 #[test]
-fn a_complete_answer_that_lists_us_founds_with_the_third_answer() {
+fn bootstraps_on_the_third_complete_dns_response_that_lists_this_task() {
     let mut scene = Scene::empty();
     waits(&scene.round(), "1 of 3 answers");
     waits(&scene.round(), "2 of 3 answers");
@@ -26,13 +26,16 @@ fn a_complete_answer_that_lists_us_founds_with_the_third_answer() {
 }
 
 #[test]
-fn an_answer_that_may_be_cut_off_needs_time() {
+fn a_possibly_truncated_dns_response_must_settle() {
     let mut scene = Scene::empty();
     for n in 2..=8 {
         scene.neighbour(n);
     }
     scene.listed(2..=8);
-    waits(&scene.rounds(6), "no complete answer lists our own address");
+    waits(
+        &scene.rounds(6),
+        "no complete DNS response lists this task's address",
+    );
     acts(&scene.wait(SETTLE), &FIRST);
     let mut seven = Scene::empty();
     for n in 2..=7 {
@@ -43,45 +46,48 @@ fn an_answer_that_may_be_cut_off_needs_time() {
 }
 
 #[test]
-fn a_name_that_does_not_exist_yet_needs_time() {
+fn a_dns_name_that_does_not_exist_yet_must_settle() {
     let mut scene = Scene::empty();
     scene.seen.dns = Dns::Arrived([].into());
     let rounds = SETTLE.as_secs() / 5;
-    waits(&scene.rounds(rounds), "no complete answer");
+    waits(&scene.rounds(rounds), "no complete DNS response");
     acts(&scene.round(), &FIRST);
 }
 
 #[test]
-fn the_time_before_the_first_answer_does_not_count() {
+fn the_time_before_the_first_dns_response_does_not_count() {
     let mut scene = Scene::empty();
     scene.dns_fails();
     scene.round();
     scene.seen.dns = Dns::Arrived([].into());
     scene.after(SETTLE);
     scene.after(Duration::from_secs(1));
-    waits(&scene.after(Duration::from_secs(1)), "no complete answer");
+    waits(
+        &scene.after(Duration::from_secs(1)),
+        "no complete DNS response",
+    );
 }
 
 #[test]
-fn a_new_address_starts_the_settling_anew() {
+fn a_new_address_restarts_the_dns_settle_time() {
     let mut scene = Scene::empty();
     scene.seen.dns = Dns::Arrived([].into());
     scene.rounds(6);
     scene.neighbour(2);
     scene.seen.dns = Dns::Arrived([address(2)].into());
-    waits(&scene.rounds(6), "no complete answer");
+    waits(&scene.rounds(6), "no complete DNS response");
     acts(&scene.round(), &FIRST);
 }
 
 #[test]
-fn no_answer_is_never_an_empty_answer() {
+fn a_failed_lookup_is_never_treated_as_an_empty_response() {
     let mut scene = Scene::empty();
     scene.dns_fails();
     waits(&scene.wait(LOSS_TIMEOUT * 3), "SERVFAIL");
 }
 
 #[test]
-fn a_failure_in_between_starts_the_count_anew() {
+fn a_failed_lookup_resets_the_response_count() {
     let mut scene = Scene::empty();
     scene.rounds(2);
     let dns = scene.seen.dns.clone();
@@ -93,14 +99,14 @@ fn a_failure_in_between_starts_the_count_anew() {
 }
 
 #[test]
-fn a_single_node_without_a_name_founds_at_once() {
+fn a_single_node_without_dns_bootstraps_immediately() {
     let mut scene = Scene::empty();
     scene.seen.dns = Dns::NotConfigured;
     acts(&scene.round(), &FIRST);
 }
 
 #[test]
-fn everyone_who_is_listed_must_say_that_he_is_empty_and_have_a_heartbeat_in_our_store() {
+fn every_task_in_dns_must_report_empty_and_have_a_heartbeat_in_the_store() {
     let mut scene = Scene::empty();
     scene.neighbour(2);
     acts(&scene.rounds(3), &FIRST);
@@ -115,7 +121,7 @@ fn everyone_who_is_listed_must_say_that_he_is_empty_and_have_a_heartbeat_in_our_
         probe(report, None)
     };
     for (what, there) in [
-        ("does not answer", Probe::Silent),
+        ("listed in DNS but unreachable", Probe::Silent),
         (
             "Joining",
             probe(report(2, NodeState::Joining, Some(id(1, "x"))), None),
@@ -128,7 +134,7 @@ fn everyone_who_is_listed_must_say_that_he_is_empty_and_have_a_heartbeat_in_our_
             "HoldsData",
             probe(report(2, NodeState::HoldsData, None), None),
         ),
-        ("not empty", quarantined),
+        ("may hold data", quarantined),
         ("other", foreign),
     ] {
         let mut scene = scene.clone();
@@ -137,17 +143,23 @@ fn everyone_who_is_listed_must_say_that_he_is_empty_and_have_a_heartbeat_in_our_
     }
     let mut unseen = scene.clone();
     unseen.store().members.clear();
-    waits(&unseen.wait(LOSS_TIMEOUT * 2), "not been seen in our store");
+    waits(
+        &unseen.wait(LOSS_TIMEOUT * 2),
+        "has no heartbeat in the store",
+    );
     let mut unasked = scene.clone();
     unasked.seen.peers.clear();
-    waits(&unasked.wait(LOSS_TIMEOUT * 2), "does not answer");
+    waits(
+        &unasked.wait(LOSS_TIMEOUT * 2),
+        "listed in DNS but unreachable",
+    );
     let mut blind = scene.clone();
     blind.store().own_heartbeat_seen = false;
-    waits(&blind.wait(LOSS_TIMEOUT * 2), "our own heartbeat");
+    waits(&blind.wait(LOSS_TIMEOUT * 2), "this task's heartbeat");
 }
 
 #[test]
-fn two_claimants_give_way_to_each_other_because_the_store_decides() {
+fn two_claimants_yield_to_each_other_because_the_store_decides() {
     let mut scene = Scene::empty();
     scene.neighbour(2);
     scene.at(2, probe(report(2, NodeState::Claiming, None), None));
@@ -161,23 +173,23 @@ fn members_of_a_cluster_in_a_store_that_lost_its_records_are_waited_for() {
     scene.store().members.insert(task(2), member);
     waits(
         &scene.wait(LOSS_TIMEOUT - CLAIM_TIMEOUT),
-        "lists members of a cluster",
+        "lists cluster members",
     );
     scene.store().members.get_mut(&task(2)).unwrap().heartbeat = 2;
     waits(
         &scene.wait(LOSS_TIMEOUT - CLAIM_TIMEOUT),
-        "lists members of a cluster",
+        "lists cluster members",
     );
     acts(&scene.wait(LOSS_TIMEOUT), &FIRST);
 }
 
 #[test]
-fn a_claim_that_may_not_be_formed_is_given_up_and_others_go_first() {
+fn a_claim_that_cannot_be_formed_is_abandoned_and_other_tasks_go_first() {
     let mut scene = Scene::claimant();
     scene.dns_fails();
     scene.seen.child = Child::Resting("it ended".to_owned());
     let decision = scene.wait(LOSS_TIMEOUT);
-    waits(&decision, "DNS must settle first");
+    waits(&decision, "waiting for DNS to settle");
     assert!(decision.renew_lease);
     let decision = scene.wait(LOSS_TIMEOUT + ROUND);
     assert!(
@@ -186,20 +198,20 @@ fn a_claim_that_may_not_be_formed_is_given_up_and_others_go_first() {
         decision.reason
     );
     assert!(alarmed(&decision, |a| matches!(a, Alarm::FoundingFails(_))));
-    // The claim is abandoned and the disk is free again; DNS is back.
+    // The claim is abandoned, the disk is empty again, and DNS has recovered.
     scene.seen.disk = Disk::EMPTY;
     scene.seen.child = Child::Stopped;
     let there = entry("one", Some(abandoned()));
     scene.store().generations.insert(1, there);
     scene.listed([]);
     let decision = scene.rounds(5);
-    waits(&decision, "others go first");
+    waits(&decision, "letting other tasks try first");
     assert!(alarmed(&decision, |a| matches!(a, Alarm::FoundingFails(_))));
     assert!(claims(&scene.wait(CLAIM_TIMEOUT)));
 }
 
 #[test]
-fn a_stranger_beside_a_claim_is_an_alarm_for_all() {
+fn an_inconclusive_probe_during_a_claim_raises_an_alarm_on_all_tasks() {
     let stranger = || Probe::Opaque("it refuses our API key".to_owned());
     let is = |a: &Alarm| matches!(a, Alarm::Unreadable(_));
     let mut other = Scene::empty();
@@ -212,14 +224,17 @@ fn a_stranger_beside_a_claim_is_an_alarm_for_all() {
 }
 
 #[test]
-fn nothing_is_waited_for_in_silence() {
+fn a_long_wait_always_raises_an_alarm() {
     let mut scene = Scene::empty();
     scene.dns_fails();
     assert!(scene.wait(LOSS_TIMEOUT * 3 - ROUND * 2).alarms.is_empty());
     let decision = scene.rounds(3);
     assert!(alarmed(&decision, |a| matches!(a, Alarm::Adrift { .. })));
     scene.listed([]);
-    assert!(claims(&scene.rounds(3)), "the alarm hinders nothing");
+    assert!(
+        claims(&scene.rounds(3)),
+        "the alarm does not block the claim"
+    );
 }
 
 #[test]
@@ -243,12 +258,12 @@ fn abandoned_claims_do_not_change_what_is_allowed() {
 }
 
 #[test]
-fn data_that_we_never_labelled_blocks_and_is_left_alone() {
+fn unlabelled_data_blocks_the_task_and_is_left_untouched() {
     for (joined, collections) in [(true, false), (false, true), (true, true)] {
         let mut scene = Scene::empty();
         scene.seen.disk.joined = joined;
         scene.seen.disk.collections = collections;
-        scene.at(2, believed(2, formed(1, "one")));
+        scene.at(2, confirmed(2, formed(1, "one")));
         let decision = scene.wait(LOSS_TIMEOUT * 2);
         acts(&decision, &Action::Wait);
         assert_eq!(decision.phase, Phase::Blocked);
@@ -275,7 +290,7 @@ fn a_claim_is_started_then_led_then_formed_then_settled() {
     acts(&scene.round(), &Action::Settle(formed(1, "one")));
 }
 
-/// A claimant that leads itself and would form in this round.
+/// A claimant whose Qdrant is the leader and that would form its generation in the next iteration.
 fn about_to_form() -> Scene {
     let mut scene = Scene::claimant();
     scene.seen.child = running(qdrant(None));
@@ -286,7 +301,7 @@ fn about_to_form() -> Scene {
 }
 
 #[test]
-fn founding_is_allowed_once_more_before_it_is_formed() {
+fn the_bootstrap_preconditions_are_rechecked_before_forming() {
     let silent = |s: &mut Scene| {
         s.listed([2]);
         s.at(2, Probe::Silent);
@@ -296,8 +311,8 @@ fn founding_is_allowed_once_more_before_it_is_formed() {
     let foreign = |s: &mut Scene| s.identity("x", "other", None);
     let changes: [(&str, &dyn Fn(&mut Scene)); 6] = [
         ("DNS fails", &Scene::dns_fails),
-        ("a silent address", &silent),
-        ("somebody unreadable", &unreadable),
+        ("an unreachable address", &silent),
+        ("an inconclusive probe", &unreadable),
         ("own heartbeat not read", &heartbeat),
         ("the store is another's", &foreign),
         ("the store is unknown", &Scene::forget_store),
@@ -313,30 +328,30 @@ fn founding_is_allowed_once_more_before_it_is_formed() {
 }
 
 #[test]
-fn a_claim_overtaken_by_the_living_abandons_itself() {
+fn a_claimant_abandons_its_claim_when_a_live_member_appears() {
     let mut scene = about_to_form();
-    scene.at(2, believed(2, formed(1, "theirs")));
+    scene.at(2, confirmed(2, formed(1, "theirs")));
     let decision = scene.round();
     assert!(matches!(decision.action, Action::Abandon { number: 1, .. }));
     assert!(matches!(decision.reason, Reason::ClaimOvertaken(_)));
 }
 
 #[test]
-fn a_claim_that_left_no_trace_is_made_again_even_when_it_was_overtaken() {
+fn a_claim_missing_from_the_store_is_repeated_even_if_no_longer_allowed() {
     let mut scene = about_to_form();
     scene.store().generations.clear();
     let decision = scene.round();
     acts(&decision, &Action::RepeatClaim);
     assert_eq!(decision.reason, Reason::ClaimUnseen);
     assert!(!decision.renew_lease);
-    scene.at(2, believed(2, formed(1, "theirs")));
+    scene.at(2, confirmed(2, formed(1, "theirs")));
     let decision = scene.round();
     acts(&decision, &Action::RepeatClaim);
     assert!(matches!(decision.reason, Reason::ClaimOvertaken(_)));
 }
 
 #[test]
-fn a_claim_that_was_given_up_kills_first_and_frees_the_disk_then() {
+fn an_abandoned_claim_kills_qdrant_before_wiping_the_disk() {
     let generation = id(1, "one");
     let ours = (
         entry("one", Some(abandoned())),
@@ -378,13 +393,13 @@ fn without_the_store_a_claimant_neither_starts_nor_forms() {
 }
 
 #[test]
-fn a_resting_qdrant_is_not_started_again() {
+fn qdrant_is_not_restarted_during_its_backoff() {
     let resting = Child::Resting("back-off".to_owned());
     let mut joiner = Scene::member().disk(Stage::Joining, &formed(1, "one"));
     joiner.seen.child = resting.clone();
     let mut fresh = joiner.clone();
     fresh.seen.disk.joined = false;
-    fresh.at(2, believed(2, formed(1, "one")));
+    fresh.at(2, confirmed(2, formed(1, "one")));
     for mut scene in [Scene::claimant(), Scene::member(), joiner, fresh] {
         scene.seen.child = resting.clone();
         waits(&scene.rounds(3), "back-off");
@@ -394,16 +409,16 @@ fn a_resting_qdrant_is_not_started_again() {
 }
 
 #[test]
-fn a_lease_must_not_move_for_the_time_out_by_our_own_rounds() {
+fn a_lease_expires_only_after_an_uninterrupted_timeout_on_the_local_clock() {
     let mut scene = Scene::claimant();
     scene.seen.disk = planner::observation::Disk::EMPTY;
     let almost = CLAIM_TIMEOUT.as_secs() / 5;
     let resets: [(&str, fn(&mut Scene)); 3] = [
-        ("the lease moves", |s| {
+        ("the lease is renewed", |s| {
             s.store().generations.get_mut(&1).unwrap().lease = Some(2);
             s.round();
         }),
-        ("the store is unknown for a round", |s| {
+        ("the store is unreadable for one iteration", |s| {
             let store = s.seen.store.clone();
             s.forget_store();
             s.round();
@@ -431,7 +446,7 @@ fn a_lease_must_not_move_for_the_time_out_by_our_own_rounds() {
 }
 
 #[test]
-fn somebody_elses_store_is_not_used() {
+fn a_foreign_store_is_not_used() {
     for adopt in [false, true] {
         let mut scene = Scene::empty();
         scene.settings.adopt_fresh = adopt;
@@ -444,7 +459,7 @@ fn somebody_elses_store_is_not_used() {
 }
 
 #[test]
-fn a_store_of_another_stack_is_taken_over_only_when_told() {
+fn a_store_of_another_stack_is_taken_over_only_when_configured() {
     for (its, adopt, allowed) in [
         (Some("blue"), false, false),
         (Some("blue"), true, true),

@@ -1,5 +1,5 @@
-//! The refusals of destruction that `tests/destruction.rs` does not name: a disk without a data
-//! label, a wrong stage, a wrong ground, a proof that is no higher.
+//! Tests the refusals that `tests/destruction.rs` does not cover: a missing data label, the wrong stage, the wrong
+//! reason, and a generation that is not higher.
 
 use planner::decision::{DiscardReason, QuarantineReason};
 use planner::destruction::{may_discard, may_quarantine};
@@ -89,7 +89,8 @@ fn exactly_these_combinations_are_allowed() {
     }
     let [dataless, by_abandoning, by_losing] = grounds();
     let mut expected = Vec::new();
-    // 3: our claim is abandoned. 5, 6, 7: the number is another's. Never a disk with collections.
+    // Store 3 has our claim abandoned, and stores 5 to 7 have another task's claim. Disks with collections are never
+    // wiped.
     expected.push((by_abandoning.clone(), Stage::Founding, false, 3));
     for at in 5..=7 {
         expected.push((by_losing.clone(), Stage::Founding, false, at));
@@ -103,7 +104,7 @@ fn exactly_these_combinations_are_allowed() {
 }
 
 #[test]
-fn a_ground_is_of_one_claim_only() {
+fn a_discard_reason_applies_to_one_claim_only() {
     let disk = Scene::claimant().seen.disk;
     let mut store = Store::default();
     let gone = entry("one", Some(abandoned()));
@@ -121,7 +122,7 @@ fn a_ground_is_of_one_claim_only() {
 }
 
 #[test]
-fn data_is_renamed_only_for_an_identity_that_is_higher_than_its_own_generation() {
+fn data_is_quarantined_only_for_a_generation_higher_than_its_own() {
     let disk = Scene::member().seen.disk;
     let newer = id(2, "two");
     for (proven, allowed) in [
@@ -134,7 +135,7 @@ fn data_is_renamed_only_for_an_identity_that_is_higher_than_its_own_generation()
         let may = may_quarantine(&over(&newer), &disk, false, proven.as_ref(), None);
         assert_eq!(may.is_ok(), allowed, "{proven:?}");
     }
-    // Our own generation, called newer, is not newer.
+    // Passing the disk's own generation as the newer one is refused.
     let same = id(1, "one");
     assert!(may_quarantine(&over(&same), &disk, false, Some(&same), None).is_err());
     assert!(may_quarantine(&over(&id(3, "x")), &disk, false, Some(&newer), None).is_err());

@@ -1,4 +1,4 @@
-//! R10: a Qdrant that answers but does not serve, a damaged Raft state, and a changed address.
+//! Tests R10: a Qdrant that responds but does not serve, a damaged Raft state, and a changed address.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use planner::observation::Child;
 use planner::observed::Observed;
 use planner::records::{ControllerOrders, Grant, GrantKind, Layout, NodeReport};
 
-use crate::quorum_recovery::{COMPLETE, peers, regroups, survivor};
+use crate::quorum_recovery::{COMPLETE, claims_recovery, peers, survivor};
 use crate::scene::{ROUND, Scene, acts, address, alarmed, formed, task, unknown};
 
 /// Four iterations.
 const DEAD_TIMEOUT: Duration = Duration::from_secs(20);
 const COMMIT: u64 = 20;
 
-/// Follower 1 of three healthy members; 2 leads.
+/// Peer 1, a follower among three healthy members. Peer 2 is the leader.
 struct Node {
     scene: Scene,
     health: HealthMemory,
@@ -226,7 +226,7 @@ fn nothing_is_done_without_a_majority_at_the_same_commit_index() {
         |report| report.details.health.layout = layout(COMMIT - 1, "same"),
         |report| report.details.health.layout = None,
         |report| report.details.health.layout = layout(COMMIT, &report.task.0),
-        // The leader is the one that is wrong.
+        // Only the leader has different replica states.
         |report| {
             report.details.health.layout =
                 layout(COMMIT, if report.leads { "same" } else { "other" })
@@ -305,13 +305,13 @@ fn members_that_have_moved_recover_the_quorum_only_if_the_others_are_no_majority
             report.details.recovery.cannot_vote = moved;
             report.details.quorum_lost = true;
         });
-        let claims = (0..2 * COMPLETE).any(|_| regroups(&node.round()));
+        let claims = (0..2 * COMPLETE).any(|_| claims_recovery(&node.round()));
         assert_eq!(claims, recovers, "{others_moved:?} have moved too");
     }
 }
 
 #[test]
-fn a_member_with_a_damaged_raft_state_is_no_vote() {
+fn a_member_with_a_damaged_raft_state_does_not_count_as_a_voter() {
     let mut node = Node::new();
     node.scene.seen.disk.raft_damage = Some("raft_state.json is missing".to_owned());
     node.scene.seen.child = Child::Stopped;

@@ -1,5 +1,5 @@
-//! What no observation whatever may lead to. Everything is drawn from small pools, so that things
-//! meet: the same generation in store, peer and disk, the same task in DNS and store.
+//! Property tests of the invariants that hold for any observation. Values are drawn from small pools so that they often
+//! coincide: the same generation in store, peer and disk, or the same task in DNS and the store.
 
 use std::time::Duration;
 
@@ -210,7 +210,7 @@ fn an_observation() -> impl Strategy<Value = Observation> {
     )
 }
 
-/// The highest formed generation that store or peers prove.
+/// The highest formed generation according to the store or the peers.
 fn proven(seen: &Observation) -> Option<&ClusterIdentity> {
     let peers = seen.peers.values().filter_map(|probe| match probe {
         Probe::Task {
@@ -233,7 +233,7 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
             prop_assert!(!runs && (founding || !seen.disk.collections));
             prop_assert!(founding || *ground == DiscardReason::Dataless);
             let may = may_discard(ground, &seen.disk, runs, &seen.store);
-            prop_assert_eq!(may, Ok(()), "what is proposed can be done");
+            prop_assert_eq!(may, Ok(()), "a proposed action passes its precondition");
         }
         Action::Quarantine(ground) => {
             prop_assert!(!runs && !founding);
@@ -243,7 +243,7 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
             let word =
                 label.and_then(|label| member_that_permits(ground, "vectors", &us, seen, label));
             let may = may_quarantine(ground, &seen.disk, runs, by, word);
-            prop_assert_eq!(may, Ok(()), "what is proposed can be done");
+            prop_assert_eq!(may, Ok(()), "a proposed action passes its precondition");
         }
         Action::Claim { .. } | Action::Form => {
             prop_assert!(seen.store.known().is_some_and(|s| s.own_heartbeat_seen));
@@ -257,11 +257,11 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
             prop_assert_eq!(
                 backups,
                 Some(restore),
-                "backups are restored, and nothing else is"
+                "the mode is restore exactly when backups exist"
             );
             for probe in seen.peers.values() {
                 match probe {
-                    Probe::Opaque(_) => prop_assert!(false, "somebody is alive"),
+                    Probe::Opaque(_) => prop_assert!(false, "something is alive at an address"),
                     Probe::Task { report, .. } if report.service == "vectors" => prop_assert!(
                         !report.quarantined
                             && !matches!(report.state, NodeState::Member | NodeState::HoldsData)
@@ -281,7 +281,7 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
     if seen.disk.label.as_ref().is_some_and(|s| s.restore) && !finished {
         prop_assert!(
             decision.ready.is_err(),
-            "nobody serves before the restore is finished"
+            "no task serves before the restore is finished"
         );
     }
     Ok(())
@@ -290,9 +290,9 @@ fn check(seen: &Observation, decision: &Decision) -> Result<(), TestCaseError> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A run in which anything may follow anything.
+    /// Runs an arbitrary sequence of observations.
     #[test]
-    fn no_observations_lead_to_harm(
+    fn no_sequence_of_observations_violates_an_invariant(
         run in prop::collection::vec((an_observation(), 0..200_u64), 1..6),
     ) {
         let mut scene = Scene::empty();
@@ -303,9 +303,9 @@ proptest! {
         }
     }
 
-    /// A run in which one observation stays until every count is complete.
+    /// Repeats one observation until all timeouts have expired.
     #[test]
-    fn no_patience_leads_to_harm(seen in an_observation()) {
+    fn no_expired_timeout_violates_an_invariant(seen in an_observation()) {
         let mut scene = Scene::empty();
         scene.seen = seen;
         for _ in 0..LOSS_TIMEOUT.as_secs() / 5 + 5 {
@@ -314,7 +314,7 @@ proptest! {
         }
     }
 
-    /// With no witness at all nothing is destroyed, claimed or formed.
+    /// If nothing can be observed, nothing is destroyed, claimed or formed.
     #[test]
     fn unknown_authorises_nothing(seen in an_observation()) {
         let mut scene = Scene::empty();

@@ -1,4 +1,4 @@
-//! R7: when a generation is lost, and everything that resets the count.
+//! Tests R7: when a generation counts as lost, and what resets the loss timer.
 
 use planner::decision::{Action, Alarm, DiscardReason, Phase};
 use planner::ids::PeerId;
@@ -6,11 +6,11 @@ use planner::observation::{Child, Probe};
 use planner::records::{ClaimMode, ClusterIdentity, NodeState, Stage};
 
 use crate::scene::{
-    LOSS_TIMEOUT, Scene, acts, address, alarmed, believed, claims, formed, id, probe, qdrant,
+    LOSS_TIMEOUT, Scene, acts, address, alarmed, claims, confirmed, formed, id, probe, qdrant,
     record, report, running, task, waits,
 };
 
-/// Rounds of five seconds that complete the count, the first of which only begins it.
+/// The number of five-second iterations until the loss timeout expires. The first one only starts the timer.
 const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 1;
 
 fn second() -> Action {
@@ -21,7 +21,7 @@ fn second() -> Action {
     }
 }
 
-/// The store lists a member of generation 1 whose heartbeat does not move.
+/// The store lists a member of generation 1 whose heartbeat has stopped.
 fn with_a_dead_member() -> Scene {
     let mut scene = Scene::lost();
     let dead = record(2, NodeState::Member, Some(id(1, "one")));
@@ -31,11 +31,11 @@ fn with_a_dead_member() -> Scene {
 }
 
 #[test]
-fn a_generation_is_lost_when_all_were_silent_for_the_loss_time_out() {
+fn a_generation_is_lost_when_all_members_are_unreachable_for_the_loss_timeout() {
     for mut scene in [Scene::lost(), with_a_dead_member()] {
         waits(
             &scene.rounds(COMPLETE - 1),
-            "generation 1 (one) is the cluster",
+            "the current generation 1 (one)",
         );
         let decision = scene.round();
         acts(&decision, &second());
@@ -50,7 +50,7 @@ fn a_generation_is_lost_when_all_were_silent_for_the_loss_time_out() {
 }
 
 #[test]
-fn whatever_breaks_the_silence_starts_the_count_anew() {
+fn any_sign_of_life_resets_the_loss_timer() {
     let member = |s: &mut Scene| {
         let alive = probe(report(2, NodeState::Member, Some(id(1, "one"))), None);
         s.at(2, alive);
@@ -74,14 +74,14 @@ fn whatever_breaks_the_silence_starts_the_count_anew() {
     let unreadable = |s: &mut Scene| s.at(3, Probe::Opaque("401".to_owned()));
     let unseen = |s: &mut Scene| s.store().own_heartbeat_seen = false;
     let resets: [(&str, &dyn Fn(&mut Scene)); 11] = [
-        ("a member answers", &member),
-        ("somebody holds data", &data),
-        ("somebody holds data aside", &quarantined),
-        ("somebody joins another", &joins_another),
-        ("a heartbeat moves", &heartbeats),
+        ("a member is reachable", &member),
+        ("a task holds data", &data),
+        ("a task holds quarantined data", &quarantined),
+        ("a task is joining another generation", &joins_another),
+        ("a heartbeat advances", &heartbeats),
         ("a heartbeat appears", &appears),
-        ("a silent address is listed", &listed),
-        ("somebody cannot be read", &unreadable),
+        ("an address in DNS is unreachable", &listed),
+        ("a probe is inconclusive", &unreadable),
         ("our own heartbeat is not seen", &unseen),
         ("the store is unknown", &Scene::forget_store),
         ("DNS fails", &Scene::dns_fails),
@@ -100,27 +100,27 @@ fn whatever_breaks_the_silence_starts_the_count_anew() {
 }
 
 #[test]
-fn our_own_pause_and_another_generation_start_the_count_anew() {
+fn a_local_pause_or_a_new_generation_resets_the_loss_timer() {
     let mut scene = with_a_dead_member();
     scene.rounds(COMPLETE - 1);
-    // DNS starts anew as well, and is the first to say so.
+    // The pause also resets the DNS history, which is the first reason reported.
     waits(&scene.after(LOSS_TIMEOUT * 5), "0 of 3 answers");
     assert_eq!(
         scene.memory.silence.hindrance(),
-        Some("this task has slept")
+        Some("this task was paused")
     );
-    waits(&scene.rounds(COMPLETE - 2), "nobody of it answers");
+    waits(&scene.rounds(COMPLETE - 2), "is reachable (no activity");
     assert!(claims(&scene.round()));
     let mut scene = with_a_dead_member();
     scene.rounds(COMPLETE - 1);
     scene.record_formed(&formed(2, "two"));
-    waits(&scene.round(), "just begun");
+    waits(&scene.round(), "timer has just started");
     waits(&scene.rounds(COMPLETE - 2), "generation 2 (two)");
     assert!(claims(&scene.round()));
 }
 
 #[test]
-fn what_never_ends_is_never_called_lost() {
+fn a_generation_is_never_lost_while_a_sign_of_life_persists() {
     let mut scene = with_a_dead_member();
     for heartbeat in 0..200 {
         scene.store().members.get_mut(&task(2)).unwrap().heartbeat = heartbeat;
@@ -128,11 +128,14 @@ fn what_never_ends_is_never_called_lost() {
     }
     let mut listed = with_a_dead_member();
     listed.listed([2]);
-    waits(&listed.rounds(COMPLETE * 5), "does not answer");
+    waits(
+        &listed.rounds(COMPLETE * 5),
+        "listed in DNS but unreachable",
+    );
 }
 
 #[test]
-fn those_who_give_way_do_not_break_the_silence() {
+fn tasks_that_yield_do_not_reset_the_loss_timer() {
     for (state, generation) in [
         (NodeState::Empty, None),
         (NodeState::Claiming, None),
@@ -153,7 +156,7 @@ fn those_who_give_way_do_not_break_the_silence() {
 }
 
 #[test]
-fn backups_call_a_person_where_that_is_asked_for_and_nothing_is_claimed() {
+fn manual_restore_mode_raises_an_alarm_instead_of_claiming() {
     let mut scene = Scene::lost();
     scene.settings.restore = false;
     scene.store().backups = Some(true);
@@ -164,7 +167,7 @@ fn backups_call_a_person_where_that_is_asked_for_and_nothing_is_claimed() {
         &decision.alarms[..],
         [Alarm::RestoreNeeded { lost: Some(lost), .. }] if *lost == id(1, "one")
     ));
-    // Left set after a take-over, it says nothing about a cluster of our own stack.
+    // Leaving adoption enabled after a takeover has no effect on a cluster of this task's own stack.
     scene.settings.adopt_fresh = true;
     acts(&scene.round(), &Action::Wait);
     scene.settings.stack = Some("green".to_owned());
@@ -178,7 +181,7 @@ fn backups_call_a_person_where_that_is_asked_for_and_nothing_is_claimed() {
 }
 
 #[test]
-fn quarantined_data_here_or_there_keeps_everybody_from_founding() {
+fn quarantined_data_on_any_task_prevents_bootstrapping() {
     let mut scene = Scene::lost();
     scene.seen.disk.quarantined = true;
     let decision = scene.rounds(COMPLETE * 3);
@@ -187,13 +190,13 @@ fn quarantined_data_here_or_there_keeps_everybody_from_founding() {
 }
 
 #[test]
-fn adopting_does_not_shorten_the_silence() {
+fn adopting_a_store_does_not_shorten_the_loss_timeout() {
     let mut scene = with_a_dead_member();
     scene.settings.adopt_fresh = true;
     scene.settings.stack = Some("green".to_owned());
     scene.identity("store", "vectors", Some("blue"));
     scene.stack_of(1, "blue");
-    waits(&scene.rounds(COMPLETE - 1), "nobody of it answers");
+    waits(&scene.rounds(COMPLETE - 1), "is reachable (no activity");
     acts(&scene.round(), &second());
 }
 
@@ -220,7 +223,7 @@ fn a_stuck_node_without_data_yields_frees_its_disk_and_claims() {
         2,
         probe(report(2, NodeState::Member, Some(id(1, "one"))), None),
     );
-    // Somebody appeared: started again, and still stuck in what it says.
+    // Another task has appeared. Qdrant is restarted, and the task still reports `Stuck`.
     let decision = alive.round();
     acts(&decision, &Action::StartMember);
     assert_eq!(decision.state, NodeState::Stuck);
@@ -230,7 +233,7 @@ fn a_stuck_node_without_data_yields_frees_its_disk_and_claims() {
 }
 
 #[test]
-fn a_node_with_collections_is_never_stuck_and_calls_a_person() {
+fn a_node_with_collections_never_reports_stuck_and_raises_an_alarm() {
     let mut scene = leaderless();
     scene.seen.disk.collections = true;
     let decision = scene.rounds(COMPLETE * 3);
@@ -248,7 +251,7 @@ fn a_node_with_collections_is_never_stuck_and_calls_a_person() {
 }
 
 #[test]
-fn empty_replacements_are_no_voters() {
+fn empty_replacements_do_not_count_as_voters() {
     let mut scene = Scene::member();
     scene.seen.disk.collections = false;
     scene.qdrant().peers = [PeerId(1), PeerId(2)].into();
@@ -296,14 +299,14 @@ fn a_learner_of_a_lost_generation_yields() {
     scene.seen.child = running(qdrant(None));
     scene.qdrant().is_voter = false;
     scene.qdrant().has_leader = false;
-    waits(&scene.rounds(COMPLETE - 1), "does not vote yet");
+    waits(&scene.rounds(COMPLETE - 1), "is not a voter yet");
     let decision = scene.round();
     acts(&decision, &Action::Kill);
     assert_eq!(decision.state, NodeState::Stuck);
 }
 
 #[test]
-fn a_join_that_has_brought_data_is_data() {
+fn a_joiner_that_has_received_collections_reports_holding_data() {
     let mut scene = Scene::lost().disk(Stage::Joining, &formed(1, "one"));
     assert_eq!(scene.round().state, NodeState::Joining);
     scene.seen.disk.collections = true;
@@ -314,28 +317,28 @@ fn a_join_that_has_brought_data_is_data() {
 }
 
 #[test]
-fn a_join_that_has_brought_nothing_goes_where_the_cluster_is() {
+fn a_joiner_without_data_switches_to_the_live_generation() {
     let other = ClusterIdentity {
         store_id: "elsewhere".into(),
         ..formed(1, "uno")
     };
     let mut scene = Scene::empty().disk(Stage::Joining, &formed(1, "one"));
     scene.seen.disk.joined = false;
-    scene.at(2, believed(2, other));
+    scene.at(2, confirmed(2, other));
     acts(&scene.round(), &Action::Discard(DiscardReason::Dataless));
     let mut in_it = scene.clone();
     in_it.seen.disk.joined = true;
     acts(&in_it.round(), &Action::StartMember);
-    scene.at(3, believed(3, formed(1, "one")));
+    scene.at(3, confirmed(3, formed(1, "one")));
     assert!(!matches!(scene.round().action, Action::Discard(_)));
 }
 
 #[test]
-fn quarantined_data_beside_a_lost_join_is_an_alarm() {
+fn quarantined_data_on_a_joiner_of_a_lost_generation_raises_an_alarm() {
     let mut scene = Scene::lost().disk(Stage::Joining, &formed(1, "one"));
     scene.seen.disk.joined = false;
     scene.seen.disk.quarantined = true;
     let decision = scene.wait(LOSS_TIMEOUT * 2);
-    waits(&decision, "nobody of it answers");
+    waits(&decision, "is reachable (no activity");
     assert!(alarmed(&decision, |a| *a == Alarm::QuarantinedDataBlocks));
 }

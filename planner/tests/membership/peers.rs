@@ -1,4 +1,4 @@
-//! R1 and R2 as an empty task lives them: whom it joins, and whom it waits for.
+//! Tests R1 and R2 for an empty task: which member it joins through, and when it waits.
 
 use std::time::Duration;
 
@@ -9,21 +9,21 @@ use planner::records::{NodeState, Stage};
 use planner::settings::ELECTION;
 
 use crate::scene::{
-    CLAIM_TIMEOUT, LOSS_TIMEOUT, Scene, acts, address, alarmed, believed, formed, id, joins, probe,
-    report, waits,
+    CLAIM_TIMEOUT, LOSS_TIMEOUT, Scene, acts, address, alarmed, confirmed, formed, id, joins,
+    probe, report, waits,
 };
 
 fn via(decision: &Decision) -> u8 {
     match &decision.action {
         Action::StartJoiner { uri, via, .. } => (2..9)
             .find(|n| *via == address(*n) && uri.contains(&format!("10.0.0.{n}:")))
-            .expect("address and URI are of one peer"),
+            .expect("the address and the URI belong to the same peer"),
         other => panic!("{other:?} because {}", decision.reason),
     }
 }
 
 #[test]
-fn a_live_believed_peer_is_joined_whatever_the_store_says() {
+fn a_confirmed_member_is_joined_regardless_of_the_store() {
     let gen1 = formed(1, "one");
     let changes: [(&str, fn(&mut Scene)); 6] = [
         ("empty store", |_| {}),
@@ -33,12 +33,12 @@ fn a_live_believed_peer_is_joined_whatever_the_store_says() {
             let entry = crate::scene::entry("x", None);
             s.store().generations.insert(1, entry);
         }),
-        ("somebody else's store", |s| s.identity("x", "other", None)),
+        ("a foreign store", |s| s.identity("x", "other", None)),
         ("sets", |s| s.store().backups = Some(true)),
     ];
     for (what, change) in changes {
         let mut scene = Scene::empty();
-        scene.at(2, believed(2, gen1.clone()));
+        scene.at(2, confirmed(2, gen1.clone()));
         change(&mut scene);
         let decision = scene.round();
         let expected = Action::StartJoiner {
@@ -52,7 +52,7 @@ fn a_live_believed_peer_is_joined_whatever_the_store_says() {
 }
 
 #[test]
-fn a_member_without_a_cluster_identity_is_neither_joined_nor_founded_over() {
+fn a_member_without_a_cluster_identity_blocks_both_join_and_bootstrap() {
     let other_service = {
         let mut cluster_identity = formed(1, "one");
         cluster_identity.service = "other".to_owned();
@@ -73,7 +73,7 @@ fn a_member_without_a_cluster_identity_is_neither_joined_nor_founded_over() {
 }
 
 #[test]
-fn somebody_alive_whom_we_cannot_read_is_never_founded_over() {
+fn an_inconclusive_probe_always_blocks_the_bootstrap() {
     for what in [
         "401",
         "Qdrant's port is open",
@@ -99,7 +99,7 @@ fn somebody_alive_whom_we_cannot_read_is_never_founded_over() {
 }
 
 #[test]
-fn the_alarm_counts_anew_once_everybody_could_be_read() {
+fn the_unreadable_alarm_timer_resets_once_all_probes_are_conclusive() {
     let mut scene = Scene::empty();
     scene.at(2, Probe::Opaque("401".to_owned()));
     scene.rounds(CLAIM_TIMEOUT.as_secs() / 5);
@@ -123,8 +123,8 @@ fn clusters_that_contradict_each_other_block_without_an_action() {
         ),
     ] {
         let mut scene = Scene::empty();
-        scene.at(2, believed(2, one));
-        scene.at(3, believed(3, other));
+        scene.at(2, confirmed(2, one));
+        scene.at(3, confirmed(3, other));
         let decision = scene.wait(LOSS_TIMEOUT * 2);
         assert_eq!(decision.action, Action::Wait, "{what}");
         assert_eq!(decision.phase, Phase::Blocked, "{what}");
@@ -136,7 +136,7 @@ fn clusters_that_contradict_each_other_block_without_an_action() {
     ] {
         let mut scene = Scene::empty();
         scene.record_formed(&in_store);
-        scene.at(2, believed(2, peer));
+        scene.at(2, confirmed(2, peer));
         let decision = scene.wait(LOSS_TIMEOUT * 2);
         assert_eq!(decision.action, Action::Wait, "{what}");
         assert!(alarmed(&decision, |a| matches!(a, Alarm::Contradiction(_))));
@@ -146,10 +146,10 @@ fn clusters_that_contradict_each_other_block_without_an_action() {
 #[test]
 fn the_higher_of_two_generations_is_joined() {
     let mut scene = Scene::empty();
-    scene.at(2, believed(2, formed(1, "one")));
-    scene.at(3, believed(3, formed(2, "two")));
+    scene.at(2, confirmed(2, formed(1, "one")));
+    scene.at(3, confirmed(3, formed(2, "two")));
     assert_eq!(via(&scene.round()), 3);
-    // The store knows better than both: nobody here is of the cluster.
+    // The store has a higher generation than both peers, so neither belongs to the cluster.
     scene.record_formed(&formed(3, "three"));
     assert!(!joins(&scene.wait(LOSS_TIMEOUT * 2)));
 }
@@ -162,7 +162,7 @@ fn a_member_that_leads_is_preferred() {
         Some(formed(1, "one")),
     );
     scene.at(2, follower);
-    scene.at(3, believed(3, formed(1, "one")));
+    scene.at(3, confirmed(3, formed(1, "one")));
     for _ in 0..4 {
         assert_eq!(via(&scene.round()), 3);
     }
@@ -184,7 +184,7 @@ fn an_election_is_waited_out_and_then_the_peers_are_tried_in_turn() {
     }
     let tried: Vec<u8> = (0..6).map(|_| via(&scene.after(second))).collect();
     assert_eq!(tried, [2, 3, 4, 2, 3, 4]);
-    scene.at(2, believed(2, formed(1, "one")));
+    scene.at(2, confirmed(2, formed(1, "one")));
     assert_eq!(via(&scene.after(second)), 2);
     scene.seen.peers.remove(&address(2));
     assert_eq!(
@@ -199,24 +199,24 @@ fn a_joiner_keeps_its_disk_between_tries_and_joins_only_its_own_generation() {
     let mut scene = Scene::empty().disk(Stage::Joining, &formed(1, "one"));
     scene.seen.disk.joined = false;
     scene.record_formed(&formed(1, "one"));
-    scene.at(2, believed(2, formed(1, "one")));
+    scene.at(2, confirmed(2, formed(1, "one")));
     assert_eq!(via(&scene.round()), 2);
     scene.seen.peers.clear();
-    waits(&scene.rounds(3), "nobody of it answers");
+    waits(&scene.rounds(3), "is reachable (no activity");
     scene.seen.disk.joined = true;
     acts(&scene.round(), &Action::StartMember);
     scene.seen.child = crate::scene::running(crate::scene::qdrant(None));
     scene.qdrant().is_voter = false;
-    waits(&scene.round(), "does not vote yet");
+    waits(&scene.round(), "is not a voter yet");
     scene.qdrant().is_voter = true;
     acts(&scene.round(), &Action::Settle(formed(1, "one")));
 }
 
 #[test]
-fn a_joiner_whose_generation_is_over_kills_first_and_frees_its_disk_then() {
+fn a_joiner_of_an_ended_generation_kills_qdrant_before_wiping_its_disk() {
     let mut scene = Scene::empty().disk(Stage::Joining, &formed(1, "one"));
     scene.seen.child = Child::Running(crate::scene::unknown());
-    scene.at(2, believed(2, formed(2, "two")));
+    scene.at(2, confirmed(2, formed(2, "two")));
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Stopped;
     let dataless = Action::Discard(planner::decision::DiscardReason::Dataless);
@@ -224,7 +224,7 @@ fn a_joiner_whose_generation_is_over_kills_first_and_frees_its_disk_then() {
 }
 
 #[test]
-fn peers_differ_in_tls_only_where_both_call_either_kind() {
+fn peers_may_differ_in_tls_only_if_both_support_mixed_connections() {
     for (ours, we_mix, they_mix, refused) in [
         ("http://us", false, false, false),
         ("https://us", true, true, false),

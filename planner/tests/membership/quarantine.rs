@@ -1,4 +1,4 @@
-//! Data with which Qdrant cannot run: kept, and quarantined only by the controller's permission.
+//! Tests that data that Qdrant cannot run with is kept, and is quarantined only with the controller's permission.
 
 use planner::decision::{Action, Alarm, QuarantineReason, Reason};
 use planner::destruction::{may_quarantine, member_that_permits};
@@ -6,9 +6,9 @@ use planner::ids::{PeerId, TaskId};
 use planner::observation::{Child, Probe};
 use planner::records::{ControllerOrders, FORMAT, Grant, GrantKind, NodeState};
 
-use crate::scene::{Scene, acts, address, alarmed, believed, formed, task, unknown};
+use crate::scene::{Scene, acts, address, alarmed, confirmed, formed, task, unknown};
 
-/// Puts the permission for task `for_whom` into the key map of member `n`.
+/// Writes a quarantine permission for task `for_whom` into the cluster metadata of member `n`.
 pub fn permit(scene: &mut Scene, n: u8, for_whom: u8) {
     grant(scene, n, GrantKind::Quarantine, task(for_whom));
 }
@@ -16,7 +16,7 @@ pub fn permit(scene: &mut Scene, n: u8, for_whom: u8) {
 fn grant(scene: &mut Scene, n: u8, kind: GrantKind, task: TaskId) {
     let there = scene.seen.peers.get_mut(&address(n)).unwrap();
     let Probe::Task { orders, .. } = there else {
-        panic!("nobody is there");
+        panic!("no task is at that address");
     };
     *orders = Some(ControllerOrders {
         format: FORMAT,
@@ -25,17 +25,17 @@ fn grant(scene: &mut Scene, n: u8, kind: GrantKind, task: TaskId) {
     });
 }
 
-/// A member with collections whose Qdrant ends again and again, beside one that leads.
+/// A member with collections whose Qdrant is in a crash loop, and a second member that is the leader.
 fn looping() -> Scene {
     let mut scene = Scene::member();
-    scene.at(2, believed(2, formed(1, "one")));
+    scene.at(2, confirmed(2, formed(1, "one")));
     scene.seen.child = Child::Resting("exit 101".to_owned());
     scene.seen.crash_loop = Some("exit 101".to_owned());
     scene
 }
 
 #[test]
-fn a_crash_loop_asks_keeps_its_data_and_tries_on() {
+fn a_crash_loop_requests_quarantine_keeps_the_data_and_retries() {
     let mut scene = looping();
     let decision = scene.round();
     acts(&decision, &Action::Wait);
@@ -51,7 +51,7 @@ fn a_crash_loop_asks_keeps_its_data_and_tries_on() {
     assert!(decision.recovery.cannot_run.is_some());
     scene.seen.child = Child::Running(unknown());
     acts(&scene.round(), &Action::Wait);
-    // It runs after all.
+    // Qdrant recovers.
     let well = Scene::member().seen.child;
     scene.seen.child = well;
     let decision = scene.round();
@@ -62,7 +62,7 @@ fn a_crash_loop_asks_keeps_its_data_and_tries_on() {
 }
 
 #[test]
-fn the_data_is_quarantined_by_a_permission_for_this_task_and_no_other_word() {
+fn data_is_quarantined_only_with_a_valid_permission_for_this_task() {
     let leader = address(2);
     let ground = QuarantineReason::Permitted { leader };
     let mut scene = looping();
@@ -73,23 +73,23 @@ fn the_data_is_quarantined_by_a_permission_for_this_task_and_no_other_word() {
         ("for something else", &|s| {
             grant(s, 2, GrantKind::Serve, task(1))
         }),
-        ("taken back", &|s| {
-            s.at(2, believed(2, formed(1, "one")));
+        ("permission revoked", &|s| {
+            s.at(2, confirmed(2, formed(1, "one")));
         }),
-        ("it does not lead", &|s| {
+        ("not from the leader", &|s| {
             change(s, |report| report.leads = false);
         }),
-        ("it has slept", &|s| {
+        ("the leader is unverified", &|s| {
             change(s, |report| report.verified = false)
         }),
         ("of another generation", &|s| {
-            s.at(2, believed(2, formed(1, "uno")));
+            s.at(2, confirmed(2, formed(1, "uno")));
             permit(s, 2, 1);
         }),
         ("of another service", &|s| {
             change(s, |report| report.service = "others".to_owned());
         }),
-        ("without proof", &|s| {
+        ("without a cluster identity", &|s| {
             if let Some(Probe::Task {
                 cluster_identity, ..
             }) = s.seen.peers.get_mut(&address(2))
@@ -123,9 +123,9 @@ fn change(scene: &mut Scene, how: impl FnOnce(&mut planner::records::NodeReport)
 }
 
 #[test]
-fn a_consensus_that_stops_again_asks_as_well() {
+fn a_repeatedly_stopping_consensus_also_requests_quarantine() {
     let mut scene = Scene::member();
-    scene.at(2, believed(2, formed(1, "one")));
+    scene.at(2, confirmed(2, formed(1, "one")));
     for _ in 0..2 {
         scene.seen.child = Scene::member().seen.child;
         scene.qdrant().consensus_stopped = true;
@@ -144,8 +144,8 @@ fn a_consensus_that_stops_again_asks_as_well() {
         &scene.round(),
         &Action::Quarantine(QuarantineReason::Permitted { leader }),
     );
-    // Removed, in truth, and the cluster is complete without it: nobody need permit that.
-    let mut complete = believed(2, formed(1, "one"));
+    // If the peer was in fact removed and the cluster is complete without it, no permission is needed.
+    let mut complete = confirmed(2, formed(1, "one"));
     if let Probe::Task { report, .. } = &mut complete {
         report.complete = true;
         report.peers = [PeerId(2)].into();
@@ -157,10 +157,10 @@ fn a_consensus_that_stops_again_asks_as_well() {
     );
 }
 
-/// Whoever begins anew takes writes before it knows who holds what: it gets no traffic
-/// for what it was let serve with before.
+/// A Qdrant that starts over accepts writes before it knows the replica placement, so its earlier readiness must not
+/// carry over.
 #[test]
-fn readiness_ends_with_the_data_that_was_given_up() {
+fn readiness_ends_when_the_data_is_quarantined() {
     let mut scene = looping();
     scene.seen.disk.served = true;
     permit(&mut scene, 2, 1);

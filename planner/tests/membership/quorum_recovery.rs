@@ -1,4 +1,4 @@
-//! R8: what lets the survivors of a lost majority go on, and everything that does not.
+//! Tests R8: the conditions that allow or block a quorum recovery.
 
 use planner::decision::{Action, Alarm, Decision, Phase, QuarantineReason, Reason};
 use planner::ids::PeerId;
@@ -9,18 +9,18 @@ use planner::records::{
 };
 
 use crate::scene::{
-    CLAIM_TIMEOUT, LOSS_TIMEOUT, Scene, abandoned, acts, address, alarmed, believed, entry, formed,
-    id, probe, record, report, task, unknown, waits,
+    CLAIM_TIMEOUT, LOSS_TIMEOUT, Scene, abandoned, acts, address, alarmed, confirmed, entry,
+    formed, id, probe, record, report, task, unknown, waits,
 };
 
-/// Rounds of five seconds after which both our own doubt and the silence of the others are complete.
+/// The number of five-second iterations until both the no-commit timer and the missing peers' timer expire.
 pub const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 3;
 
 pub fn peers(ids: impl IntoIterator<Item = u64>) -> std::collections::BTreeSet<PeerId> {
     ids.into_iter().map(PeerId).collect()
 }
 
-/// Six peers; 2 and 3 answer like us and know less, 4 to 6 are silent.
+/// Six peers. Peers 2 and 3 survive with lower commit indexes than this one, and peers 4 to 6 are unreachable.
 pub fn half_lost() -> Scene {
     let mut scene = Scene::member();
     scene.seen.disk.voters = peers(1..=6);
@@ -55,8 +55,8 @@ pub fn survivor(scene: &mut Scene, n: u8, change: impl FnOnce(&mut planner::reco
     scene.at(n, probe(report, Some(formed(1, "one"))));
 }
 
-/// The survivor says that its Qdrant is stopped for a claim.
-pub fn rests(scene: &mut Scene, n: u8) {
+/// Makes the survivor report that its Qdrant is stopped for a claim.
+pub fn stops_for_claim(scene: &mut Scene, n: u8) {
     survivor(scene, n, |report| {
         report.state = NodeState::HoldsData;
         report.serves = false;
@@ -64,7 +64,7 @@ pub fn rests(scene: &mut Scene, n: u8) {
     });
 }
 
-pub fn regroups(decision: &Decision) -> bool {
+pub fn claims_recovery(decision: &Decision) -> bool {
     matches!(decision.action, Action::ClaimRecovery { .. })
 }
 
@@ -72,7 +72,7 @@ pub fn survivors() -> std::collections::BTreeMap<PeerId, planner::ids::TaskId> {
     (1..=3).map(|n| (PeerId(n.into()), task(n))).collect()
 }
 
-/// Ours is the claim to generation 2, read back.
+/// This task holds the claim to generation 2 and has read it back from the store.
 pub fn claimant(begun: bool) -> Scene {
     let mut scene = half_lost();
     let label = scene.seen.disk.label.as_mut().unwrap();
@@ -94,7 +94,7 @@ pub fn claimant(begun: bool) -> Scene {
     scene
 }
 
-/// The claim of survivor 3 names us.
+/// Survivor 3 holds a claim that lists this peer.
 pub fn held() -> Scene {
     let mut scene = claimant(false);
     scene.seen.disk.label.as_mut().unwrap().recovery_claim = None;
@@ -103,7 +103,7 @@ pub fn held() -> Scene {
     scene
 }
 
-/// The mark of who rests for the claim of survivor 3.
+/// The data label's mark of a peer that is stopped for the claim of survivor 3.
 pub fn hold() -> HoldMark {
     HoldMark {
         task: task(3),
@@ -111,7 +111,7 @@ pub fn hold() -> HoldMark {
     }
 }
 
-/// Generation 2 is formed by survivor 3 with our data and that of 2.
+/// Generation 2, formed by survivor 3 with the data of this peer and of peer 2.
 pub fn second() -> ClusterIdentity {
     ClusterIdentity {
         founder: PeerId(3),
@@ -122,13 +122,13 @@ pub fn second() -> ClusterIdentity {
 }
 
 #[test]
-fn the_most_advanced_survivor_claims_once_all_others_were_silent() {
+fn the_most_advanced_survivor_claims_once_the_missing_peers_time_out() {
     let mut scene = half_lost();
     let early = scene.rounds(COMPLETE - 3);
     acts(&early, &Action::Wait);
     let mut claim = scene.round();
     for _ in 0..4 {
-        if !regroups(&claim) {
+        if !claims_recovery(&claim) {
             claim = scene.round();
         }
     }
@@ -151,70 +151,73 @@ fn the_most_advanced_survivor_claims_once_all_others_were_silent() {
 }
 
 #[test]
-fn one_voter_left_of_two_goes_on_and_a_single_node_never_does() {
+fn one_of_two_voters_recovers_and_a_single_node_never_does() {
     let mut scene = half_lost();
     for n in 2..=6 {
         scene.seen.peers.remove(&address(n));
     }
     scene.listed([]);
     scene.qdrant().peers = peers([1, 2]);
-    assert!(regroups(&scene.rounds(COMPLETE)));
+    assert!(claims_recovery(&scene.rounds(COMPLETE)));
     scene.qdrant().peers = peers([1]);
     let mut alone = half_lost();
     alone.qdrant().peers = peers([1]);
     alone.seen.peers.clear();
     alone.listed([]);
-    assert!(!regroups(&alone.rounds(COMPLETE * 2)));
+    assert!(!claims_recovery(&alone.rounds(COMPLETE * 2)));
 }
 
-/// Each of these forbids the claim for as long as it lasts.
+/// Each of these conditions blocks the claim for as long as it lasts.
 #[test]
-fn whatever_speaks_against_it_forbids_the_claim() {
+fn every_unmet_precondition_blocks_the_claim() {
     let refusals: [(&str, &dyn Fn(&mut Scene)); 22] = [
-        ("a person is wanted", &|s| {
+        ("automatic recovery is disabled", &|s| {
             s.settings.quorum_recovery = false
         }),
         ("our writes commit", &|s| s.qdrant().commits = Some(true)),
         ("nothing is stored here", &|s| {
             s.seen.disk.collections = false
         }),
-        ("a survivor does not say so", &|s| {
+        ("a survivor does not report the quorum loss", &|s| {
             survivor(s, 2, |h| h.details.quorum_lost = false)
         }),
-        ("a survivor is ending", &|s| {
+        ("a survivor is stopping", &|s| {
             survivor(s, 2, |h| h.details.ending = true)
         }),
-        ("a survivor knows more", &|s| {
+        ("a survivor has a higher commit index", &|s| {
             survivor(s, 2, |h| h.details.commit = Some(21))
         }),
-        ("a survivor does not say what it knows", &|s| {
+        ("a survivor reports no commit index", &|s| {
             survivor(s, 2, |h| h.details.commit = None)
         }),
-        ("a survivor is stopped and does not say why", &|s| {
-            rests(s, 2);
-            survivor(s, 2, |h| {
-                h.state = NodeState::HoldsData;
-                h.serves = false;
-                h.details.quorum_lost = false;
-            });
-        }),
+        (
+            "a survivor is stopped without reporting the quorum loss",
+            &|s| {
+                stops_for_claim(s, 2);
+                survivor(s, 2, |h| {
+                    h.state = NodeState::HoldsData;
+                    h.serves = false;
+                    h.details.quorum_lost = false;
+                });
+            },
+        ),
         ("four of six are a majority", &|s| {
             survivor(s, 4, |_| {});
         }),
-        ("a member whom we do not list", &|s| {
+        ("an unlisted member is reachable", &|s| {
             survivor(s, 9, |_| {});
         }),
-        ("somebody listed does not answer", &|s| s.listed([2, 3, 4])),
-        ("somebody cannot be read", &|s| {
+        ("an address in DNS is unreachable", &|s| s.listed([2, 3, 4])),
+        ("a probe is inconclusive", &|s| {
             s.at(7, Probe::Opaque("401".to_owned()))
         }),
-        ("somebody joins another generation", &|s| {
+        ("a task is joining another generation", &|s| {
             s.at(
                 7,
                 probe(report(7, NodeState::Joining, Some(id(9, "nine"))), None),
             );
         }),
-        ("somebody holds data of another", &|s| {
+        ("a task holds data of another generation", &|s| {
             s.at(7, probe(report(7, NodeState::HoldsData, None), None));
         }),
         ("DNS fails", &Scene::dns_fails),
@@ -233,7 +236,7 @@ fn whatever_speaks_against_it_forbids_the_claim() {
             s.store().generations.insert(2, entry("uno", None));
             s.settings.claim_timeout = LOSS_TIMEOUT * 9;
         }),
-        ("our Qdrant says nothing", &|s| {
+        ("our Qdrant does not respond", &|s| {
             s.seen.child = Child::Running(unknown())
         }),
         ("our Qdrant is stopped", &|s| s.seen.child = Child::Stopped),
@@ -244,23 +247,23 @@ fn whatever_speaks_against_it_forbids_the_claim() {
         refuse(&mut scene);
         for _ in 0..COMPLETE * 2 {
             let decision = scene.round();
-            assert!(!regroups(&decision), "{what}");
+            assert!(!claims_recovery(&decision), "{what}");
         }
     }
 }
 
 #[test]
-fn a_heartbeat_that_moves_forbids_the_claim() {
+fn an_advancing_heartbeat_blocks_the_claim() {
     let mut scene = half_lost();
     for heartbeat in 0..COMPLETE * 2 {
         scene.store().members.get_mut(&task(5)).unwrap().heartbeat = heartbeat;
-        assert!(!regroups(&scene.round()));
+        assert!(!claims_recovery(&scene.round()));
     }
-    assert!(regroups(&scene.rounds(COMPLETE)));
+    assert!(claims_recovery(&scene.rounds(COMPLETE)));
 }
 
 #[test]
-fn survivors_and_who_yields_may_have_heartbeats() {
+fn heartbeats_of_survivors_and_empty_tasks_do_not_block_the_claim() {
     let mut scene = half_lost();
     let empty = record(7, NodeState::Empty, None);
     scene.store().members.insert(task(7), empty);
@@ -272,28 +275,28 @@ fn survivors_and_who_yields_may_have_heartbeats() {
         for n in [2, 7] {
             scene.store().members.get_mut(&task(n)).unwrap().heartbeat = heartbeat;
         }
-        regroups(&scene.round())
+        claims_recovery(&scene.round())
     });
     assert!(claims);
 }
 
 #[test]
-fn a_pause_of_our_own_and_a_survivor_that_falls_silent_start_the_count_anew() {
+fn a_local_pause_or_a_newly_unreachable_survivor_resets_the_timer() {
     let mut scene = half_lost();
     scene.rounds(COMPLETE - 4);
     scene.after(LOSS_TIMEOUT);
-    assert!(!(0..COMPLETE - 4).any(|_| regroups(&scene.round())));
-    assert!((0..6).any(|_| regroups(&scene.round())));
+    assert!(!(0..COMPLETE - 4).any(|_| claims_recovery(&scene.round())));
+    assert!((0..6).any(|_| claims_recovery(&scene.round())));
     let mut scene = half_lost();
     scene.rounds(COMPLETE - 4);
     scene.at(3, Probe::Silent);
     scene.listed([2]);
-    assert!(!(0..COMPLETE - 4).any(|_| regroups(&scene.round())));
-    assert!((0..6).any(|_| regroups(&scene.round())));
+    assert!(!(0..COMPLETE - 4).any(|_| claims_recovery(&scene.round())));
+    assert!((0..6).any(|_| claims_recovery(&scene.round())));
 }
 
 #[test]
-fn the_alarm_says_what_is_in_the_way() {
+fn the_alarm_names_what_blocks_the_recovery() {
     let mut scene = half_lost();
     scene.settings.quorum_recovery = false;
     let decision = scene.rounds(COMPLETE);
@@ -303,22 +306,22 @@ fn the_alarm_says_what_is_in_the_way() {
 }
 
 #[test]
-fn the_claimant_waits_until_the_others_rest_then_stops_its_own_and_starts_over() {
+fn the_claimant_waits_for_the_others_to_stop_then_stops_and_resets_raft() {
     let mut scene = claimant(false);
     scene.rounds(COMPLETE);
     let decision = scene.round();
     waits(
         &decision,
-        "must rest on the other survivors first: task-2 task-3",
+        "waiting for the other survivors to stop Qdrant: task-2 task-3",
     );
     assert!(decision.renew_lease);
     assert!(alarmed(&decision, |a| matches!(
         a,
         Alarm::QuorumRecovery { missing: 3, .. }
     )));
-    rests(&mut scene, 3);
+    stops_for_claim(&mut scene, 3);
     waits(&scene.round(), "first: task-2");
-    // One that has died meanwhile is not waited for, listed or not.
+    // The claimant does not wait for a survivor that has died since, even if DNS still lists it.
     scene.at(2, Probe::Silent);
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Stopped;
@@ -326,10 +329,10 @@ fn the_claimant_waits_until_the_others_rest_then_stops_its_own_and_starts_over()
 }
 
 #[test]
-fn the_claimant_forms_when_it_leads_itself_and_nobody_has_come_back() {
+fn the_claimant_forms_once_it_leads_and_no_missing_peer_has_returned() {
     let mut scene = claimant(true);
-    rests(&mut scene, 2);
-    rests(&mut scene, 3);
+    stops_for_claim(&mut scene, 2);
+    stops_for_claim(&mut scene, 3);
     scene.rounds(COMPLETE);
     acts(&scene.round(), &Action::Wait);
     scene.qdrant().leads = true;
@@ -346,15 +349,15 @@ fn the_claimant_forms_when_it_leads_itself_and_nobody_has_come_back() {
         .get_mut(&task(4))
         .unwrap()
         .heartbeat += 1;
-    hindered(&heartbeats.round(), "beats in the store");
+    hindered(&heartbeats.round(), "is still writing heartbeats");
     let mut commits = scene.clone();
     survivor(&mut commits, 2, |report| report.details.quorum_lost = false);
-    hindered(&commits.round(), "does not say that nothing commits");
+    hindered(&commits.round(), "does not report a quorum loss");
     scene.seen.store = unknown();
     waits(&scene.round(), "store");
 }
 
-/// What was begun anew is stopped until nothing is in the way again.
+/// Asserts that a Qdrant whose Raft state was reset is stopped while the claim is blocked.
 #[track_caller]
 fn hindered(decision: &Decision, why: &str) {
     acts(decision, &Action::Kill);
@@ -366,7 +369,7 @@ fn hindered(decision: &Decision, why: &str) {
 }
 
 #[test]
-fn what_was_formed_is_settled_and_published_over_the_old_identity() {
+fn a_formed_recovery_is_settled_and_replaces_the_old_cluster_identity() {
     let mut scene = claimant(true);
     let formed = ClusterIdentity {
         founder: PeerId(1),
@@ -391,7 +394,7 @@ fn what_was_formed_is_settled_and_published_over_the_old_identity() {
 }
 
 #[test]
-fn a_claim_that_came_to_nothing_leaves_no_trace_before_raft_began_anew() {
+fn a_claim_that_fails_before_raft_is_reset_leaves_no_trace() {
     for outcome in [Some(abandoned()), None] {
         let mut scene = claimant(false);
         let there = scene.store().generations.get_mut(&2).unwrap();
@@ -404,7 +407,7 @@ fn a_claim_that_came_to_nothing_leaves_no_trace_before_raft_began_anew() {
 }
 
 #[test]
-fn after_raft_began_anew_the_peer_rests_and_the_survivors_try_again_with_it() {
+fn after_raft_is_reset_the_peer_stays_stopped_and_joins_the_next_attempt() {
     let mut scene = claimant(true);
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
     acts(&scene.round(), &Action::Kill);
@@ -421,24 +424,24 @@ fn after_raft_began_anew_the_peer_rests_and_the_survivors_try_again_with_it() {
     );
     let again = (0..COMPLETE + 4)
         .map(|_| scene.round())
-        .find(regroups)
+        .find(claims_recovery)
         .unwrap();
     assert!(matches!(
         again.action,
         Action::ClaimRecovery { number: 3, .. }
     ));
-    // Four of six answer, but one of them has no vote any more.
+    // Four of six peers are reachable, but one of them can no longer vote.
     survivor(&mut scene, 4, |_| {});
-    assert!((0..COMPLETE + 4).any(|_| regroups(&scene.round())));
+    assert!((0..COMPLETE + 4).any(|_| claims_recovery(&scene.round())));
     survivor(&mut scene, 5, |_| {});
-    assert!(!(0..COMPLETE * 2).any(|_| regroups(&scene.round())));
+    assert!(!(0..COMPLETE * 2).any(|_| claims_recovery(&scene.round())));
 }
 
 #[test]
-fn a_claim_that_may_not_go_on_is_given_up() {
+fn a_claim_that_cannot_proceed_is_abandoned() {
     let mut scene = claimant(true);
     survivor(&mut scene, 4, |_| {});
-    // Its own Qdrant is none of the generation that may live on: it ends first.
+    // The reset Qdrant is not part of the old generation, which may resume, so it is killed first.
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Stopped;
     let last = scene.rounds(COMPLETE * 3);
@@ -457,40 +460,46 @@ fn a_claim_that_may_not_go_on_is_given_up() {
 }
 
 #[test]
-fn survivors_rest_in_turn_for_the_claim_of_another() {
-    // Peer 2 is after us, and not the claimant.
+fn survivors_stop_in_turn_for_the_claim_of_another() {
+    // Peer 2 has a higher id than this peer and is not the claimant, so it stops first.
     let mut scene = held();
     let running = scene.rounds(3);
     assert_eq!(
         (running.phase, running.action),
         (Phase::Member, Action::Wait)
     );
-    rests(&mut scene, 2);
+    stops_for_claim(&mut scene, 2);
     acts(&scene.round(), &Action::StopForClaim(hold()));
     scene.seen.child = Child::Stopped;
     scene.seen.disk.label.as_mut().unwrap().held = Some(hold());
     let decision = scene.round();
-    waits(&decision, "Qdrant is stopped until that is decided");
+    waits(
+        &decision,
+        "Qdrant stays stopped until the claim is formed or abandoned",
+    );
     assert_eq!(decision.state, NodeState::HoldsData);
     assert_eq!(decision.recovery.rests_for, Some("two".into()));
-    // While the store cannot be read the claim may be formed: nothing is started.
+    // While the store is unreadable the claim may have been formed, so Qdrant stays stopped.
     let store = std::mem::replace(&mut scene.seen.store, unknown());
-    waits(&scene.rounds(3), "Qdrant is stopped until that is decided");
+    waits(
+        &scene.rounds(3),
+        "Qdrant stays stopped until the claim is formed or abandoned",
+    );
     scene.seen.store = store;
-    // Given up: everything goes on as before.
+    // Once the claim is abandoned, the member resumes.
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
     acts(&scene.round(), &Action::StartMember);
 }
 
 #[test]
-fn a_survivor_whose_writes_commit_gives_the_claim_up() {
+fn a_survivor_whose_writes_commit_abandons_the_claim() {
     let mut scene = held();
-    rests(&mut scene, 2);
+    stops_for_claim(&mut scene, 2);
     scene.qdrant().commits = Some(true);
     let decision = scene.round();
     assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
     assert!(matches!(decision.reason, Reason::WeLive(..)));
-    // An isolated leader that has not tried says nothing.
+    // A leader that has made no probe write may be isolated, so it does not abandon the claim.
     scene.qdrant().commits = None;
     scene.qdrant().leads = true;
     acts(&scene.round(), &Action::StopForClaim(hold()));
@@ -499,19 +508,19 @@ fn a_survivor_whose_writes_commit_gives_the_claim_up() {
 #[test]
 fn a_claimant_that_dies_is_not_waited_for() {
     let mut scene = held();
-    rests(&mut scene, 2);
+    stops_for_claim(&mut scene, 2);
     scene.at(3, Probe::Silent);
     scene.seen.child = Child::Stopped;
     let decision = scene.wait(CLAIM_TIMEOUT);
     assert!(matches!(decision.action, Action::Abandon { number: 2, .. }));
 }
 
-/// Survivor 3 has formed the second generation, and 2 is after us.
-pub fn going_over() -> Scene {
+/// Survivor 3 has formed generation 2, and peer 2 rejoins after this one.
+pub fn rejoining() -> Scene {
     let mut scene = half_lost();
     scene.record_formed(&second());
-    rests(&mut scene, 2);
-    let mut there = believed(3, second());
+    stops_for_claim(&mut scene, 2);
+    let mut there = confirmed(3, second());
     if let Probe::Task { report, .. } = &mut there {
         report.peer_id = Some(PeerId(3));
     }
@@ -521,7 +530,7 @@ pub fn going_over() -> Scene {
 
 #[test]
 fn a_listed_survivor_rejoins_with_its_data() {
-    let mut scene = going_over();
+    let mut scene = rejoining();
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Stopped;
     let expected = Action::StartRejoin {
@@ -532,19 +541,19 @@ fn a_listed_survivor_rejoins_with_its_data() {
     let decision = scene.round();
     acts(&decision, &expected);
     assert_eq!(decision.state, NodeState::HoldsData);
-    // By the store alone it knows, and waits for somebody to rejoin through.
+    // If only the store shows the new generation, the task waits for a member to rejoin through.
     scene.at(3, Probe::Silent);
-    waits(&scene.round(), "nobody of it answers");
-    // By a peer alone as well.
-    let mut by_peer = going_over();
+    waits(&scene.round(), "none of its members is reachable");
+    // A peer's cluster identity alone is also enough.
+    let mut by_peer = rejoining();
     by_peer.forget_store();
     by_peer.seen.child = Child::Stopped;
     acts(&by_peer.round(), &expected);
 }
 
 #[test]
-fn whoever_is_not_listed_or_has_nothing_makes_way_as_before() {
-    let mut scene = going_over();
+fn an_unlisted_or_empty_peer_is_fenced_instead_of_rejoining() {
+    let mut scene = rejoining();
     scene.seen.child = Child::Stopped;
     scene.seen.disk.peer_id = Some(PeerId(4));
     let newer = id(2, "two");
@@ -557,9 +566,9 @@ fn whoever_is_not_listed_or_has_nothing_makes_way_as_before() {
     assert!(matches!(scene.round().action, Action::Discard(_)));
 }
 
-/// The disk is rejoining; Raft on it has these voters and has been in or not.
+/// A rejoining disk whose Raft state has these voters and has or has not joined.
 pub fn rejoiner(voters: impl IntoIterator<Item = u64>, joined: bool) -> Scene {
-    let mut scene = going_over();
+    let mut scene = rejoining();
     scene.seen.child = Child::Stopped;
     let mut label = planner::records::DataLabel::of(&second(), Stage::Joining);
     label.rejoin = Some(RejoinMark {
@@ -573,7 +582,7 @@ pub fn rejoiner(voters: impl IntoIterator<Item = u64>, joined: bool) -> Scene {
 }
 
 #[test]
-fn raft_starts_over_at_every_try_until_it_was_let_in_and_never_after() {
+fn raft_is_reset_on_every_rejoin_attempt_until_the_peer_is_admitted() {
     for (voters, joined) in [
         (peers(1..=6), true),
         (peers([]), false),
@@ -587,24 +596,24 @@ fn raft_starts_over_at_every_try_until_it_was_let_in_and_never_after() {
     }
     let mut inside = rejoiner([1, 3], true);
     acts(&inside.round(), &Action::StartMember);
-    // Where the old state cannot be told from the new one.
+    // Here the old Raft state cannot be distinguished from the new one.
     let label = inside.seen.disk.label.as_mut().unwrap();
     label.rejoin.as_mut().unwrap().left.clear();
     assert!(matches!(inside.round().action, Action::StartRejoin { .. }));
 }
 
 #[test]
-fn it_belongs_once_it_votes_and_the_key_map_names_the_generation() {
+fn a_rejoin_finishes_once_the_peer_votes_and_the_metadata_names_the_generation() {
     let mut scene = rejoiner([1, 3], true);
     let mut inside = crate::scene::qdrant(Some(formed(1, "one")));
     inside.peers = peers([1, 3]);
     scene.seen.child = crate::scene::running(inside);
-    waits(&scene.round(), "does not vote yet");
+    waits(&scene.round(), "is not a voter yet");
     scene.qdrant().cluster_identity = Observed::Known(Some(second()));
     scene.qdrant().is_voter = false;
-    waits(&scene.round(), "does not vote yet");
+    waits(&scene.round(), "is not a voter yet");
     scene.qdrant().is_voter = true;
-    // Who may stand in for our copies has to be there for two heartbeats.
+    // The members whose replicas may replace the local ones must be stable for two heartbeats.
     acts(&scene.rounds(2), &Action::Wait);
     acts(
         &scene.round(),
@@ -616,16 +625,16 @@ fn it_belongs_once_it_votes_and_the_key_map_names_the_generation() {
 }
 
 #[test]
-fn survivors_go_over_one_after_the_other_and_not_for_ever() {
-    let mut scene = going_over();
+fn survivors_rejoin_one_at_a_time_with_a_bounded_wait() {
+    let mut scene = rejoining();
     scene.seen.child = Child::Stopped;
     scene.seen.disk.peer_id = Some(PeerId(2));
     survivor(&mut scene, 2, |report| {
         report.peer_id = Some(PeerId(1));
         report.state = NodeState::HoldsData;
     });
-    waits(&scene.round(), "task-2 goes over before us");
-    let mut inside = believed(2, second());
+    waits(&scene.round(), "task-2 to rejoin first");
+    let mut inside = confirmed(2, second());
     if let Probe::Task { report, .. } = &mut inside {
         report.peer_id = Some(PeerId(1));
         report.leads = false;

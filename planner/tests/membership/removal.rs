@@ -1,4 +1,4 @@
-//! R9: a peer that was removed stays stopped, also when nobody is left to say so.
+//! Tests R9: a removed peer stays stopped, even after the evidence of its removal is gone.
 
 use planner::decision::{Action, Alarm, Decision, DiscardReason, Phase, QuarantineReason, Reason};
 use planner::ids::PeerId;
@@ -11,7 +11,7 @@ use crate::scene::{
     unknown,
 };
 
-/// A member of a cluster of two whose Qdrant says that its consensus has stopped.
+/// A member of a two-node cluster whose Qdrant reports that its consensus has stopped.
 fn stopped_in_a_pair() -> Scene {
     let mut scene = Scene::member();
     let mut other = report(2, NodeState::Member, Some(id(1, "one")));
@@ -28,7 +28,7 @@ fn started_again(scene: &mut Scene) {
 }
 
 #[track_caller]
-fn kept_for_a_person(decision: &Decision) {
+fn kept_for_the_operator(decision: &Decision) {
     acts(decision, &Action::Wait);
     assert_eq!(decision.phase, Phase::Fenced);
     assert!(alarmed(decision, |a| *a == Alarm::RemovedWithData));
@@ -46,13 +46,13 @@ fn a_consensus_that_stops_is_started_once_more_and_the_second_time_is_final() {
         }
     }
     scene.seen.child = Child::Stopped;
-    kept_for_a_person(&scene.wait(LOSS_TIMEOUT * 2));
+    kept_for_the_operator(&scene.wait(LOSS_TIMEOUT * 2));
     scene.seen.disk.collections = false;
     acts(&scene.round(), &Action::Discard(DiscardReason::Dataless));
 }
 
 #[test]
-fn a_calm_time_between_forgives_the_first() {
+fn a_stable_period_resets_the_count_of_consensus_stops() {
     let mut scene = Scene::member();
     for _ in 0..5 {
         scene.qdrant().consensus_stopped = true;
@@ -63,15 +63,15 @@ fn a_calm_time_between_forgives_the_first() {
 }
 
 #[test]
-fn the_other_half_of_a_pair_is_believed_after_a_while() {
+fn the_only_other_member_is_trusted_after_a_grace_period() {
     let mut scene = stopped_in_a_pair();
     acts(&scene.round(), &Action::Kill);
     scene.seen.child = Child::Resting("back-off".to_owned());
-    kept_for_a_person(&scene.rounds(10));
-    // The witness goes; what it said stays.
+    kept_for_the_operator(&scene.rounds(10));
+    // The verdict persists after the witness disappears.
     scene.seen.peers.clear();
     scene.seen.child = Child::Stopped;
-    kept_for_a_person(&scene.wait(LOSS_TIMEOUT * 2));
+    kept_for_the_operator(&scene.wait(LOSS_TIMEOUT * 2));
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn qdrant_of_another_generation_is_not_started_again() {
 }
 
 #[test]
-fn a_peer_that_is_not_in_yet_was_not_removed() {
+fn a_peer_that_has_not_joined_yet_does_not_count_as_removed() {
     let mut scene = Scene::member().disk(Stage::Joining, &formed(1, "one"));
     scene.seen.disk.joined = false;
     scene.seen.child = Child::Running(unknown());
@@ -102,7 +102,7 @@ fn a_peer_that_is_not_in_yet_was_not_removed() {
 }
 
 #[test]
-fn a_few_who_lag_are_no_majority_of_their_own_list() {
+fn a_lagging_minority_cannot_declare_the_peer_removed() {
     let mut scene = Scene::member();
     for n in [2, 3] {
         let mut lags = report(n, NodeState::Member, Some(id(1, "one")));
@@ -136,7 +136,7 @@ fn a_removed_peer_starts_over_once_the_cluster_is_complete_without_it() {
         leader(true, false, None),
     ] {
         scene.at(2, no_grant);
-        kept_for_a_person(&scene.round());
+        kept_for_the_operator(&scene.round());
     }
     scene.at(2, leader(true, false, cluster_identity()));
     let grant = QuarantineReason::Removed {
@@ -145,12 +145,12 @@ fn a_removed_peer_starts_over_once_the_cluster_is_complete_without_it() {
     let decision = scene.round();
     acts(&decision, &Action::Quarantine(grant));
     assert_eq!(decision.state, NodeState::HoldsData);
-    // The leader itself was removed after it gave the word: nobody grants any more.
+    // The leader was itself removed after its report, so nothing authorises the quarantine any more.
     scene.seen.peers.clear();
-    kept_for_a_person(&scene.round());
+    kept_for_the_operator(&scene.round());
 }
 
-/// A member among three; what the two others say of us.
+/// One of three members. `listed` is whether the other two list this peer.
 fn among_three(listed: bool) -> Scene {
     let mut scene = Scene::member();
     say(&mut scene, listed);
@@ -169,13 +169,19 @@ fn say(scene: &mut Scene, listed: bool) {
 }
 
 #[test]
-fn who_slept_for_long_is_suspended_until_a_majority_has_listed_it_for_a_heartbeat() {
+fn after_a_long_pause_qdrant_is_suspended_until_a_majority_lists_it_for_a_heartbeat() {
     let mut scene = among_three(true);
     assert!(!scene.rounds(3).suspend);
-    assert!(!scene.after(SLEEP - ROUND).suspend, "not that long");
+    assert!(
+        !scene.after(SLEEP - ROUND).suspend,
+        "the pause is too short"
+    );
     assert!(scene.after(SLEEP).suspend);
-    assert!(!scene.rounds(1).suspend, "a round is a heartbeat here");
-    // With nobody to say so it stands; in the end it goes on, for a lost majority needs its survivors.
+    assert!(
+        !scene.rounds(1).suspend,
+        "one iteration equals one heartbeat here"
+    );
+    // With no reachable witness Qdrant stays suspended, but eventually resumes because quorum recovery needs it.
     let mut alone = among_three(true);
     alone.rounds(3);
     alone.seen.peers.clear();
@@ -183,7 +189,7 @@ fn who_slept_for_long_is_suspended_until_a_majority_has_listed_it_for_a_heartbea
     assert!(alone.after(SLEEP).suspend);
     assert!(alone.wait(LOSS_TIMEOUT - ROUND * 2).suspend);
     assert!(!alone.wait(ROUND * 3).suspend);
-    // One voter among many is no majority, and one who denies is reason to stand for ever.
+    // One voter among many is not a majority, and one member that does not list the peer keeps it suspended.
     let mut denied = among_three(true);
     denied.rounds(3);
     say(&mut denied, false);
@@ -193,7 +199,7 @@ fn who_slept_for_long_is_suspended_until_a_majority_has_listed_it_for_a_heartbea
 }
 
 #[test]
-fn the_only_voter_goes_on_after_a_sleep() {
+fn the_only_voter_resumes_after_a_pause() {
     let mut scene = Scene::member();
     scene.seen.disk.voters = [PeerId(1)].into();
     scene.rounds(2);
@@ -202,7 +208,7 @@ fn the_only_voter_goes_on_after_a_sleep() {
 }
 
 #[test]
-fn whom_a_majority_lists_no_more_is_suspended_at_once_and_is_killed_when_it_lasts() {
+fn a_peer_that_a_majority_stops_listing_is_suspended_immediately_and_killed_later() {
     let mut scene = among_three(true);
     scene.rounds(2);
     say(&mut scene, false);
@@ -210,7 +216,7 @@ fn whom_a_majority_lists_no_more_is_suspended_at_once_and_is_killed_when_it_last
     assert!(decision.suspend);
     acts(&decision, &Action::Wait);
     say(&mut scene, true);
-    assert!(!scene.rounds(2).suspend, "it was a mistake of theirs");
+    assert!(!scene.rounds(2).suspend, "the others list the peer again");
     say(&mut scene, false);
     acts(&scene.rounds(3), &Action::Kill);
 }

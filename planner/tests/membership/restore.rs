@@ -1,5 +1,4 @@
-//! R7 where backups exist: what may be claimed, and that nobody serves before the restore is
-//! finished.
+//! Tests R7 with backups: what may be claimed, and that no task serves before the restore is finished.
 
 use planner::decision::{Action, Alarm, NotReady, Phase, Reason};
 use planner::ids::PeerId;
@@ -11,11 +10,11 @@ use planner::records::{
 };
 
 use crate::scene::{
-    CLAIM_TIMEOUT, LOSS_TIMEOUT, SERVICE, Scene, abandoned, acts, address, alarmed, believed,
-    claims, entry, formed, id, joins, qdrant, record, running, task, unknown, waits,
+    CLAIM_TIMEOUT, LOSS_TIMEOUT, SERVICE, Scene, abandoned, acts, address, alarmed, claims,
+    confirmed, entry, formed, id, joins, qdrant, record, running, task, unknown, waits,
 };
 
-/// Rounds of five seconds that complete the count, the first of which only begins it.
+/// The number of five-second iterations until the loss timeout expires. The first one only starts the timer.
 const COMPLETE: u64 = LOSS_TIMEOUT.as_secs() / 5 + 1;
 
 /// Generation 2, which began with a restore.
@@ -26,14 +25,14 @@ fn second() -> ClusterIdentity {
     }
 }
 
-/// An empty task that sees the silent remains of generation 1, and its backups.
+/// An empty task that finds the records and backups of generation 1, but no live member.
 fn lost() -> Scene {
     let mut scene = Scene::lost();
     scene.store().backups = Some(true);
     scene
 }
 
-/// Ours is the undecided claim to generation 2, to restore; Qdrant leads itself.
+/// This task holds the open restore claim to generation 2, and its Qdrant is the leader.
 fn claimant() -> Scene {
     let mut scene = lost().disk(Stage::Founding, &second());
     let mut claim = entry("two", None);
@@ -44,7 +43,7 @@ fn claimant() -> Scene {
     scene
 }
 
-/// A member of generation 2 that could serve, but for the restore.
+/// A member of generation 2 that would be ready if the restore were finished.
 fn member() -> Scene {
     let cluster_identity = ClusterIdentity {
         complete: true,
@@ -74,7 +73,7 @@ fn abandons(decision: &planner::decision::Decision, claim: u64) -> bool {
 #[test]
 fn a_lost_generation_with_backups_is_followed_by_one_that_restores_them() {
     let mut scene = lost();
-    waits(&scene.rounds(COMPLETE - 1), "nobody of it answers");
+    waits(&scene.rounds(COMPLETE - 1), "is reachable (no activity");
     let decision = scene.round();
     let claim = Action::Claim {
         number: 2,
@@ -93,18 +92,18 @@ fn whether_there_are_backups_must_be_known() {
     for mut scene in [Scene::lost(), Scene::empty()] {
         scene.store().backups = None;
         let decision = scene.rounds(COMPLETE * 2);
-        waits(&decision, "whether it holds backups was not read");
+        waits(&decision, "it has not been checked for backups");
     }
     let mut scene = claimant();
     scene.rounds(COMPLETE);
     scene.store().backups = None;
-    waits(&scene.rounds(3), "whether it holds backups");
+    waits(&scene.rounds(3), "not been checked for backups");
 }
 
-/// Nobody can say that whoever made them is no more, but for silence; nor, without the store's name, that
-/// they are ours.
+/// Only the loss timeout shows that the cluster that made the backups is gone, and only the store's identity shows that
+/// they belong to this service.
 #[test]
-fn backups_without_a_record_are_restored_only_when_the_store_has_its_name_and_all_were_silent() {
+fn backups_without_a_generation_record_need_the_store_identity_and_the_loss_timeout() {
     let first = Action::Claim {
         number: 1,
         previous: None,
@@ -126,7 +125,10 @@ fn backups_without_a_record_are_restored_only_when_the_store_has_its_name_and_al
     assert_eq!(decision.phase, Phase::Blocked);
     assert!(alarmed(&decision, |a| a.to_string().contains("=wait")));
 
-    waits(&scene.rounds(COMPLETE - 1), "whoever made them is silent");
+    waits(
+        &scene.rounds(COMPLETE - 1),
+        "backups but no formed generation: waiting for the loss timeout",
+    );
     let mut heartbeats = scene.clone();
     let decision = scene.round();
     acts(&decision, &first);
@@ -136,23 +138,20 @@ fn backups_without_a_record_are_restored_only_when_the_store_has_its_name_and_al
     let alive = record(2, NodeState::Member, Some(id(1, "one")));
     heartbeats.store().members.insert(task(2), alive);
     heartbeats.at(2, Probe::Silent);
-    waits(
-        &heartbeats.rounds(COMPLETE - 1),
-        "lists members of a cluster",
-    );
+    waits(&heartbeats.rounds(COMPLETE - 1), "lists cluster members");
     heartbeats.at(3, Probe::Opaque("401".to_owned()));
     assert!(!claims(&heartbeats.rounds(COMPLETE * 2)));
 }
 
 #[test]
-fn a_claim_whose_mode_is_no_longer_the_allowed_one_is_abandoned_and_made_anew() {
+fn a_claim_whose_mode_is_no_longer_allowed_is_abandoned_and_made_again() {
     let mut restores = claimant();
     acts(&restores.rounds(COMPLETE), &Action::Form);
     let mut gone = restores.clone();
     gone.store().backups = Some(false);
     assert!(abandons(&gone.round(), 2));
 
-    // Whatever else is in the way: such a claim will never be formed.
+    // The claim can never be formed, so it is abandoned even if something else also blocks it.
     let mut founds = Scene::claimant();
     founds.store().backups = Some(true);
     founds.dns_fails();
@@ -171,7 +170,7 @@ fn a_claim_whose_mode_is_no_longer_the_allowed_one_is_abandoned_and_made_anew() 
 }
 
 #[test]
-fn a_claim_to_restore_is_not_formed_where_a_person_is_to_be_asked() {
+fn a_restore_claim_is_not_formed_in_manual_restore_mode() {
     let mut scene = claimant();
     scene.settings.restore = false;
     let decision = scene.rounds(COMPLETE);
@@ -183,7 +182,7 @@ fn a_claim_to_restore_is_not_formed_where_a_person_is_to_be_asked() {
 }
 
 #[test]
-fn nobody_serves_before_the_record_says_that_all_is_restored() {
+fn no_task_serves_until_the_restore_is_recorded_as_finished() {
     for restored in [unknown(), Observed::Known(false)] {
         let mut scene = member();
         scene.qdrant().restored = restored;
@@ -201,19 +200,19 @@ fn nobody_serves_before_the_record_says_that_all_is_restored() {
 }
 
 #[test]
-fn a_generation_that_was_founded_is_not_asked() {
+fn a_bootstrapped_generation_does_not_check_for_a_restore() {
     let mut scene = member();
     scene.seen.disk.label.as_mut().unwrap().restore = false;
     assert_eq!(scene.round().ready, Ok(()));
 }
 
 #[test]
-fn newcomers_need_not_ask_either_once_the_leader_has_told() {
+fn new_tasks_skip_the_restore_check_once_the_leader_has_published_its_end() {
     let mut scene = member();
     scene.seen.disk.label.as_mut().unwrap().restore = false;
     acts(&scene.round(), &Action::Wait);
     scene.qdrant().leads = true;
-    // Alone, but the first formation was complete once.
+    // The task is alone, but the cluster has reached its initial size before.
     let told = ClusterIdentity {
         complete: true,
         restore: false,
@@ -224,9 +223,9 @@ fn newcomers_need_not_ask_either_once_the_leader_has_told() {
     acts(&scene.round(), &Action::Wait);
 }
 
-/// The mark is off the data label: no missed read and no new process asks again.
+/// Once the data label's flag is cleared, neither a failed read nor a restart makes the task wait again.
 #[test]
-fn what_was_seen_finished_stays_so() {
+fn a_finished_restore_stays_finished() {
     let mut scene = member();
     scene.qdrant().restored = Observed::Known(true);
     acts(&scene.round(), &Action::FinishRestore);
@@ -239,10 +238,10 @@ fn what_was_seen_finished_stays_so() {
     assert_eq!(scene.round().ready, Ok(()));
 }
 
-/// Whoever keeps data aside stays ready for the sake of that data, but not where it would be sent what the
-/// restore takes away.
+/// A task with quarantined data stays ready to protect that data, except when the restore would overwrite the writes
+/// that it receives.
 #[test]
-fn readiness_of_an_earlier_generation_does_not_serve_one_that_is_restoring() {
+fn readiness_from_an_earlier_generation_does_not_apply_during_a_restore() {
     let children = [
         Child::Stopped,
         Child::Running(unknown()),
@@ -261,16 +260,16 @@ fn readiness_of_an_earlier_generation_does_not_serve_one_that_is_restoring() {
     scene.memory.ready = true;
     scene.seen.disk.quarantined = true;
     assert_eq!(scene.round().ready, Ok(()));
-    scene.at(2, believed(2, second()));
+    scene.at(2, confirmed(2, second()));
     let decision = scene.round();
     assert!(joins(&decision));
     assert_eq!(decision.ready, Err(NotReady::Restoring));
 }
 
 #[test]
-fn whoever_joins_learns_that_there_is_a_restore_and_carries_the_mark() {
+fn a_joiner_records_the_unfinished_restore_in_its_data_label() {
     let mut scene = Scene::empty();
-    scene.at(2, believed(2, second()));
+    scene.at(2, confirmed(2, second()));
     let join = Action::StartJoiner {
         formed: second(),
         via: address(2),
@@ -283,7 +282,7 @@ fn whoever_joins_learns_that_there_is_a_restore_and_carries_the_mark() {
 }
 
 #[test]
-fn a_restore_that_was_formed_is_settled_and_told_with_its_mark() {
+fn a_formed_restore_is_settled_and_published_with_its_restore_flag() {
     let mut scene = claimant();
     scene.rounds(COMPLETE);
     let outcome = ClaimOutcome::Formed(second());
@@ -295,7 +294,7 @@ fn a_restore_that_was_formed_is_settled_and_told_with_its_mark() {
 }
 
 #[test]
-fn survivors_take_an_unfinished_restore_along_and_a_finished_one_not() {
+fn survivors_inherit_an_unfinished_restore_but_not_a_finished_one() {
     for restore in [true, false] {
         let label = DataLabel {
             restore,

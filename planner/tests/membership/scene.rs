@@ -1,4 +1,4 @@
-//! A small world to decide in: what a round observes, built from a quiet default.
+//! The test fixture: builds one iteration's observation from a healthy default.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -18,12 +18,12 @@ use planner::settings::Settings;
 pub const SERVICE: &str = "vectors";
 pub const ROUND: Duration = Duration::from_secs(5);
 pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longer than a round that is late.
+/// Longer than a delayed iteration.
 pub const SLEEP: Duration = Duration::from_secs(30);
 pub const LOSS_TIMEOUT: Duration = Duration::from_secs(180);
 pub const SETTLE: Duration = Duration::from_secs(30);
 
-/// We are number 1.
+/// The address of task `n`. The task under test is number 1.
 pub fn address(n: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, n))
 }
@@ -43,7 +43,7 @@ pub fn unknown<T>() -> Observed<T> {
     Observed::Unknown("it hangs".to_owned())
 }
 
-/// Formed upon whatever has the number before it and the token *one*.
+/// A formed generation whose predecessor has the previous number and the token `one`.
 pub fn formed(number: u64, token: &str) -> ClusterIdentity {
     ClusterIdentity {
         format: FORMAT,
@@ -131,8 +131,8 @@ pub fn probe(report: NodeReport, cluster_identity: Option<ClusterIdentity>) -> P
     }
 }
 
-/// A believed member, which leads.
-pub fn believed(n: u8, cluster_identity: ClusterIdentity) -> Probe {
+/// A confirmed member that is the leader.
+pub fn confirmed(n: u8, cluster_identity: ClusterIdentity) -> Probe {
     let mut report = report(
         n,
         NodeState::Member,
@@ -142,7 +142,7 @@ pub fn believed(n: u8, cluster_identity: ClusterIdentity) -> Probe {
     probe(report, Some(cluster_identity))
 }
 
-/// A Qdrant in which all is well.
+/// A healthy Qdrant.
 pub fn qdrant(cluster_identity: Option<ClusterIdentity>) -> Qdrant {
     Qdrant {
         peer_id: PeerId(1),
@@ -210,7 +210,7 @@ impl Scene {
         }
     }
 
-    /// Ours is the undecided claim to generation 1, Qdrant is stopped.
+    /// A task with an open claim to generation 1 and a stopped Qdrant.
     pub fn claimant() -> Self {
         let mut scene = Self::empty().disk(Stage::Founding, &formed(1, "one"));
         scene.seen.disk.joined = false;
@@ -219,7 +219,7 @@ impl Scene {
         scene
     }
 
-    /// A member of generation 1 with collections, whose Qdrant runs, and whose store knows it.
+    /// A member of generation 1 with collections, a running Qdrant and its records in the store.
     pub fn member() -> Self {
         let cluster_identity = formed(1, "one");
         let mut scene = Self::empty().disk(Stage::Member, &cluster_identity);
@@ -229,7 +229,7 @@ impl Scene {
         scene
     }
 
-    /// An empty task that sees the silent remains of generation 1.
+    /// An empty task that finds the records of generation 1, but no live member.
     pub fn lost() -> Self {
         let mut scene = Self::empty();
         scene.record_formed(&formed(1, "one"));
@@ -274,17 +274,17 @@ impl Scene {
             .insert(formed.generation.number, entry(&token, outcome));
     }
 
-    /// The claim of this generation was made by this stack.
+    /// Sets the stack that made this generation's claim.
     pub fn stack_of(&mut self, number: u64, stack: &str) {
         let generation = self.store().generations.get_mut(&number);
-        generation.expect("it is there").claim.stack = Some(stack.to_owned());
+        generation.expect("the generation exists").claim.stack = Some(stack.to_owned());
     }
 
     pub fn forget_store(&mut self) {
         self.seen.store = unknown();
     }
 
-    /// Lists these and ourselves in DNS.
+    /// Lists these tasks and this one in DNS.
     pub fn listed(&mut self, others: impl IntoIterator<Item = u8>) {
         let all = others.into_iter().chain([1]).map(address).collect();
         self.seen.dns = Dns::Arrived(all);
@@ -298,7 +298,7 @@ impl Scene {
         self.seen.peers.insert(address(n), probe);
     }
 
-    /// An empty task that heartbeats in our store and is listed with us.
+    /// Adds an empty task that is listed in DNS and has a heartbeat in the store.
     pub fn neighbour(&mut self, n: u8) {
         self.at(n, probe(report(n, NodeState::Empty, None), None));
         self.store()
@@ -310,11 +310,11 @@ impl Scene {
     pub fn qdrant(&mut self) -> &mut Qdrant {
         match &mut self.seen.child {
             Child::Running(Observed::Known(qdrant)) => qdrant,
-            other => panic!("no Qdrant answers in this scene: {other:?}"),
+            other => panic!("Qdrant does not respond in this scene: {other:?}"),
         }
     }
 
-    /// One round, after a sleep of so long.
+    /// Runs one iteration after the process was paused for `asleep`.
     pub fn after(&mut self, asleep: Duration) -> Decision {
         let passed = ElapsedTime {
             time: asleep,
@@ -323,7 +323,7 @@ impl Scene {
         planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
     }
 
-    /// One round, held up for so long by something that is slow.
+    /// Runs one iteration that was delayed for `time` by slow I/O, without a pause.
     pub fn held_up(&mut self, time: Duration) -> Decision {
         let passed = ElapsedTime {
             time,
@@ -332,7 +332,7 @@ impl Scene {
         planner::decide(&self.settings, &mut self.memory, passed, &self.seen)
     }
 
-    /// One round in the usual rhythm.
+    /// Runs one iteration at the normal interval.
     pub fn round(&mut self) -> Decision {
         let elapsed = if self.begun { ROUND } else { Duration::ZERO };
         self.begun = true;
@@ -347,7 +347,7 @@ impl Scene {
         last
     }
 
-    /// Rounds for this long.
+    /// Runs iterations until `time` has passed.
     pub fn wait(&mut self, time: Duration) -> Decision {
         self.rounds(time.as_secs().div_ceil(ROUND.as_secs()) + 1)
     }
@@ -365,7 +365,10 @@ pub fn joins(decision: &Decision) -> bool {
 pub fn waits(decision: &Decision, reason: &str) {
     assert_eq!(decision.action, Action::Wait, "{}", decision.reason);
     let said = decision.reason.to_string();
-    assert!(said.contains(reason), "{said:?} does not say {reason:?}");
+    assert!(
+        said.contains(reason),
+        "{said:?} does not contain {reason:?}"
+    );
 }
 
 #[track_caller]

@@ -1,4 +1,5 @@
-//! A record leaves the store only when its task is silent, no peer, and everything is known.
+//! Tests that a heartbeat record is removed only if its task is unreachable and no longer a peer, and nothing is
+//! unknown.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -120,7 +121,7 @@ fn answering(as_task: &str) -> Probe {
     }
 }
 
-/// Everything that has to be true, to be broken one by one.
+/// A case in which all preconditions hold. The tests break them one at a time.
 struct Case {
     record: MemberRecord,
     still: Duration,
@@ -173,15 +174,15 @@ fn unknown<T>() -> Observed<T> {
 }
 
 #[test]
-fn the_record_of_a_killed_task_goes() {
+fn the_record_of_a_killed_task_is_removed() {
     assert_eq!(Case::good().asked(), Ok(()));
     let mut taken = Case::good();
     taken.there = answering("its-successor");
-    assert_eq!(taken.asked(), Ok(()), "the address is another task's now");
+    assert_eq!(taken.asked(), Ok(()), "another task now has the address");
 }
 
 #[test]
-fn every_doubt_keeps_it() {
+fn any_doubt_keeps_the_record() {
     refused("it hangs", |case| case.store = unknown());
     refused("it hangs", |case| case.cluster_identity = unknown());
     refused("it hangs", |case| case.listed = unknown());
@@ -189,35 +190,35 @@ fn every_doubt_keeps_it() {
     refused("does not commit", |case| {
         case.commits = Observed::Known(false)
     });
-    refused("proves no generation", |case| {
+    refused("holds no cluster identity", |case| {
         case.cluster_identity = Observed::Known(None)
     });
     refused("long enough", |case| case.still -= Duration::from_secs(1));
     refused("still peer 9", |case| {
         case.listed = Observed::Known([PeerId(9)].into())
     });
-    refused("beaten again", |case| {
+    refused("written a new heartbeat", |case| {
         case.store = Observed::Known(store(8))
     });
-    refused("gone already", |case| {
+    refused("already been removed", |case| {
         let mut store = store(7);
         store.members.clear();
         case.store = Observed::Known(store);
     });
-    refused("it answers", |case| case.there = answering("dead"));
-    refused("somebody is alive", |case| {
+    refused("it is reachable", |case| case.there = answering("dead"));
+    refused("something responds at its address", |case| {
         case.there = Probe::Opaque("it refuses our API key with 401".to_owned());
     });
 }
 
 #[test]
 fn another_clusters_store_and_newer_generations_are_left_alone() {
-    refused("not our cluster's", |case| {
+    refused("does not belong to this cluster", |case| {
         let mut store = store(7);
         store.identity = None;
         case.store = Observed::Known(store);
     });
-    refused("highest formed generation is not ours", |case| {
+    refused("highest formed generation is not this task's", |case| {
         case.cluster_identity = Observed::Known(Some(ClusterIdentity {
             generation: generation(2),
             ..formed()
@@ -232,7 +233,7 @@ fn another_clusters_store_and_newer_generations_are_left_alone() {
 }
 
 #[test]
-fn silence_counts_only_while_the_store_shows_the_present() {
+fn a_record_ages_only_while_store_reads_are_fresh() {
     let mut heartbeats = HeartbeatWatch::default();
     let patience = STEP * 3;
     let mut own = 0;
@@ -249,17 +250,17 @@ fn silence_counts_only_while_the_store_shows_the_present() {
     assert_eq!(
         sweep(&mut heartbeats, 8, true, Some(STEP)),
         0,
-        "it has moved"
+        "the heartbeat has advanced"
     );
     for expected in [0, 0, 1] {
         assert_eq!(sweep(&mut heartbeats, 8, true, Some(STEP)), expected);
     }
-    // Our own heartbeat does not come back: an old picture.
+    // This task's own heartbeat has not advanced, so the read is stale.
     assert_eq!(sweep(&mut heartbeats, 8, false, Some(STEP)), 0);
     for expected in [0, 0, 0, 1] {
         assert_eq!(sweep(&mut heartbeats, 8, true, Some(STEP)), expected);
     }
-    // We slept, or somebody else was the controller.
+    // This task was paused, or another task was the controller.
     assert_eq!(sweep(&mut heartbeats, 8, true, None), 0);
     for expected in [0, 0, 0, 1] {
         assert_eq!(sweep(&mut heartbeats, 8, true, Some(STEP)), expected);
@@ -269,7 +270,7 @@ fn silence_counts_only_while_the_store_shows_the_present() {
 }
 
 #[test]
-fn a_few_at_a_time_and_the_longest_silent_first() {
+fn records_are_removed_in_small_batches_oldest_first() {
     let mut heartbeats = HeartbeatWatch::default();
     let mut all = store(7);
     let look = |heartbeats: &mut HeartbeatWatch, all: &Store, own: u64| {
@@ -290,7 +291,7 @@ fn a_few_at_a_time_and_the_longest_silent_first() {
 }
 
 #[test]
-fn an_unreachable_task_is_stopped_only_if_its_disk_holds_nothing_that_is_missing() {
+fn an_unreachable_task_is_stopped_only_if_its_disk_holds_no_needed_data() {
     let stops = |change: fn(&mut Case), losses| {
         let mut case = Case::good();
         case.still = LOSS;

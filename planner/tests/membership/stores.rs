@@ -1,4 +1,4 @@
-//! Stores that were emptied, exchanged, or in which a write of an earlier life landed.
+//! Tests stores that were wiped or replaced, or that received a late write from before a wipe.
 
 use planner::decision::{Action, Alarm, DiscardReason, Phase};
 use planner::destruction::{may_discard, may_form};
@@ -6,7 +6,7 @@ use planner::observation::Child;
 use planner::records::{ClaimOutcome, NodeState, Stage};
 
 use crate::scene::{
-    LOSS_TIMEOUT, Scene, abandoned, acts, alarmed, believed, entry, formed, id, qdrant, running,
+    LOSS_TIMEOUT, Scene, abandoned, acts, alarmed, confirmed, entry, formed, id, qdrant, running,
     unknown, waits,
 };
 
@@ -17,15 +17,15 @@ fn restarting() -> Scene {
 }
 
 #[test]
-fn data_does_not_start_beside_the_store_of_another_cluster() {
+fn data_does_not_start_with_the_store_of_another_cluster() {
     let mut scene = restarting();
     scene.identity("elsewhere", "vectors", None);
     let decision = scene.wait(LOSS_TIMEOUT * 2);
-    waits(&decision, "this disk is of cluster store");
+    waits(&decision, "this disk belongs to cluster store");
     assert_eq!(decision.state, NodeState::HoldsData);
     assert!(alarmed(&decision, |a| matches!(a, Alarm::ForeignStore(_))));
-    // Its own cluster answers: that is where it belongs.
-    scene.at(2, believed(2, formed(1, "one")));
+    // A reachable member of the disk's own cluster overrides the store.
+    scene.at(2, confirmed(2, formed(1, "one")));
     acts(&scene.round(), &Action::StartMember);
 }
 
@@ -42,17 +42,17 @@ fn data_does_not_start_beside_a_generation_that_it_does_not_follow() {
         scene.seen.disk.collections = true;
         scene.forget_store();
         let mut follows = scene.clone();
-        scene.at(2, believed(2, other));
+        scene.at(2, confirmed(2, other));
         let decision = scene.round();
         acts(&decision, &Action::Wait);
         assert!(alarmed(&decision, |a| matches!(a, Alarm::Contradiction(_))));
-        follows.at(2, believed(2, formed(1, "one")));
+        follows.at(2, confirmed(2, formed(1, "one")));
         acts(&follows.rounds(3), &Action::StartMember);
     }
 }
 
 #[test]
-fn a_half_re_created_record_of_our_own_is_finished_not_abandoned() {
+fn a_partly_recreated_record_of_our_own_is_completed_not_abandoned() {
     let mut scene = Scene::member();
     scene.store().generations.insert(1, entry("one", None));
     acts(&scene.round(), &Action::Recreate(formed(1, "one")));
@@ -61,7 +61,7 @@ fn a_half_re_created_record_of_our_own_is_finished_not_abandoned() {
 }
 
 #[test]
-fn a_place_that_is_taken_is_told_to_a_person() {
+fn a_conflicting_generation_record_raises_an_alarm() {
     let mut scene = Scene::member();
     for there in [
         entry("uno", Some(abandoned())),
@@ -92,7 +92,7 @@ fn an_outcome_that_names_another_claim_forms_nothing() {
         may_discard(&ground, &scene.seen.disk, false, &scene.seen.store),
         Ok(())
     );
-    // What a client put there through the open port is kept.
+    // Collections that a client created by connecting directly are kept.
     scene.seen.disk.collections = true;
     let decision = scene.round();
     acts(&decision, &Action::Wait);
@@ -102,7 +102,7 @@ fn an_outcome_that_names_another_claim_forms_nothing() {
 }
 
 #[test]
-fn a_claim_in_a_store_without_its_name_is_repeated() {
+fn a_claim_in_a_store_without_an_identity_is_repeated() {
     for identity in [None, Some("elsewhere")] {
         let mut scene = Scene::claimant();
         scene.store().identity = None;
@@ -114,7 +114,7 @@ fn a_claim_in_a_store_without_its_name_is_repeated() {
 }
 
 #[test]
-fn a_claim_below_another_is_given_up() {
+fn a_claim_below_a_higher_one_is_abandoned() {
     let mut scene = Scene::claimant();
     scene.store().generations.insert(2, entry("two", None));
     let decision = scene.rounds(4);
@@ -141,7 +141,7 @@ fn formed_is_written_only_for_the_open_claim_of_the_same_store() {
     assert_eq!(may_form(&label, &scene.seen.store), Ok(()));
     let refusals: [(&str, &dyn Fn(&mut Scene)); 7] = [
         ("unknown", &Scene::forget_store),
-        ("no name", &|s| s.store().identity = None),
+        ("no identity", &|s| s.store().identity = None),
         ("another's", &|s| s.identity("elsewhere", "vectors", None)),
         ("no claim", &|s| s.store().generations.clear()),
         ("decided", &|s| {
@@ -167,7 +167,7 @@ fn formed_is_written_only_for_the_open_claim_of_the_same_store() {
 }
 
 #[test]
-fn a_stuck_member_says_nothing_in_the_name_of_the_cluster() {
+fn a_stuck_member_does_not_write_to_the_store_for_the_cluster() {
     let mut scene = Scene::member();
     scene.store().generations.clear();
     for silent in [true, false] {
@@ -178,7 +178,7 @@ fn a_stuck_member_says_nothing_in_the_name_of_the_cluster() {
 }
 
 #[test]
-fn a_stuck_member_of_an_emptied_store_is_waited_for_then_freed() {
+fn a_stuck_member_of_a_wiped_store_is_waited_for_then_freed() {
     let mut scene = Scene::member();
     scene.seen.disk.collections = false;
     scene.qdrant().has_leader = false;
@@ -196,14 +196,14 @@ fn a_stuck_member_of_an_emptied_store_is_waited_for_then_freed() {
 }
 
 #[test]
-fn another_living_generation_frees_a_stuck_member_without_data() {
+fn another_live_generation_frees_a_stuck_member_without_data() {
     let mut scene = Scene::member();
     scene.seen.disk.collections = false;
     scene.qdrant().has_leader = false;
     scene.identity("elsewhere", "vectors", None);
     scene.at(
         2,
-        believed(
+        confirmed(
             2,
             planner::records::ClusterIdentity {
                 store_id: "elsewhere".into(),

@@ -1,5 +1,4 @@
-//! R8: which of the survivors goes first, what holds it up and what does not, and how they come
-//! through what goes wrong on the way.
+//! Tests R8: which survivor claims first, what blocks it, and how the survivors handle failures during the recovery.
 
 use planner::decision::{Action, Alarm, Phase};
 use planner::destruction::{has_rejoined, may_rejoin, may_restart_after_claim};
@@ -11,19 +10,19 @@ use planner::records::{
 };
 
 use crate::quorum_recovery::{
-    COMPLETE, claimant, going_over, half_lost, held, hold, peers, regroups, rejoiner, rests,
-    second, survivor, survivors,
+    COMPLETE, claimant, claims_recovery, half_lost, held, hold, peers, rejoiner, rejoining, second,
+    stops_for_claim, survivor, survivors,
 };
 use crate::scene::{
-    CLAIM_TIMEOUT, LOSS_TIMEOUT, ROUND, Scene, abandoned, acts, address, alarmed, believed, formed,
-    id, task, unknown, waits,
+    CLAIM_TIMEOUT, LOSS_TIMEOUT, ROUND, Scene, abandoned, acts, address, alarmed, confirmed,
+    formed, id, task, unknown, waits,
 };
 
 fn claims_within(scene: &mut Scene, rounds: u64) -> bool {
-    (0..rounds).any(|_| regroups(&scene.round()))
+    (0..rounds).any(|_| claims_recovery(&scene.round()))
 }
 
-/// Survivor 2 has begun anew for a claim that came to nothing, with as many entries as we have.
+/// Makes survivor 2 report that it reset Raft for a failed claim, with the same commit index as this peer.
 fn begun(report: &mut NodeReport) {
     report.state = NodeState::HoldsData;
     report.serves = false;
@@ -32,7 +31,7 @@ fn begun(report: &mut NodeReport) {
 }
 
 #[test]
-fn whoever_ran_on_goes_before_one_that_began_anew_and_failed() {
+fn a_survivor_that_kept_running_outranks_one_that_reset_raft_for_a_failed_claim() {
     let mut scene = half_lost();
     scene.seen.disk.peer_id = Some(PeerId(2));
     survivor(&mut scene, 2, |report| {
@@ -41,13 +40,13 @@ fn whoever_ran_on_goes_before_one_that_began_anew_and_failed() {
     });
     let claim = (0..COMPLETE + 4)
         .map(|_| scene.round())
-        .find(regroups)
+        .find(claims_recovery)
         .unwrap();
     let Action::ClaimRecovery { behind, .. } = claim.action else {
         unreachable!()
     };
-    assert_eq!(behind, peers([1]), "its copies have missed what ours took");
-    // With more committed entries it goes first all the same.
+    assert_eq!(behind, peers([1]), "its replicas have missed writes");
+    // With a higher commit index, it still goes first.
     survivor(&mut scene, 2, |report| {
         report.peer_id = Some(PeerId(1));
         begun(report);
@@ -57,17 +56,20 @@ fn whoever_ran_on_goes_before_one_that_began_anew_and_failed() {
 }
 
 #[test]
-fn what_its_own_reinit_committed_does_not_put_a_claimant_first() {
+fn entries_committed_after_its_own_reinit_do_not_raise_a_claimants_rank() {
     let mut scene = claimant(true);
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
     scene.seen.child = Child::Stopped;
     scene.seen.disk.commit = Some(99);
     assert_eq!(scene.round().commit, Some(20));
     survivor(&mut scene, 2, |report| report.details.commit = Some(20));
-    assert!(!claims_within(&mut scene, COMPLETE * 2), "peer 2 ran on");
+    assert!(
+        !claims_within(&mut scene, COMPLETE * 2),
+        "peer 2 kept running"
+    );
 }
 
-/// Generation 2 counts on 1, 2 and 3, and 1 had stood still.
+/// Generation 2 with survivors 1, 2 and 3, of which those in `behind` have stale data.
 fn with_behind(founder: u64, behind: impl IntoIterator<Item = u64>) -> ClusterIdentity {
     ClusterIdentity {
         founder: PeerId(founder),
@@ -76,7 +78,7 @@ fn with_behind(founder: u64, behind: impl IntoIterator<Item = u64>) -> ClusterId
     }
 }
 
-/// What this peer would drop its copies for, with the others settled members of `formed`.
+/// The peers whose replicas would replace those of `us`, if all others are settled members of `formed`.
 fn settled(us: u64, formed: &ClusterIdentity) -> std::collections::BTreeSet<PeerId> {
     let mut scene = rejoiner([1, 2, 3], true);
     scene.record_formed(formed);
@@ -93,7 +95,7 @@ fn settled(us: u64, formed: &ClusterIdentity) -> std::collections::BTreeSet<Peer
     scene.seen.child = crate::scene::running(qdrant);
     scene.seen.peers.clear();
     for (n, peer) in (2..).zip((1..=3).filter(|peer| *peer != us)) {
-        let mut there = believed(n, formed.clone());
+        let mut there = confirmed(n, formed.clone());
         if let Probe::Task { report, .. } = &mut there {
             report.peer_id = Some(PeerId(peer));
         }
@@ -110,24 +112,24 @@ fn settled(us: u64, formed: &ClusterIdentity) -> std::collections::BTreeSet<Peer
 }
 
 #[test]
-fn a_copy_is_dropped_only_for_one_that_has_missed_nothing_that_it_has() {
-    // Rested in this order: 2, 1, and 3 as the claimant.
+fn a_replica_is_dropped_only_in_favour_of_one_that_is_at_least_as_recent() {
+    // The peers stopped in this order: 2, 1, and finally the claimant 3.
     assert_eq!(settled(2, &with_behind(3, [])), peers([1, 3]));
     assert_eq!(
         settled(1, &with_behind(3, [])),
         peers([3]),
-        "2 came too early"
+        "peer 2 stopped earlier"
     );
-    // 1 had stood still: it goes last, and nobody drops anything for it.
+    // Peer 1 has stale data, so it rejoins last and no replica is dropped in its favour.
     assert_eq!(settled(2, &with_behind(3, [1])), peers([3]));
     assert_eq!(settled(1, &with_behind(3, [1])), peers([2, 3]));
-    // The founder itself had.
+    // The claimant itself has stale data.
     assert_eq!(settled(2, &with_behind(3, [3])), peers([1]));
     assert_eq!(settled(1, &with_behind(3, [1, 3])), peers([2]));
 }
 
 #[test]
-fn copies_are_dropped_only_for_members_that_stay_for_two_heartbeats() {
+fn replicas_are_dropped_only_in_favour_of_members_stable_for_two_heartbeats() {
     let mut scene = rejoiner([1, 3], true);
     let mut inside = crate::scene::qdrant(Some(second()));
     inside.peers = peers([1, 3]);
@@ -146,12 +148,12 @@ fn copies_are_dropped_only_for_members_that_stay_for_two_heartbeats() {
 }
 
 #[test]
-fn whoever_was_stopped_rejoins_last() {
-    let mut scene = going_over();
+fn a_survivor_with_stale_data_rejoins_last() {
+    let mut scene = rejoining();
     let formed = with_behind(3, [1]);
     scene.record_formed(&formed);
     scene.seen.child = Child::Stopped;
-    waits(&scene.round(), "survivor task-2 goes over before us");
+    waits(&scene.round(), "surviving task task-2 to rejoin first");
     scene.seen.disk.peer_id = Some(PeerId(2));
     survivor(&mut scene, 2, |report| {
         report.peer_id = Some(PeerId(1));
@@ -160,9 +162,9 @@ fn whoever_was_stopped_rejoins_last() {
     assert!(matches!(scene.round().action, Action::StartRejoin { .. }));
 }
 
-/// The founder of generation 2 is gone before 1 and 2 went over.
-fn founder_lost() -> Scene {
-    let mut scene = going_over();
+/// The peer that formed generation 2 has died before peers 1 and 2 could rejoin.
+fn claimant_lost() -> Scene {
+    let mut scene = rejoining();
     scene.seen.child = Child::Stopped;
     scene.at(3, Probe::Silent);
     scene.listed([2]);
@@ -176,10 +178,10 @@ fn founder_lost() -> Scene {
 }
 
 #[test]
-fn survivors_that_lose_their_founder_on_the_way_claim_again() {
-    let mut scene = founder_lost();
+fn survivors_claim_again_if_the_claimant_dies_before_they_rejoin() {
+    let mut scene = claimant_lost();
     assert!(!claims_within(&mut scene, COMPLETE - 4));
-    let claim = (0..8).map(|_| scene.round()).find(regroups).unwrap();
+    let claim = (0..8).map(|_| scene.round()).find(claims_recovery).unwrap();
     acts(
         &claim,
         &Action::ClaimRecovery {
@@ -195,14 +197,14 @@ fn survivors_that_lose_their_founder_on_the_way_claim_again() {
 }
 
 #[test]
-fn while_anybody_of_the_new_generation_may_live_they_wait_for_it() {
+fn survivors_wait_while_any_member_of_the_new_generation_may_be_alive() {
     let refusals: [(&str, &dyn Fn(&mut Scene)); 6] = [
-        ("the founder heartbeats", &|s| {
+        ("the claimant heartbeats", &|s| {
             s.store().members.get_mut(&task(3)).unwrap().heartbeat += 1;
         }),
-        ("DNS lists the founder", &|s| s.listed([2, 3])),
-        ("the founder answers", &|s| {
-            let there = Scene::clone(&going_over())
+        ("DNS lists the claimant", &|s| s.listed([2, 3])),
+        ("the claimant is reachable", &|s| {
+            let there = Scene::clone(&rejoining())
                 .seen
                 .peers
                 .get(&address(3))
@@ -216,7 +218,7 @@ fn while_anybody_of_the_new_generation_may_live_they_wait_for_it() {
                 report.details.commit = Some(21);
             });
         }),
-        ("we have tried to go over", &|s| {
+        ("we have tried to rejoin", &|s| {
             s.seen.disk.label = Some(DataLabel {
                 rejoin: Some(RejoinMark {
                     left: peers(4..=6),
@@ -225,24 +227,24 @@ fn while_anybody_of_the_new_generation_may_live_they_wait_for_it() {
                 ..DataLabel::of(&second(), Stage::Joining)
             });
         }),
-        ("a person is wanted", &|s| {
+        ("automatic recovery is disabled", &|s| {
             s.settings.quorum_recovery = false
         }),
     ];
     for (what, refuse) in refusals {
-        let mut scene = founder_lost();
+        let mut scene = claimant_lost();
         scene.rounds(COMPLETE - 6);
         for _ in 0..COMPLETE * 2 {
             refuse(&mut scene);
-            assert!(!regroups(&scene.round()), "{what}");
+            assert!(!claims_recovery(&scene.round()), "{what}");
         }
     }
 }
 
 #[test]
-fn a_member_of_the_new_generation_takes_those_along_that_still_wait() {
-    // Generation 2 of 1 and 3 has lost 3; 2 has not rejoined yet.
-    let mut scene = founder_lost();
+fn a_member_of_the_new_generation_includes_survivors_that_have_not_rejoined_yet() {
+    // Generation 2 had peers 1 and 3 and has lost peer 3. Peer 2 has not rejoined yet.
+    let mut scene = claimant_lost();
     scene.seen.disk.label = Some(DataLabel::of(&second(), Stage::Member));
     let mut qdrant = crate::scene::qdrant(Some(second()));
     qdrant.peers = peers([1, 3]);
@@ -251,7 +253,7 @@ fn a_member_of_the_new_generation_takes_those_along_that_still_wait() {
     scene.seen.child = crate::scene::running(qdrant);
     let claim = (0..COMPLETE * 2)
         .map(|_| scene.round())
-        .find(regroups)
+        .find(claims_recovery)
         .unwrap();
     let Action::ClaimRecovery {
         number,
@@ -268,10 +270,10 @@ fn a_member_of_the_new_generation_takes_those_along_that_still_wait() {
         survivors.keys().copied().collect::<Vec<_>>(),
         [PeerId(1), PeerId(2)]
     );
-    assert_eq!(behind, peers([2]), "it was not there for what came since");
+    assert_eq!(behind, peers([2]), "it missed the writes made since");
 }
 
-/// Survivor 2 is before us, and says why it cannot claim.
+/// Makes survivor 2, which outranks this peer, report why it cannot claim.
 fn cannot(scene: &mut Scene, why: Option<&str>) {
     survivor(scene, 2, |report| {
         report.details.commit = Some(21);
@@ -280,27 +282,27 @@ fn cannot(scene: &mut Scene, why: Option<&str>) {
 }
 
 #[test]
-fn whoever_is_first_and_cannot_claim_is_waited_for_no_longer_than_the_loss_timeout() {
+fn a_higher_ranked_survivor_that_cannot_claim_is_skipped_after_the_loss_timeout() {
     let mut scene = half_lost();
     cannot(&mut scene, None);
     scene.rounds(COMPLETE + 2);
-    // It says so now, and has to for as long as a loss takes.
+    // The survivor must keep reporting this for the whole loss timeout.
     cannot(&mut scene, Some("its store hangs"));
     assert!(!claims_within(&mut scene, COMPLETE - 6));
     assert!(alarmed(&scene.round(), |a| matches!(a,
         Alarm::QuorumLost { next, .. } if next.contains("task-2") && next.contains("its store hangs"))));
-    let claim = (0..8).map(|_| scene.round()).find(regroups).unwrap();
+    let claim = (0..8).map(|_| scene.round()).find(claims_recovery).unwrap();
     assert!(
         matches!(claim.action, Action::ClaimRecovery { survivors: all, .. } if all == survivors())
     );
 }
 
 #[test]
-fn one_round_in_which_it_does_not_say_so_starts_that_anew() {
+fn one_iteration_without_the_cannot_claim_report_resets_that_timer() {
     let interruptions: [(&str, &dyn Fn(&mut Scene)); 3] = [
         ("it can", &|s| cannot(s, None)),
-        ("its answer is lost", &|s| s.at(2, Probe::Silent)),
-        ("it does not say how far it is", &|s| {
+        ("its response is lost", &|s| s.at(2, Probe::Silent)),
+        ("it reports no commit index", &|s| {
             survivor(s, 2, |report| report.details.commit = None);
         }),
     ];
@@ -309,7 +311,7 @@ fn one_round_in_which_it_does_not_say_so_starts_that_anew() {
         cannot(&mut scene, Some("its store hangs"));
         scene.rounds(COMPLETE - 4);
         interrupt(&mut scene);
-        assert!(!regroups(&scene.round()), "{what}");
+        assert!(!claims_recovery(&scene.round()), "{what}");
         cannot(&mut scene, Some("its store hangs"));
         assert!(!claims_within(&mut scene, COMPLETE - 4), "{what}");
         assert!(claims_within(&mut scene, 6), "{what}");
@@ -317,11 +319,11 @@ fn one_round_in_which_it_does_not_say_so_starts_that_anew() {
 }
 
 #[test]
-fn a_survivor_says_what_keeps_itself_from_claiming() {
+fn a_survivor_reports_why_it_cannot_claim() {
     let troubles: [(&str, &dyn Fn(&mut Scene)); 3] = [
         ("the store cannot be read", &Scene::forget_store),
         ("DNS", &|s| s.seen.dns = Dns::Failed("SERVFAIL".to_owned())),
-        ("does not say whom it lists", &|s| {
+        ("does not report its peers", &|s| {
             s.seen.child = Child::Running(unknown());
         }),
     ];
@@ -334,7 +336,7 @@ fn a_survivor_says_what_keeps_itself_from_claiming() {
         let said = decision.recovery.cannot_claim.unwrap();
         assert!(said.contains(what), "{said}");
     }
-    // That somebody lives is a trouble of everybody's.
+    // A live missing peer blocks all survivors equally, so it is not reported as a local reason.
     let mut scene = half_lost();
     scene.rounds(COMPLETE + 2);
     survivor(&mut scene, 4, |_| {});
@@ -342,7 +344,7 @@ fn a_survivor_says_what_keeps_itself_from_claiming() {
 }
 
 #[test]
-fn a_claim_of_ours_that_came_to_nothing_leaves_the_next_one_to_others() {
+fn after_a_failed_claim_the_task_lets_other_survivors_try() {
     let mut scene = claimant(true);
     survivor(&mut scene, 4, |_| {});
     acts(&scene.round(), &Action::Kill);
@@ -358,7 +360,7 @@ fn a_claim_of_ours_that_came_to_nothing_leaves_the_next_one_to_others() {
             .recovery
             .cannot_claim
             .unwrap()
-            .contains("came to nothing")
+            .contains("previous claim failed")
     );
     let others = (LOSS_TIMEOUT + CLAIM_TIMEOUT).as_secs() / ROUND.as_secs();
     assert!(!claims_within(&mut scene, others - 4));
@@ -366,62 +368,62 @@ fn a_claim_of_ours_that_came_to_nothing_leaves_the_next_one_to_others() {
 }
 
 #[test]
-fn a_survivor_whose_qdrant_hangs_says_so_and_goes_along() {
+fn a_survivor_with_a_hung_qdrant_reports_it_and_takes_part() {
     let mut scene = half_lost();
     scene.seen.child = Child::Running(unknown());
     let decision = scene.rounds(COMPLETE + 2);
     assert!(decision.quorum_lost);
-    assert_eq!(decision.commit, Some(20), "what its disk would bring");
-    // Not where those who answer could still be a majority.
+    assert_eq!(decision.commit, Some(20), "the commit index on disk");
+    // It reports no quorum loss while the reachable peers could still be a majority.
     let mut scene = half_lost();
     survivor(&mut scene, 4, |_| {});
     scene.seen.child = Child::Running(unknown());
     assert!(!scene.rounds(COMPLETE * 2).quorum_lost);
-    // And whoever is well does not wait for its word for ever.
+    // A healthy survivor does not wait for the hung one forever.
     let mut scene = half_lost();
     survivor(&mut scene, 2, |report| {
         report.serves = false;
         report.details.commit = Some(21);
         report.details.recovery.cannot_claim =
-            Some("our own Qdrant does not say whom it lists".to_owned());
+            Some("the local Qdrant does not report its peers".to_owned());
     });
     assert!(claims_within(&mut scene, COMPLETE + 6));
 }
 
 #[test]
-fn a_learner_with_collections_goes_along_and_is_no_voice() {
-    // Three of six voters, and a learner: with its voice they would be a majority of seven.
+fn a_learner_with_collections_takes_part_but_does_not_count_as_a_voter() {
+    // Three of six voters and a learner survive. If the learner counted, they would be a majority of seven.
     let mut scene = half_lost();
     scene.qdrant().peers = peers(1..=7);
     survivor(&mut scene, 7, |report| {
         report.state = NodeState::HoldsData;
         report.details.commit = Some(10);
         report.details.recovery.cannot_claim =
-            Some("this peer is not in the generation".to_owned());
+            Some("this peer is not a member of the generation".to_owned());
     });
     let claim = (0..COMPLETE + 6)
         .map(|_| scene.round())
-        .find(regroups)
+        .find(claims_recovery)
         .unwrap();
     assert!(
         matches!(claim.action, Action::ClaimRecovery { survivors, .. } if survivors.contains_key(&PeerId(7)))
     );
-    // The learner itself: it says so, rests for the claim, and rejoins.
+    // The learner itself reports the quorum loss, stops for the claim, and rejoins.
     let mut learner = held();
     learner.seen.disk.label.as_mut().unwrap().stage = Stage::Joining;
     learner.qdrant().is_voter = false;
     let claim = learner.store().generations.remove(&2).unwrap();
     let decision = learner.rounds(COMPLETE + 2);
     assert!(decision.quorum_lost && decision.recovery.cannot_claim.is_some());
-    rests(&mut learner, 2);
+    stops_for_claim(&mut learner, 2);
     learner.store().generations.insert(2, claim);
     acts(&learner.round(), &Action::StopForClaim(hold()));
 }
 
 #[test]
-fn whoever_cannot_read_the_store_rests_at_the_word_of_the_claimant() {
+fn a_survivor_that_cannot_read_the_store_stops_on_the_claimants_report() {
     let mut scene = held();
-    rests(&mut scene, 2);
+    stops_for_claim(&mut scene, 2);
     scene.forget_store();
     assert!(!matches!(scene.round().action, Action::StopForClaim(_)));
     let claims = RecoveryClaim {
@@ -433,7 +435,7 @@ fn whoever_cannot_read_the_store_rests_at_the_word_of_the_claimant() {
         report.details.recovery.claims = Some(claims.clone())
     });
     acts(&scene.round(), &Action::StopForClaim(hold()));
-    // Of another generation, or not for us.
+    // A claim is ignored if it follows another generation or does not list this peer.
     let others = RecoveryClaim {
         survivors: [(PeerId(3), task(3))].into(),
         ..claims.clone()
@@ -453,19 +455,22 @@ fn whoever_cannot_read_the_store_rests_at_the_word_of_the_claimant() {
 }
 
 #[test]
-fn that_we_rest_for_a_claim_outlives_the_process() {
+fn being_stopped_for_a_claim_survives_a_restart() {
     let mut scene = held();
     scene.seen.disk.label.as_mut().unwrap().held = Some(hold());
     scene.seen.child = Child::Stopped;
     scene.forget_store();
-    // A new process: DNS would be witness enough for a member that was not asked to rest.
+    // After a restart, DNS alone would let a member start Qdrant if it were not stopped for a claim.
     let decision = scene.rounds(9);
-    waits(&decision, "Qdrant is stopped until that is decided");
+    waits(
+        &decision,
+        "Qdrant stays stopped until the claim is formed or abandoned",
+    );
     assert_eq!(decision.state, NodeState::HoldsData);
 }
 
 #[test]
-fn who_rests_is_let_go_only_when_the_claim_can_never_be_formed() {
+fn a_stopped_survivor_resumes_only_when_the_claim_can_never_be_formed() {
     let label = |scene: &Scene| {
         let mut label = scene.seen.disk.label.clone().unwrap();
         label.held = Some(hold());
@@ -492,7 +497,7 @@ fn who_rests_is_let_go_only_when_the_claim_can_never_be_formed() {
     assert!(may_restart_after_claim(&label(&taken), &taken.seen.store).is_ok());
 }
 
-/// Ours was a claim that came to nothing after Raft was begun anew.
+/// A task whose claim failed after it had reset its Raft state.
 fn failed() -> Scene {
     let mut scene = claimant(true);
     scene.store().generations.get_mut(&2).unwrap().outcome = Some(abandoned());
@@ -501,13 +506,13 @@ fn failed() -> Scene {
 }
 
 #[test]
-fn after_raft_began_anew_a_majority_that_returns_is_joined_anew_by_permission_only() {
+fn after_raft_is_reset_a_returning_majority_is_joined_empty_only_with_permission() {
     let mut scene = failed();
-    scene.at(4, believed(4, formed(1, "one")));
+    scene.at(4, confirmed(4, formed(1, "one")));
     let decision = scene.rounds(3);
     waits(
         &decision,
-        "waits for the controller's permission to quarantine it",
+        "waiting for the controller's permission to quarantine it",
     );
     assert_eq!(
         (decision.phase, decision.state),
@@ -524,14 +529,14 @@ fn after_raft_began_anew_a_majority_that_returns_is_joined_anew_by_permission_on
 }
 
 #[test]
-fn after_raft_began_anew_an_emptied_store_keeps_the_data_and_says_what_is_missing() {
+fn after_raft_is_reset_a_wiped_store_keeps_the_data_and_reports_what_is_missing() {
     let mut scene = failed();
     scene.store().generations.clear();
     scene.store().identity = None;
     for _ in 0..COMPLETE {
         let decision = scene.round();
         match &decision.action {
-            // For good, and then given up: nobody can form it.
+            // The claim is written again and then abandoned, so that it can never be formed.
             Action::RepeatClaim => {
                 scene.identity("store", "vectors", None);
                 let mut claim = crate::scene::entry("two", Some(abandoned()));
@@ -540,7 +545,7 @@ fn after_raft_began_anew_an_emptied_store_keeps_the_data_and_says_what_is_missin
             }
             Action::Wait => assert!(alarmed(&decision, |a| {
                 a.to_string()
-                    .contains("the store has no record of our generation")
+                    .contains("the store has no record of this generation")
             })),
             other => panic!("{other:?}"),
         }
@@ -549,14 +554,14 @@ fn after_raft_began_anew_an_emptied_store_keeps_the_data_and_says_what_is_missin
 }
 
 #[test]
-fn a_label_that_does_not_name_its_own_peer_is_refused_once_and_for_all() {
+fn a_label_that_does_not_list_its_own_peer_is_permanently_fenced() {
     let mut nobody = rejoiner([], false);
     nobody.seen.disk.label.as_mut().unwrap().survivors.clear();
     let decision = nobody.rounds(5);
     acts(&decision, &Action::Wait);
     assert!(alarmed(
         &decision,
-        |a| matches!(a, Alarm::BrokenChain(what) if what.contains("does not count on"))
+        |a| matches!(a, Alarm::BrokenChain(what) if what.contains("does not list the peer on this disk as a survivor"))
     ));
     let mut mark = claimant(false);
     let label = mark.seen.disk.label.as_mut().unwrap();
@@ -567,12 +572,12 @@ fn a_label_that_does_not_name_its_own_peer_is_refused_once_and_for_all() {
     acts(&decision, &Action::Wait);
     assert!(alarmed(
         &decision,
-        |a| matches!(a, Alarm::BrokenChain(what) if what.contains("does not name"))
+        |a| matches!(a, Alarm::BrokenChain(what) if what.contains("claim to generation 2 (two) does not list"))
     ));
 }
 
 #[test]
-fn raft_is_not_begun_anew_where_its_terms_say_that_it_was_let_in() {
+fn raft_is_not_reset_if_its_term_shows_that_the_peer_was_admitted() {
     let mut scene = rejoiner([1, 3], true);
     let label = scene.seen.disk.label.as_mut().unwrap();
     label.rejoin.as_mut().unwrap().left.clear();

@@ -1,4 +1,4 @@
-//! What an action does to disk, store and Raft in the model. It follows `entrypoint/src/membership/act.rs`.
+//! The effect of each action on the model's disks, store and Raft groups. Mirrors `entrypoint/src/membership/act.rs`.
 
 use planner::decision::{Action, QuarantineReason};
 use planner::destruction;
@@ -55,7 +55,8 @@ impl World {
                         begun: label.recovery_claim.as_ref().is_some_and(|mark| mark.begun),
                     };
                     if self.passed_over(i, &mark) {
-                        self.broken = Some("a survivor went first that knows less than another");
+                        self.broken =
+                            Some("a survivor claimed although another has a higher commit index");
                     }
                     let label = DataLabel {
                         recovery_claim: Some(mark),
@@ -83,7 +84,7 @@ impl World {
             Action::StartRejoin { formed, via, .. } => {
                 self.start_rejoin(i, &formed, host(via), intent.proven.as_ref());
             }
-            // The model knows no copies.
+            // The model has no replicas to drop.
             Action::FinishRejoin { formed, .. } => self.settle(i, &formed),
             Action::RepeatClaim => {
                 if let Some(label) = self.tasks[i].disk.label.clone() {
@@ -111,7 +112,7 @@ impl World {
                 }
             }
             Action::Recreate(formed) => {
-                // Two files, and anything may happen between them.
+                // Recreating takes two writes, and any step may happen between them.
                 if !intent.half {
                     if self.identify(i, &formed.store_id).as_ref() == Some(&formed.store_id) {
                         let claim = self.claim_of(i, &formed.generation, formed.previous.as_ref());
@@ -155,7 +156,7 @@ impl World {
         }
     }
 
-    /// Raft begins anew with this peer as the only voter; the key map stays as it was.
+    /// Resets Raft with this peer as the only voter. The cluster metadata is kept.
     fn start_reinit(&mut self, i: usize) {
         let store = self.store_view(&self.tasks[i]);
         let task = &mut self.tasks[i];
@@ -181,16 +182,16 @@ impl World {
                 data: self.groups[old].data,
                 restore: self.groups[old].restore.clone(),
                 leader: None,
-                // Its own first entries are its own.
+                // The new group commits two initial entries of its own.
                 commit: self.tasks[i].commit + 2,
             });
             self.tasks[i].group = Some(self.groups.len() - 1);
         }
-        self.tasks[i].shaken();
+        self.tasks[i].reset_steady();
         self.tasks[i].up = true;
     }
 
-    /// Raft begins anew at once, and is in when the door lets it in; else only the old state is gone.
+    /// Resets Raft and joins through `via`. If the join fails, the old Raft state is still gone.
     fn start_rejoin(
         &mut self,
         i: usize,
@@ -226,7 +227,7 @@ impl World {
         }
         task.group = None;
         task.disk.joined = false;
-        if let (Some(group), Some(peer)) = (self.door(i, via), self.tasks[i].disk.peer_id) {
+        if let (Some(group), Some(peer)) = (self.join_group(i, via), self.tasks[i].disk.peer_id) {
             let address = self.tasks[i].address;
             self.groups[group].voters.insert(peer, address);
             let task = &mut self.tasks[i];
@@ -276,7 +277,7 @@ impl World {
         task.group = None;
     }
 
-    /// The identity that the store has afterwards; `None` when it cannot be written.
+    /// Creates the store's identity if it has none, and returns it. Returns `None` if the store cannot be written.
     fn identify(
         &mut self,
         i: usize,
@@ -353,7 +354,7 @@ impl World {
         self.tasks[i].disk.label = Some(DataLabel::of(formed, Stage::Member));
     }
 
-    /// The mark of whoever rested for a claim is taken off first.
+    /// Starts Qdrant on its data, after clearing any mark that it was stopped for a claim.
     fn start_member(&mut self, i: usize) {
         let store = self.store_view(&self.tasks[i]);
         let label = self.tasks[i].disk.label.as_mut();
@@ -362,12 +363,12 @@ impl World {
             Some((Ok(()), label)) => label.held = None,
             None => {}
         }
-        // The others have not seen it serve yet.
-        self.tasks[i].shaken();
+        // The other tasks have not observed it serving yet.
+        self.tasks[i].reset_steady();
         self.start(i);
     }
 
-    /// Qdrant without a bootstrap: a new Raft cluster on an empty disk, else the old peer.
+    /// Starts Qdrant without `--bootstrap`: as a new Raft cluster on an empty disk, or else as the existing peer.
     fn start(&mut self, i: usize) {
         if self.tasks[i].group.is_none() {
             let peer = self.new_peer();
@@ -392,10 +393,10 @@ impl World {
         self.tasks[i].up = true;
     }
 
-    /// Through whichever Qdrant is at that address (docs/qdrant.md), when its cluster can commit.
+    /// Joins whichever cluster the Qdrant at `via` belongs to (docs/qdrant.md), provided that it can commit.
     fn join(&mut self, i: usize, formed: &ClusterIdentity, via: u8) {
         self.tasks[i].disk.label = Some(DataLabel::of(formed, Stage::Joining));
-        let Some(group) = self.door(i, via) else {
+        let Some(group) = self.join_group(i, via) else {
             return;
         };
         let peer = self.new_peer();
@@ -410,13 +411,13 @@ impl World {
         task.disk.collections = data;
     }
 
-    /// The group that whoever lives at this address lets us into.
-    fn door(&self, i: usize, via: u8) -> Option<usize> {
-        let door = self.tasks.iter().position(|t| t.address == via)?;
-        let reachable = door != i && !self.tasks[door].cut && !self.tasks[i].cut;
-        self.tasks[door]
+    /// The group that a join through this address would enter, if the join can succeed.
+    fn join_group(&self, i: usize, via: u8) -> Option<usize> {
+        let join_group = self.tasks.iter().position(|t| t.address == via)?;
+        let reachable = join_group != i && !self.tasks[join_group].cut && !self.tasks[i].cut;
+        self.tasks[join_group]
             .group
-            .filter(|_| reachable && self.commits(door))
+            .filter(|_| reachable && self.commits(join_group))
     }
 
     fn new_peer(&mut self) -> PeerId {
@@ -434,7 +435,7 @@ impl World {
         }
     }
 
-    /// Exclusive creation.
+    /// Applies a write to the store, with exclusive creation.
     pub fn land(&mut self, write: Write, late: bool) {
         match write {
             Write::Claim(number, claim) => {
@@ -456,7 +457,7 @@ impl World {
         }
     }
 
-    /// A generation comes to be: nobody of another one may be alive and seen.
+    /// Records a newly formed generation, and checks that no detectable member of another one is alive.
     fn formed(&mut self, formed: &ClusterIdentity, late: bool) {
         let new = self
             .history
@@ -471,28 +472,28 @@ impl World {
             return;
         }
         self.history.push(formed.clone());
-        // Without its claim it is a record that nobody believes.
-        let over_the_living = match formed.survivors.is_empty() {
+        // Tasks ignore an outcome without its claim, so it violates no invariant.
+        let overlooked_member = match formed.survivors.is_empty() {
             true => self.alive_elsewhere(&formed.generation),
             false => self.left_out(formed, late),
         };
         let empty = formed.survivors.is_empty() && !formed.restore;
         if claimed && empty && self.store.backups {
-            self.broken = Some("an empty cluster was founded beside backups");
+            self.broken = Some("an empty cluster was bootstrapped although backups exist");
         }
-        if claimed && over_the_living {
-            self.broken = Some("founded over the living");
+        if claimed && overlooked_member {
+            self.broken = Some("a generation was formed while another was alive");
         }
         for task in &mut self.tasks {
-            task.shaken();
+            task.reset_steady();
         }
     }
 
-    /// By quorum recovery: a task of the generation before commits, or holds data and is not
-    /// counted on, and could be noticed. What lands late was decided before one without a majority
-    /// woke; its data is kept.
+    /// Whether a quorum recovery ignored a detectable task of the previous generation that commits, or that holds data
+    /// and is not listed as a survivor. A late write is exempt from the latter: it was decided before that task
+    /// resumed, and the task's data is kept.
     fn left_out(&self, formed: &ClusterIdentity, late: bool) -> bool {
-        // Nor was one seen by a founder that slept between its decision and its deed.
+        // The same exemption applies if the claimant was paused between its decision and the write.
         let mut founders = self.tasks.iter();
         let founder = founders.find(|task| task.disk.peer_id == Some(formed.founder));
         let late = late || founder.is_none_or(|task| task.steady < STEADY);
@@ -513,9 +514,8 @@ impl World {
         })
     }
 
-    /// By quorum recovery: another survivor that is named knows more committed entries of the
-    /// generation than the claimant does, and did not say for the whole time-out that it cannot
-    /// claim.
+    /// Whether a quorum recovery claim skips a listed survivor with a higher commit index, without that survivor having
+    /// reported for the whole timeout that it cannot claim.
     fn passed_over(&self, i: usize, mark: &ClaimMark) -> bool {
         let waited = self.tasks[i].memory.deferred >= TICK * u32::from(LOSS_TIMEOUT);
         let further = |task: &crate::world::Task| {
@@ -538,8 +538,8 @@ impl World {
         !waited && others.any(|(_, task)| further(task))
     }
 
-    /// Some task of another generation holds collections, or serves, and can be noticed: it has
-    /// had its rounds undisturbed, or sleeps within its time-out.
+    /// Whether a task of another generation holds collections or serves, and is detectable: it has run without faults,
+    /// or has been paused for less than the loss timeout.
     fn alive_elsewhere(&self, formed: &GenerationId) -> bool {
         let founder = self.tasks.iter().find(|task| {
             let label = task.disk.label.as_ref();

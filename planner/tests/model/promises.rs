@@ -1,27 +1,26 @@
-//! What must hold in every state, and what must come of every state once nothing disturbs it.
+//! The model's safety invariants, and its liveness property: every state converges once the faults stop.
 
 use anyhow::{anyhow, bail};
 use planner::decision::Alarm;
 use planner::records::ClaimOutcome;
 
-use crate::steps::{AILMENTS, How, Step};
+use crate::steps::{How, LASTING_FAULTS, Step};
 use crate::world::{STEADY, Task, World};
 
-/// Ticks of fair weather after which the world must be at rest.
-const PATIENCE: u8 = 60;
+/// The number of fault-free ticks within which the world must converge.
+const CONVERGENCE_TICKS: u8 = 60;
 
-/// The alarm says what keeps a cluster from being served, so that a person can do something about it.
-/// That something goes on does not.
+/// Whether the alarm tells an operator what blocks the cluster. An alarm that only reports progress does not.
 fn names(alarm: &Alarm) -> bool {
     match alarm {
         Alarm::QuorumRecovery { .. } | Alarm::ClusterLost { .. } | Alarm::Adrift { .. } => false,
-        Alarm::QuorumLost { next, .. } => next.contains("cannot go on by themselves: "),
+        Alarm::QuorumLost { next, .. } => next.contains("automatic quorum recovery is blocked: "),
         _ => true,
     }
 }
 
 impl World {
-    /// No promise is broken in this state.
+    /// Checks all safety invariants in this state.
     pub fn is_sound(&self) -> anyhow::Result<()> {
         if let Some(what) = self.broken {
             bail!(what);
@@ -42,7 +41,7 @@ impl World {
                 })
             });
             if ended && task.runs() && task.is_member() && self.commits(i) {
-                bail!("a peer runs on in the generation of which it has made the final backup");
+                bail!("a peer keeps running in a generation after its final backup");
             }
         }
         for task in &self.tasks {
@@ -50,7 +49,7 @@ impl World {
                 continue;
             };
             if task.ready && task.runs() {
-                bail!("a task serves what is not restored yet");
+                bail!("a task serves before the restore has finished");
             }
             let told = self.groups[group].cluster_identity.as_ref();
             let label = task.disk.label.as_ref();
@@ -64,8 +63,8 @@ impl World {
         Ok(())
     }
 
-    /// Two groups that have told their generation take writes, and in the older one somebody goes on
-    /// who could have known of the newer one for rounds: by the store, or by asking it.
+    /// Detects a split brain: two groups with published identities accept writes, and a task in the older one keeps
+    /// running although the store or a probe could have shown it the newer one for several iterations.
     fn two_serve(&self) -> bool {
         let serving: Vec<(u64, usize)> = (0..self.groups.len())
             .filter(|g| self.quorum(*g))
@@ -95,50 +94,53 @@ impl World {
         })
     }
 
-    /// After any past, with no further fault: a serving cluster of everybody, or an alarm.
-    pub fn comes_to_rest(&self) -> anyhow::Result<()> {
+    /// Checks that, without further faults, all tasks end up in one serving cluster or an alarm is raised.
+    pub fn converges(&self) -> anyhow::Result<()> {
         let mut world = self.clone();
         world.budget = 0;
         while !world.store.late.is_empty() {
             world.take(Step::Land(0));
         }
         for i in 0..world.tasks.len() {
-            for ailment in AILMENTS.into_iter().filter(|a| self.tasks[i].ails(*a)) {
-                world.take(Step::Heal(i, ailment));
+            for lasting_fault in LASTING_FAULTS
+                .into_iter()
+                .filter(|a| self.tasks[i].has_fault(*a))
+            {
+                world.take(Step::Heal(i, lasting_fault));
             }
         }
         let world = world.run_on()?;
-        if world.at_rest() {
+        if world.has_converged() {
             return Ok(());
         }
         world
             .is_excused()
-            .map_err(|why| anyhow!("{why}: {}", world.story()))
+            .map_err(|why| anyhow!("{why}: {}", world.describe()))
     }
 
-    /// Rounds in fair weather until everybody is a member of one cluster.
-    pub fn rested(self) -> anyhow::Result<World> {
+    /// Runs without faults until all tasks are members of one cluster.
+    pub fn converged(self) -> anyhow::Result<World> {
         let world = self.run_on()?;
-        match world.at_rest() {
+        match world.has_converged() {
             true => Ok(world),
-            false => Err(anyhow!("not at rest: {}", world.story())),
+            false => Err(anyhow!("did not converge: {}", world.describe())),
         }
     }
 
-    /// Rounds without a fault until nothing is left to do, or patience is over.
+    /// Runs without faults until the world converges or the tick limit is reached.
     fn run_on(self) -> anyhow::Result<World> {
-        self.fair(PATIENCE)
+        self.run_without_faults(CONVERGENCE_TICKS)
     }
 
-    /// So many ticks without a fault, fewer when nothing is left to do.
-    pub fn fair(mut self, ticks: u8) -> anyhow::Result<World> {
+    /// Runs up to `ticks` ticks without faults, stopping early on convergence.
+    pub fn run_without_faults(mut self, ticks: u8) -> anyhow::Result<World> {
         for _ in 0..ticks {
             for i in 0..self.tasks.len() {
                 for _ in 0..2 {
                     while self.tasks[i].intent.is_some() {
                         self.take(Step::Act(i, How::Answered));
                     }
-                    if !self.tasks[i].turned {
+                    if !self.tasks[i].has_decided {
                         self.take(Step::Round(i));
                     }
                 }
@@ -147,9 +149,9 @@ impl World {
                 }
             }
             self.is_sound().map_err(|why| {
-                anyhow!("{why}, in fair weather:{}\n  before that:", self.story())
+                anyhow!("{why}, without faults:{}\n  before that:", self.describe())
             })?;
-            if self.at_rest() {
+            if self.has_converged() {
                 break;
             }
             self.take(Step::Tick);
@@ -157,8 +159,9 @@ impl World {
         Ok(self)
     }
 
-    /// Whoever is not where it should be calls for a person, and where nobody is served somebody
-    /// names what is missing; nobody says that a quorum is lost which could still be had.
+    /// Checks that a world that did not converge explains itself: each task outside the serving cluster raises an
+    /// alarm, or at least one task does if nothing serves. No task may report the loss of a quorum that is still
+    /// attainable.
     fn is_excused(&self) -> anyhow::Result<()> {
         let served = self.served();
         let calls = |task: &Task| task.alarms.0.iter().any(names);
@@ -188,14 +191,14 @@ impl World {
                         .any(|a| matches!(a, Alarm::QuorumLost { .. }))
             });
             if said && could {
-                bail!("a quorum was thrown away");
+                bail!("a quorum was reported lost although it was attainable");
             }
         }
         Ok(())
     }
 
-    /// Everybody is a member of one group that serves, and nothing is left to do.
-    fn at_rest(&self) -> bool {
+    /// Whether all tasks are members of one serving group with no unfinished restore.
+    fn has_converged(&self) -> bool {
         let Some(group) = self.served() else {
             return false;
         };
@@ -205,13 +208,13 @@ impl World {
             && self.is_complete(group)
     }
 
-    /// One line per task, for people.
-    pub fn story(&self) -> String {
-        let mut story = String::new();
+    /// Describes the tasks, claims and groups for a failure message.
+    pub fn describe(&self) -> String {
+        let mut text = String::new();
         for task in &self.tasks {
             let label = task.disk.label.as_ref();
-            story += &format!(
-                "\n  task {} at {}: says {:?}, disk {}, group {:?}, up {}, collections {}, aside {}, steady {}, silence {:?} ({:?}), no commit {:?}, alarms {:?}",
+            text += &format!(
+                "\n  task {} at {}: reports {:?}, disk {}, group {:?}, up {}, collections {}, quarantined {}, steady {}, silence {:?} ({:?}), no commit {:?}, alarms {:?}",
                 task.name,
                 task.address,
                 task.state,
@@ -236,11 +239,11 @@ impl World {
                 Some(ClaimOutcome::Formed(formed)) => format!("formed {}", formed.generation),
                 Some(ClaimOutcome::Abandoned { .. }) => "abandoned".to_owned(),
             };
-            story += &format!("\n  claim {number} ({}): {outcome}", claim.token);
+            text += &format!("\n  claim {number} ({}): {outcome}", claim.token);
         }
         for (g, group) in self.groups.iter().enumerate() {
-            story += &format!(
-                "\n  group {g}: voters {:?}, told {}, serves {}",
+            text += &format!(
+                "\n  group {g}: voters {:?}, published {}, serves {}",
                 group.voters.values().collect::<Vec<_>>(),
                 group
                     .cluster_identity
@@ -249,6 +252,6 @@ impl World {
                 self.quorum(g),
             );
         }
-        story
+        text
     }
 }

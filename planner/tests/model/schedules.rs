@@ -1,4 +1,4 @@
-//! Long random schedules with many faults: what exhaustive search cannot reach.
+//! Long random schedules with many faults, which reach states that exhaustive search cannot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,10 +12,10 @@ use planner::records::Stage;
 use crate::steps::{Fault, Step};
 use crate::world::{Group, Restore, Sabotage, World};
 
-/// Steps before the weather turns fair.
+/// The number of random steps before the faults stop.
 const LENGTH: usize = 120;
 
-/// Runs the schedules with these seeds on all cores; the first broken promise, by seed.
+/// Runs the schedules with these seeds on all cores, and returns the violation with the lowest seed.
 pub fn run(
     seeds: std::ops::Range<u64>,
     sabotage: Sabotage,
@@ -49,21 +49,21 @@ pub fn run(
     }
 }
 
-/// One schedule.
+/// Runs a schedule that starts with empty tasks.
 pub fn schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks = rng.random_range(1..=4);
     let faults = rng.random_range(1..=6);
     let calm = rng.random_range(4..40);
     let world = World::new(tasks, faults, sabotage);
-    go_on(world, rng, calm)
+    run_random_steps(world, rng, calm)
 }
 
-/// Schedules in which survivors went on as a new generation, and how many tasks went over with data.
-pub static REGROUPED: AtomicU64 = AtomicU64::new(0);
-pub static WENT_OVER: AtomicU64 = AtomicU64::new(0);
+/// Coverage counters: schedules with a quorum recovery, and tasks that carried their data through one.
+pub static RECOVERED: AtomicU64 = AtomicU64::new(0);
+pub static KEPT_DATA: AtomicU64 = AtomicU64::new(0);
 
-/// One that begins where at least half of a cluster was just lost, for good or asleep.
+/// Runs a schedule that starts just after at least half of a cluster has died or been paused.
 pub fn lost_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks: u8 = rng.random_range(2..=4);
@@ -72,16 +72,16 @@ pub fn lost_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let faults = rng.random_range(0..=4);
     let calm = rng.random_range(8..80);
     let world = World::half_lost(tasks, survivors, asleep, faults, sabotage);
-    go_on(world, rng, calm)
+    run_random_steps(world, rng, calm)
 }
 
-/// Schedules in which a generation was formed for a restore, and in which one was finished.
+/// Coverage counters: schedules that started a restore, and those that finished one.
 pub static RESTORES: AtomicU64 = AtomicU64::new(0);
 pub static RESTORED: AtomicU64 = AtomicU64::new(0);
 
-/// One that begins where a whole cluster was just lost for good, and its backups are left. Where
-/// all of its members only sleep and the store is emptied meanwhile, nothing is left that could
-/// know of them: `docs/runbook.md` names that.
+/// Runs a schedule that starts just after a whole cluster has died, leaving backups. It omits the case in which all
+/// members are only paused while the store is wiped, because no evidence of them remains. `docs/runbook.md` documents
+/// that limit.
 pub fn gone_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let tasks: u8 = rng.random_range(1..=4);
@@ -91,25 +91,25 @@ pub fn gone_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let faults = rng.random_range(0..=5);
     let calm = rng.random_range(8..80);
     let warm = rng.random_range(0..12);
-    let mut world = World::gone(tasks, 0, 0, sabotage).fair(warm)?;
+    let mut world = World::gone(tasks, 0, 0, sabotage).run_without_faults(warm)?;
     world.budget = faults;
-    go_on(world, rng, calm)
+    run_random_steps(world, rng, calm)
 }
 
-/// Schedules in which a generation has ended in order, and in which a restore followed one that had.
+/// Coverage counters: schedules with a clean shutdown, and those in which a restore followed it.
 pub static ENDED: AtomicU64 = AtomicU64::new(0);
 pub static FOLLOWED: AtomicU64 = AtomicU64::new(0);
 
-/// One that begins with a cluster of one, which may make its final backup, and with newcomers.
+/// Runs a schedule that starts with new tasks and a single-node cluster that may shut down cleanly.
 pub fn sole_schedule(seed: u64, sabotage: Sabotage) -> anyhow::Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let newcomers = rng.random_range(0..=2);
     let faults = rng.random_range(1..=5);
     let calm = rng.random_range(4..40);
-    go_on(World::sole(newcomers, faults, sabotage), rng, calm)
+    run_random_steps(World::sole(newcomers, faults, sabotage), rng, calm)
 }
 
-fn go_on(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::Result<()> {
+fn run_random_steps(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::Result<()> {
     let mut path = Vec::new();
     for _ in 0..LENGTH {
         let step = pick(&world, &mut rng, calm);
@@ -120,16 +120,16 @@ fn go_on(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::Result<()> {
         world.take(step);
         world
             .is_sound()
-            .map_err(|why| anyhow!("{why}\nafter {path:?}{}", world.story()))?;
+            .map_err(|why| anyhow!("{why}\nafter {path:?}{}", world.describe()))?;
     }
     let by_survivors = world.history.iter().filter(|f| !f.survivors.is_empty());
-    REGROUPED.fetch_add(u64::from(by_survivors.count() > 0), Ordering::Relaxed);
+    RECOVERED.fetch_add(u64::from(by_survivors.count() > 0), Ordering::Relaxed);
     let over = world.tasks.iter().filter(|task| {
         let label = task.disk.label.as_ref();
         label.is_some_and(|s| !s.survivors.is_empty() && s.stage == Stage::Member)
             && task.disk.collections
     });
-    WENT_OVER.fetch_add(over.count() as u64, Ordering::Relaxed);
+    KEPT_DATA.fetch_add(over.count() as u64, Ordering::Relaxed);
     let restores = world.history.iter().any(|formed| formed.restore);
     RESTORES.fetch_add(u64::from(restores), Ordering::Relaxed);
     ENDED.fetch_add(u64::from(!world.store.ends.is_empty()), Ordering::Relaxed);
@@ -143,18 +143,18 @@ fn go_on(mut world: World, mut rng: SmallRng, calm: u32) -> anyhow::Result<()> {
     let restored = world.groups.iter().any(finished);
     RESTORED.fetch_add(u64::from(restored), Ordering::Relaxed);
     world
-        .comes_to_rest()
-        .map_err(|why| anyhow!("{why}\nafter {path:?}{}", world.story()))
+        .converges()
+        .map_err(|why| anyhow!("{why}\nafter {path:?}{}", world.describe()))
 }
 
-/// Mostly the ordinary course of things; about one step in `calm` is a fault.
+/// Picks the next step at random. About one step in `calm` is a fault.
 fn pick(world: &World, rng: &mut SmallRng, calm: u32) -> Option<Step> {
     let mut steps = world.steps();
     if world.budget > 0 {
         let removed = (0..world.tasks.len()).filter(|i| world.possible(*i, Fault::Removed));
         steps.extend(removed.map(|i| Step::Hit(i, Fault::Removed)));
         for (back, late) in [(false, false), (false, true), (true, false), (true, true)] {
-            let fault = Fault::Farewell { back, late };
+            let fault = Fault::CleanShutdown { back, late };
             let last = (0..world.tasks.len()).filter(|i| world.possible(*i, fault));
             steps.extend(last.map(|i| Step::Hit(i, fault)));
         }

@@ -1,4 +1,4 @@
-//! Every order of events up to a bound: stateright over the world.
+//! Explores every order of events up to a bound, with stateright.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -8,20 +8,20 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use crate::steps::Step;
 use crate::world::{Sabotage, World};
 
-/// Where a search begins.
+/// The initial state of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// With empty tasks.
+    /// All tasks are empty.
     Empty,
-    /// Where everybody is a member of generation 1.
+    /// All tasks are members of generation 1.
     Formed,
-    /// Where all but so many have just been lost, and then so many ticks of fair weather.
+    /// All tasks except `survivors` were just lost, followed by `warm` ticks without faults.
     Lost {
         survivors: u8,
         asleep: u64,
         warm: u8,
     },
-    /// Where all have just been lost, backups are left, and then so many ticks of fair weather.
+    /// All tasks were just lost and backups exist, followed by `warm` ticks without faults.
     Gone { asleep: u64, warm: u8 },
 }
 
@@ -32,9 +32,8 @@ pub struct Bounds {
     pub ticks: u8,
     /// See [`World::ordered`].
     pub ordered: bool,
-    /// Where it begins.
     pub start: Start,
-    /// Every so many states, chosen by their hash, are run on in fair weather.
+    /// One in this many states, chosen by hash, is run without further faults to check that it converges.
     pub rest_every: u64,
 }
 
@@ -43,17 +42,17 @@ impl Bounds {
         let empty = || World::new(self.tasks, 0, Sabotage::None);
         let mut world = match self.start {
             Start::Empty => empty(),
-            Start::Formed => empty().rested().expect("empty tasks become a cluster"),
+            Start::Formed => empty().converged().expect("empty tasks become a cluster"),
             Start::Lost {
                 survivors,
                 asleep,
                 warm,
             } => World::half_lost(self.tasks, survivors, asleep, 0, Sabotage::None)
-                .fair(warm)
-                .expect("nothing is broken in fair weather"),
+                .run_without_faults(warm)
+                .expect("no invariant is violated without faults"),
             Start::Gone { asleep, warm } => World::gone(self.tasks, asleep, 0, Sabotage::None)
-                .fair(warm)
-                .expect("nothing is broken in fair weather"),
+                .run_without_faults(warm)
+                .expect("no invariant is violated without faults"),
         };
         world.ticks = 0;
         World {
@@ -91,12 +90,12 @@ impl Model for Bounds {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("sound", |_, world: &World| world.is_sound().is_ok()),
-            Property::always("comes to rest", |bounds: &Bounds, world: &World| {
+            Property::always("converges", |bounds: &Bounds, world: &World| {
                 let mut hasher = DefaultHasher::new();
                 world.hash(&mut hasher);
                 !hasher.finish().is_multiple_of(bounds.rest_every)
                     || world.broken.is_some()
-                    || world.comes_to_rest().is_ok()
+                    || world.converges().is_ok()
             }),
             Property::sometimes("a cluster serves", |_, world: &World| {
                 world.served().is_some()
@@ -105,7 +104,7 @@ impl Model for Bounds {
     }
 }
 
-/// What a search found: the number of states, or the path to a broken promise.
+/// Returns the number of states explored, or an error with the path to a violated invariant.
 pub fn search(bounds: Bounds) -> anyhow::Result<usize> {
     let checker = bounds
         .checker()
@@ -118,24 +117,24 @@ pub fn search(bounds: Bounds) -> anyhow::Result<usize> {
             continue;
         }
         let last = path.last_state();
-        let broken = last.is_sound().and_then(|()| last.comes_to_rest()).err();
+        let broken = last.is_sound().and_then(|()| last.converges()).err();
         let why = broken.map(|why| why.to_string()).unwrap_or_default();
         let steps = path.into_actions();
         bail!(
             "{name}: {why}\nafter {steps:?}{}",
-            last_story(&steps, checker.model())
+            describe_last(&steps, checker.model())
         );
     }
     if checker.discovery("a cluster serves").is_none() {
-        bail!("no cluster was ever served: the search saw nothing");
+        bail!("no cluster ever served, so the search checked nothing");
     }
     Ok(checker.unique_state_count())
 }
 
-fn last_story(steps: &[Step], bounds: &Bounds) -> String {
+fn describe_last(steps: &[Step], bounds: &Bounds) -> String {
     let mut world = bounds.beginning();
     for step in steps {
         world.take(*step);
     }
-    world.story()
+    world.describe()
 }

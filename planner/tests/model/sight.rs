@@ -1,4 +1,4 @@
-//! What one task sees of the world in one round: the model's `observe`.
+//! Builds one task's observation of the model world.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use planner::records::{
 use crate::world::{DnsMode, Group, Restore, SERVICE, Sabotage, Shared, Task, World, host, ip};
 
 impl Shared {
-    /// The clean-shutdown record of the highest formed generation, as the ledger reads it.
+    /// The clean-shutdown record of the highest formed generation, as the entrypoint would read it.
     pub fn ended(&self) -> Option<ReadCleanShutdown> {
         let mut claims = self.claims.iter().rev();
         let number = claims.find_map(|(number, claim)| match self.outcomes.get(number) {
@@ -143,7 +143,7 @@ impl World {
             details: NodeDetails {
                 commit: match self.sabotage {
                     Sabotage::NoRank => Some(0),
-                    _ => task.said_commit,
+                    _ => task.reported_commit,
                 },
                 quorum_lost: task.quorum_lost,
                 recovery: task.recovery.clone(),
@@ -155,7 +155,7 @@ impl World {
             cluster_identity: group
                 .filter(|_| is_member)
                 .and_then(|group| self.groups[group].cluster_identity.clone()),
-            // A controller that lets in whoever asks.
+            // The modelled controller admits every task.
             orders: group.map(|_| allowed(from, GrantKind::Join)),
         }
     }

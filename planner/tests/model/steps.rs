@@ -1,4 +1,4 @@
-//! What can happen next, and what happens then.
+//! The model's transitions: which steps are possible, and their effects.
 
 use planner::decision::{Action, Alarm};
 use planner::membership::memory::ElapsedTime;
@@ -6,43 +6,44 @@ use planner::observation::{Disk, Probe};
 use planner::records::{CleanShutdown, FORMAT, MemberRecord, NodeState, Stage};
 
 use crate::world::{
-    DnsMode, Intent, LOSS_TIMEOUT, Restore, STEADY, Sabotage, Said, TICK, Task, World, Write, ip,
+    DnsMode, Intent, LOSS_TIMEOUT, LastAlarms, Restore, STEADY, Sabotage, TICK, Task, World, Write,
+    ip,
 };
 
-/// How a write into the store ends.
+/// The outcome of a write to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum How {
-    /// It lands and is answered.
+    /// The write is applied and acknowledged.
     Answered,
-    /// It lands and the answer is lost.
+    /// The write is applied, but the acknowledgement is lost.
     Unanswered,
-    /// It is not answered and lands at some later time.
+    /// The write is not acknowledged, and is applied at some later time.
     Late,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// The task is gone with its disk; an empty one takes its place, maybe at its address.
+    /// The task and its disk are lost. An empty task replaces it, at the same address if `reuse` is set.
     Crash {
         reuse: bool,
     },
-    /// The process ends and starts again on its disk.
+    /// The entrypoint restarts on the same disk.
     Restart,
-    /// Its Qdrant ends.
+    /// The task's Qdrant exits.
     ChildDies,
-    /// It sleeps, and its Qdrant with it.
+    /// The task is paused, including its Qdrant.
     Pause,
     StoreOut,
     Cut,
     DnsFrozen,
     DnsFails,
-    /// DNS does not list it.
+    /// DNS stops listing the task.
     Unlisted,
-    /// The living peer of this task is removed from Raft by somebody.
+    /// The task's peer is removed from Raft while it is alive.
     Removed,
-    /// The only peer ends in order, with its final backup. `back`: its process starts again on its
-    /// disk; else an empty one takes its place. `late`: the record of it lands at some later time.
-    Farewell {
+    /// The only peer shuts down cleanly with a final backup. With `back` it restarts on its disk; otherwise an empty
+    /// task replaces it. With `late` the clean-shutdown record is applied at some later time.
+    CleanShutdown {
         back: bool,
         late: bool,
     },
@@ -50,28 +51,28 @@ pub enum Fault {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
-    /// One round of a task, up to its decision.
+    /// A task observes and decides.
     Round(usize),
-    /// It carries out what it decided.
+    /// A task executes its decision.
     Act(usize, How),
-    /// A late write lands.
+    /// A delayed write is applied.
     Land(usize),
-    /// Everybody had a round: time passes.
+    /// Time advances, after every running task has had one iteration.
     Tick,
-    /// Free, once: a client makes a collection.
+    /// A client creates a collection. Happens at most once and does not use the fault budget.
     Use,
-    /// The task whose Qdrant leads goes on with the restore: once it has begun, and once it is finished.
+    /// The leader advances the restore: the first step starts it, and the second finishes it.
     Restore(usize),
     Hit(usize, Fault),
-    /// Every file in the store is gone.
+    /// All files in the store are deleted.
     EmptyStore,
-    /// One of the things that ail this task ends.
-    Heal(usize, Ailment),
+    /// One of a task's lasting faults ends.
+    Heal(usize, LastingFault),
 }
 
-/// What lasts until it is healed.
+/// A fault that lasts until a `Step::Heal` ends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Ailment {
+pub enum LastingFault {
     Asleep,
     NoStore,
     CutOff,
@@ -79,12 +80,12 @@ pub enum Ailment {
     NotListed,
 }
 
-pub const AILMENTS: [Ailment; 5] = [
-    Ailment::Asleep,
-    Ailment::NoStore,
-    Ailment::CutOff,
-    Ailment::BadDns,
-    Ailment::NotListed,
+pub const LASTING_FAULTS: [LastingFault; 5] = [
+    LastingFault::Asleep,
+    LastingFault::NoStore,
+    LastingFault::CutOff,
+    LastingFault::BadDns,
+    LastingFault::NotListed,
 ];
 
 const FAULTS: [Fault; 10] = [
@@ -114,12 +115,14 @@ impl World {
                             steps.push(Step::Act(i, How::Late));
                         }
                     }
-                    None if !task.turned && self.its_turn(i) => steps.push(Step::Round(i)),
+                    None if !task.has_decided && self.its_turn(i) => steps.push(Step::Round(i)),
                     None => {}
                 }
             }
-            let ailing = AILMENTS.iter().filter(|ailment| task.ails(**ailment));
-            steps.extend(ailing.map(|ailment| Step::Heal(i, *ailment)));
+            let active_faults = LASTING_FAULTS
+                .iter()
+                .filter(|lasting_fault| task.has_fault(**lasting_fault));
+            steps.extend(active_faults.map(|lasting_fault| Step::Heal(i, *lasting_fault)));
             if faults {
                 let hits = FAULTS.iter().filter(|fault| self.possible(i, **fault));
                 steps.extend(hits.map(|fault| Step::Hit(i, *fault)));
@@ -137,19 +140,24 @@ impl World {
                 .filter(|i| self.may_restore(*i))
                 .map(Step::Restore),
         );
-        let all_turned = self
+        let all_decided = self
             .tasks
             .iter()
-            .all(|task| !task.awake() || (task.turned && task.intent.is_none()));
-        if all_turned {
+            .all(|task| !task.awake() || (task.has_decided && task.intent.is_none()));
+        if all_decided {
             steps.push(Step::Tick);
         }
         steps
     }
 
-    /// In an ordered world the rounds of a tick follow each other; what comes of them does not.
+    /// In an ordered world, tasks decide in index order within a tick. Their actions still interleave freely.
     fn its_turn(&self, i: usize) -> bool {
-        !self.ordered || self.tasks.iter().take(i).all(|t| t.turned || !t.awake())
+        !self.ordered
+            || self
+                .tasks
+                .iter()
+                .take(i)
+                .all(|t| t.has_decided || !t.awake())
     }
 
     pub fn possible(&self, i: usize, fault: Fault) -> bool {
@@ -163,10 +171,10 @@ impl World {
             Fault::Cut => !task.cut,
             Fault::Unlisted => !task.unlisted,
             Fault::DnsFrozen | Fault::DnsFails => task.dns == DnsMode::Fresh,
-            // A joiner that slept over it may get in before what is back has formed its claim, and is then
-            // fenced. The model leaves that case out.
-            Fault::Farewell { back: true, .. } if self.tasks.len() > 1 => false,
-            Fault::Farewell { .. } => self.ends && self.may_say_farewell(i),
+            // A paused joiner could join before the restarted peer has formed its claim, and would then be fenced. The
+            // model omits that case.
+            Fault::CleanShutdown { back: true, .. } if self.tasks.len() > 1 => false,
+            Fault::CleanShutdown { .. } => self.ends && self.may_shut_down_cleanly(i),
             Fault::Removed => {
                 let voters = task.group.map_or(0, |g| self.groups[g].voters.len());
                 task.disk.label.is_some() && voters > 1 && self.commits(i)
@@ -208,12 +216,12 @@ impl World {
                     ..Default::default()
                 };
             }
-            Step::Heal(i, ailment) => self.heal(i, ailment),
+            Step::Heal(i, lasting_fault) => self.heal(i, lasting_fault),
         }
         self.elect();
     }
 
-    /// Observe and decide, with the planner that PID 1 runs.
+    /// Observes and decides, using the real planner.
     fn round(&mut self, i: usize) {
         self.heartbeat(i);
         let seen = self.observe(i);
@@ -221,7 +229,7 @@ impl World {
         let sabotage = self.sabotage;
         let task = &mut self.tasks[i];
         let time = TICK * u32::from(task.since);
-        // Who has no round in a tick sleeps.
+        // A task that had no iteration in a tick counts as paused for that tick.
         let passed = ElapsedTime { time, asleep: time };
         task.since = 0;
         let mut decision = planner::decide(&settings, &mut task.memory, passed, &seen);
@@ -236,7 +244,7 @@ impl World {
         {
             decision.action = Action::StartFounder;
         }
-        task.turned = true;
+        task.has_decided = true;
         task.steady = (task.steady + 1).min(STEADY);
         task.state = match decision.state {
             NodeState::Stuck if sabotage == Sabotage::NeverStuck => NodeState::Member,
@@ -246,13 +254,13 @@ impl World {
         task.probe_commit = decision.probe_commit;
         task.quorum_lost = decision.quorum_lost;
         task.recovery = decision.recovery.clone();
-        task.said_commit = decision.commit;
+        task.reported_commit = decision.commit;
         task.ready = decision.ready.is_ok();
-        // That nothing comes of it is what the search is to find, not to excuse.
+        // The catch-all alarm would hide the lack of progress that the search is meant to find.
         decision
             .alarms
             .retain(|alarm| !matches!(alarm, Alarm::Adrift { .. }));
-        task.alarms = Said(decision.alarms);
+        task.alarms = LastAlarms(decision.alarms);
         let proven = seen
             .peers
             .values()
@@ -279,7 +287,7 @@ impl World {
         }
     }
 
-    /// The store is there, and no write of this task is without an answer.
+    /// Whether the store is reachable and the task has no unacknowledged write.
     pub fn may_write(&self, i: usize) -> bool {
         let task = &self.tasks[i];
         task.store && self.store.late.iter().all(|(name, _)| *name != task.name)
@@ -287,7 +295,7 @@ impl World {
 
     fn heartbeat(&mut self, i: usize) {
         let task = &mut self.tasks[i];
-        // Two heartbeats of one task are only ever compared with the one before.
+        // A heartbeat is only compared with the previous one, so a small counter is enough.
         task.heartbeat = (task.heartbeat + 1) % 4;
         let member = MemberRecord {
             format: FORMAT,
@@ -310,7 +318,7 @@ impl World {
         self.ticks += 1;
         self.ghosts.clear();
         for task in &mut self.tasks {
-            task.turned = false;
+            task.has_decided = false;
             task.listed = !task.unlisted;
             task.since = (task.since + 1).min(LOSS_TIMEOUT * 2);
             if let Some(ticks) = &mut task.paused {
@@ -321,9 +329,9 @@ impl World {
 
     fn hit(&mut self, i: usize, fault: Fault) {
         let registry = self.registry();
-        // Who sleeps has been seen before.
+        // A paused task was observed before the pause, so it stays detectable.
         if fault != Fault::Pause {
-            self.tasks[i].shaken();
+            self.tasks[i].reset_steady();
         }
         match fault {
             Fault::Crash { reuse } => {
@@ -347,10 +355,10 @@ impl World {
                     group: task.group,
                     heartbeat: task.heartbeat,
                     commit: task.commit,
-                    state: first_word(&task.disk),
+                    state: initial_state(&task.disk),
                     generation: task.disk.label.as_ref().map(|s| s.generation.clone()),
                     disk: task.disk.clone(),
-                    turned: task.turned,
+                    has_decided: task.has_decided,
                     ..new
                 };
             }
@@ -364,7 +372,7 @@ impl World {
             }
             Fault::DnsFrozen => self.tasks[i].dns = DnsMode::Frozen(registry),
             Fault::DnsFails => self.tasks[i].dns = DnsMode::Fails,
-            Fault::Farewell { back, late } => self.final_backup(i, back, late),
+            Fault::CleanShutdown { back, late } => self.final_backup(i, back, late),
             Fault::Removed => {
                 let task = &self.tasks[i];
                 if let (Some(group), Some(id)) = (task.group, task.disk.peer_id) {
@@ -374,8 +382,8 @@ impl World {
         }
     }
 
-    /// It is the only voter of a generation that serves and nobody contests, as `may_end` asks of it.
-    fn may_say_farewell(&self, i: usize) -> bool {
+    /// Whether the task is the only voter of a serving, uncontested generation, as `may_end` requires.
+    fn may_shut_down_cleanly(&self, i: usize) -> bool {
         let task = &self.tasks[i];
         let (Some(group), Some(label)) = (task.group, &task.disk.label) else {
             return false;
@@ -411,7 +419,7 @@ impl World {
         task.intent = None;
         self.store.backups = true;
         match late {
-            // The process that waited for it is no more.
+            // The writer has exited, so the pending write belongs to no task.
             true => self.store.late.push((0, Write::End(end))),
             false => self.land(Write::End(end), false),
         }
@@ -425,27 +433,27 @@ impl World {
         );
     }
 
-    fn heal(&mut self, i: usize, ailment: Ailment) {
+    fn heal(&mut self, i: usize, lasting_fault: LastingFault) {
         let task = &mut self.tasks[i];
-        match ailment {
-            Ailment::Asleep => {
+        match lasting_fault {
+            LastingFault::Asleep => {
                 task.paused = None;
-                task.turned = false;
+                task.has_decided = false;
             }
-            Ailment::NoStore => task.store = true,
-            Ailment::CutOff => task.cut = false,
-            Ailment::BadDns => task.dns = DnsMode::Fresh,
-            Ailment::NotListed => task.unlisted = false,
+            LastingFault::NoStore => task.store = true,
+            LastingFault::CutOff => task.cut = false,
+            LastingFault::BadDns => task.dns = DnsMode::Fresh,
+            LastingFault::NotListed => task.unlisted = false,
         }
-        task.shaken();
+        task.reset_steady();
     }
 
-    /// Clients are sent to the cluster.
+    /// Whether clients can use the cluster.
     fn is_used(&self) -> bool {
         self.served().is_some_and(|group| self.is_complete(group))
     }
 
-    /// Nothing is to be restored, or all was.
+    /// Whether the group has no unfinished restore.
     pub fn is_complete(&self, group: usize) -> bool {
         matches!(
             self.groups[group].restore,
@@ -453,7 +461,7 @@ impl World {
         )
     }
 
-    /// By the mark on its data label, as a member and where consensus commits.
+    /// Whether the task can advance a restore: it is a committing leader whose data label has the `restore` flag.
     pub fn may_restore(&self, i: usize) -> bool {
         let task = &self.tasks[i];
         let marked = task.disk.label.as_ref().is_some_and(|label| label.restore);
@@ -482,15 +490,15 @@ impl World {
         group.commit += 1;
     }
 
-    /// A group that takes writes and has told so.
+    /// A group that accepts writes and has published its cluster identity.
     pub fn served(&self) -> Option<usize> {
         (0..self.groups.len())
             .find(|g| self.groups[*g].cluster_identity.is_some() && self.quorum(*g))
     }
 }
 
-/// What a task says before its first decision.
-fn first_word(disk: &Disk) -> NodeState {
+/// The state that a task reports before its first decision.
+fn initial_state(disk: &Disk) -> NodeState {
     if *disk == Disk::EMPTY {
         NodeState::Empty
     } else {
@@ -511,13 +519,13 @@ fn writes(action: &Action) -> bool {
 }
 
 impl Task {
-    pub fn ails(&self, ailment: Ailment) -> bool {
-        match ailment {
-            Ailment::Asleep => !self.awake(),
-            Ailment::NoStore => !self.store,
-            Ailment::CutOff => self.cut,
-            Ailment::BadDns => self.dns != DnsMode::Fresh,
-            Ailment::NotListed => self.unlisted,
+    pub fn has_fault(&self, lasting_fault: LastingFault) -> bool {
+        match lasting_fault {
+            LastingFault::Asleep => !self.awake(),
+            LastingFault::NoStore => !self.store,
+            LastingFault::CutOff => self.cut,
+            LastingFault::BadDns => self.dns != DnsMode::Fresh,
+            LastingFault::NotListed => self.unlisted,
         }
     }
 
@@ -526,7 +534,7 @@ impl Task {
         self.leads = false;
     }
 
-    /// It belongs to a formed generation.
+    /// Whether the task belongs to a formed generation.
     pub fn is_member(&self) -> bool {
         self.disk
             .label

@@ -1,5 +1,5 @@
-//! The world around the planner: tasks with disks, a store, Raft clusters, DNS. Small enough to be
-//! searched exhaustively, and faithful where the rules depend on it.
+//! The model of the planner's environment: tasks with disks, a store, Raft clusters and DNS. It is small enough for
+//! exhaustive search, and accurate wherever the rules depend on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -19,41 +19,41 @@ use planner::settings::Settings;
 use crate::steps::Step;
 
 pub const SERVICE: &str = "vectors";
-/// One tick of the world; every live task has one round in each.
+/// One unit of model time. Every running task has one iteration per tick.
 pub const TICK: Duration = Duration::from_secs(1);
-/// In ticks.
+/// The timeouts, in ticks.
 pub const CLAIM_TIMEOUT: u8 = 3;
 pub const LOSS_TIMEOUT: u8 = 5;
-/// Rounds without a fault after which the others must have seen a task.
+/// The number of fault-free iterations after which other tasks must have noticed a task.
 pub const STEADY: u8 = 2;
 
-/// A rule to break on purpose: each must be found out.
+/// A deliberately broken rule, which the model must detect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Sabotage {
-    /// None: the planner as it is.
+    /// The unmodified planner.
     #[default]
     None,
-    /// The store replaces what is there instead of creating once.
+    /// The store overwrites existing records instead of creating them exclusively.
     Overwrite,
-    /// A member that cannot commit says that all is well.
+    /// A member that cannot commit still reports itself as a healthy member.
     NeverStuck,
     /// A superseded member does not stop.
     NoFence,
-    /// What others heartbeat in the store is not looked at.
+    /// The heartbeats of other tasks are ignored.
     NoBeats,
-    /// A single tick of silence is enough to call a generation lost.
+    /// The loss timeout is a single tick.
     Impatient,
-    /// Nobody hears how far the others have come: each survivor takes itself for the most advanced.
+    /// Commit indexes are not reported, so each survivor considers itself the most advanced.
     NoRank,
-    /// A superseded member starts its Qdrant again as it was.
+    /// A superseded member restarts its Qdrant unchanged.
     StartsAgain,
-    /// Whoever began anew for a claim that came to nothing starts again in its old generation.
+    /// A peer that reset Raft for a failed claim restarts in its old generation.
     Unmarked,
-    /// That sets were not found is taken for that there are none.
+    /// Existing backups are overlooked.
     Blind,
-    /// That the restore has begun is taken for that it is finished.
+    /// A started restore is treated as finished.
     Hasty,
-    /// What has said the clean-shutdown record of its generation has no mark of it.
+    /// A clean shutdown is not recorded in the data label.
     Undead,
 }
 
@@ -62,23 +62,23 @@ pub struct World {
     pub tasks: Vec<Task>,
     pub store: Shared,
     pub groups: Vec<Group>,
-    /// Every generation that was ever formed, whatever became of its record.
+    /// Every generation ever formed, even if its record was later deleted.
     pub history: Vec<ClusterIdentity>,
-    /// Addresses of the dead that DNS still lists.
+    /// The addresses of dead tasks that DNS still lists.
     pub ghosts: BTreeSet<u8>,
-    /// Faults that may still happen.
+    /// The number of faults that may still be injected.
     pub budget: u8,
     pub ticks: u8,
     pub names: u8,
     pub tokens: u8,
-    /// A collection was created, once.
+    /// Whether a client has created a collection.
     pub used: bool,
-    /// An act that broke a promise.
+    /// The invariant that an action violated, if any.
     pub broken: Option<&'static str>,
     pub sabotage: Sabotage,
-    /// The rounds of one tick follow each other in the order of the tasks.
+    /// Whether tasks decide in index order within a tick.
     pub ordered: bool,
-    /// The only peer may end in order.
+    /// Whether the only peer may shut down cleanly.
     pub ends: bool,
 }
 
@@ -86,14 +86,14 @@ pub struct World {
 pub struct Task {
     pub name: u8,
     pub address: u8,
-    /// Asleep for so many ticks.
+    /// The number of ticks for which the task has been paused; `None` if it is running.
     pub paused: Option<u8>,
     pub listed: bool,
-    /// It reaches the store.
+    /// Whether the task can reach the store.
     pub store: bool,
-    /// Nobody reaches it and it reaches nobody, but for store and DNS.
+    /// Whether the task is partitioned from all other tasks. It can still reach the store and DNS.
     pub cut: bool,
-    /// DNS does not list it, and will not.
+    /// Whether DNS omits the task until that fault is healed.
     pub unlisted: bool,
     pub dns: DnsMode,
     pub disk: Disk,
@@ -107,36 +107,35 @@ pub struct Task {
     pub probe_commit: bool,
     pub quorum_lost: bool,
     pub recovery: RecoveryStatus,
-    /// The last entry that its Qdrant knows to be committed, and what it says of that.
+    /// Qdrant's commit index, and the index in the task's node report.
     pub commit: u64,
-    pub said_commit: Option<u64>,
+    pub reported_commit: Option<u64>,
     pub heartbeat: u64,
     pub lease: u64,
-    /// Ticks since its last round.
+    /// Ticks since the task's last iteration.
     pub since: u8,
-    pub turned: bool,
+    pub has_decided: bool,
     pub intent: Option<Intent>,
-    /// Rounds since something last happened to it, up to [`STEADY`].
+    /// Iterations since the task was last disrupted, capped at [`STEADY`].
     pub steady: u8,
-    pub alarms: Said,
-    /// The load balancer sends it traffic.
+    pub alarms: LastAlarms,
+    /// Whether the load balancer sends traffic to the task.
     pub ready: bool,
 }
 
-/// The alarms of the last round. They follow from the rest of the state: two states that differ in
-/// them alone are one.
+/// The alarms of the last iteration. They are derived from the rest of the state, so equality and hashing ignore them.
 #[derive(Clone, Debug, Default)]
-pub struct Said(pub Vec<Alarm>);
+pub struct LastAlarms(pub Vec<Alarm>);
 
-impl PartialEq for Said {
+impl PartialEq for LastAlarms {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Said {}
+impl Eq for LastAlarms {}
 
-impl Hash for Said {
+impl Hash for LastAlarms {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -147,43 +146,43 @@ pub enum DnsMode {
     Fails,
 }
 
-/// A decision on its way.
+/// An action that has been decided but not yet executed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Intent {
     pub action: Action,
-    /// The highest generation that a peer proved when it was decided.
+    /// The highest generation in any peer's cluster identity at the time of the decision.
     pub proven: Option<GenerationId>,
-    /// The first half is done.
+    /// Whether the first write of a two-write action is done.
     pub half: bool,
 }
 
-/// One Raft cluster of Qdrants.
+/// One Raft cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Group {
     pub voters: BTreeMap<PeerId, u8>,
     pub cluster_identity: Option<ClusterIdentity>,
     pub data: bool,
     pub leader: Option<PeerId>,
-    /// Its last committed entry.
+    /// The group's commit index.
     pub commit: u64,
-    /// What its key map says of the restore with which it began.
+    /// The restore state in the group's cluster metadata.
     pub restore: Restore,
 }
 
-/// How far the restore into a Raft cluster has come.
+/// The progress of a restore into a Raft cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Restore {
-    /// It was founded, and has no record.
+    /// The cluster was bootstrapped empty and needs no restore.
     Nothing,
-    /// It is to be restored, for this generation, and has no record.
+    /// A restore is required for this generation but has not started.
     Due(GenerationId),
-    /// Some collections are there.
+    /// Some collections have been restored.
     Begun(GenerationId),
-    /// The record says that it is finished.
+    /// The restore is recorded as finished.
     Finished(GenerationId),
 }
 
-/// The store: files, and writes that have not landed.
+/// The store's files and its pending writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Shared {
     pub identity: Option<StoreIdentity>,
@@ -191,11 +190,11 @@ pub struct Shared {
     pub leases: BTreeMap<u64, u64>,
     pub outcomes: BTreeMap<u64, ClaimOutcome>,
     pub members: BTreeMap<TaskId, MemberRecord>,
-    /// There are backups.
+    /// Whether any backups exist.
     pub backups: bool,
-    /// The clean-shutdown records of generations that have ended in order.
+    /// The clean-shutdown records, by generation number.
     pub ends: BTreeMap<u64, CleanShutdown>,
-    /// Writes without an answer, with the name of the writer.
+    /// Unacknowledged writes that will be applied later, each with the name of its writer.
     pub late: Vec<(u8, Write)>,
 }
 
@@ -231,7 +230,7 @@ impl World {
         world
     }
 
-    /// A new, empty task at a new address, or at that of a dead one.
+    /// Creates an empty task, at a new address or at a dead task's.
     pub fn launch(&mut self, address: Option<u8>) -> Task {
         self.names += 1;
         Task {
@@ -254,14 +253,14 @@ impl World {
             quorum_lost: false,
             recovery: RecoveryStatus::default(),
             commit: 0,
-            said_commit: None,
+            reported_commit: None,
             heartbeat: 0,
             lease: 0,
             since: 0,
-            turned: false,
+            has_decided: false,
             intent: None,
             steady: 0,
-            alarms: Said::default(),
+            alarms: LastAlarms::default(),
             ready: false,
         }
     }
@@ -280,7 +279,7 @@ impl World {
             ready_peers: self.tasks.len(),
             heartbeat: TICK,
             gap: TICK * 3 / 2,
-            // What stands still is not modelled: whoever sleeps here runs and does nothing.
+            // Suspending Qdrant is not modelled, so no pause is long enough to trigger it.
             sleep: Duration::MAX,
             claim_timeout: TICK * u32::from(CLAIM_TIMEOUT),
             loss_timeout: TICK * u32::from(loss),
@@ -290,8 +289,8 @@ impl World {
         }
     }
 
-    /// A cluster that has just lost all but the last `survivors` of its tasks. Of those the last one has
-    /// seen one entry more. The others are gone with their disks, or sleep, by the bits of `asleep`.
+    /// A cluster that has just lost all but its last `survivors` tasks, the last of which is one entry ahead. A lost
+    /// task is paused if its bit in `asleep` is set, and is otherwise gone with its disk.
     pub fn half_lost(
         tasks: u8,
         survivors: u8,
@@ -300,7 +299,7 @@ impl World {
         sabotage: Sabotage,
     ) -> Self {
         let mut world = Self::new(tasks, 0, Sabotage::None);
-        world = world.rested().expect("empty tasks become a cluster");
+        world = world.converged().expect("empty tasks become a cluster");
         world.take(Step::Use);
         world.ticks = 0;
         let lost = usize::from(tasks - survivors);
@@ -316,7 +315,7 @@ impl World {
         }
         for i in 0..lost {
             match asleep >> i & 1 == 1 {
-                // Asleep for so long that ECS has taken it out of DNS.
+                // The task has been paused for so long that ECS has removed it from DNS.
                 true => {
                     world.tasks[i].paused = Some(0);
                     world.tasks[i].unlisted = true;
@@ -331,18 +330,18 @@ impl World {
         world
     }
 
-    /// A cluster that was just lost with all its tasks, and whose backups are left. Empty ones have
-    /// taken their place; those of the bits of `asleep` sleep instead.
+    /// A cluster that has just lost all its tasks, leaving backups. Empty tasks have replaced them, except that a task
+    /// whose bit in `asleep` is set is only paused.
     pub fn gone(tasks: u8, asleep: u64, budget: u8, sabotage: Sabotage) -> Self {
         let mut world = Self::half_lost(tasks, 0, asleep, budget, sabotage);
         world.store.backups = true;
         world
     }
 
-    /// One task that is the whole cluster and holds data, and so many empty ones that have just come.
+    /// A single-node cluster with data, plus `newcomers` empty tasks that have just started.
     pub fn sole(newcomers: u8, budget: u8, sabotage: Sabotage) -> Self {
         let mut world = Self::new(1, 0, Sabotage::None);
-        world = world.rested().expect("an empty task becomes a cluster");
+        world = world.converged().expect("an empty task becomes a cluster");
         world.take(Step::Use);
         world.elect();
         for _ in 0..newcomers {
@@ -355,7 +354,7 @@ impl World {
         world
     }
 
-    /// What DNS says to whoever asks now.
+    /// The addresses that a fresh DNS lookup returns.
     pub fn registry(&self) -> BTreeSet<u8> {
         self.tasks
             .iter()
@@ -379,7 +378,7 @@ impl World {
         }
     }
 
-    /// The voters of a group that run and reach each other.
+    /// The running voters of a group that can reach each other.
     pub fn connected(&self, group: usize) -> Vec<usize> {
         (0..self.tasks.len())
             .filter(|i| self.is_voter(*i, group) && !self.tasks[*i].cut)
@@ -396,14 +395,14 @@ impl World {
                 .is_some_and(|id| self.groups[group].voters.contains_key(&id))
     }
 
-    /// The peer on this disk is one of its voters, running or not.
+    /// Whether the peer on this task's disk is a voter of the group, running or not.
     pub fn is_voter_of(&self, i: usize, group: usize) -> bool {
         let peer = self.tasks[i].disk.peer_id;
         self.tasks[i].group == Some(group)
             && peer.is_some_and(|id| self.groups[group].voters.contains_key(&id))
     }
 
-    /// A write through this task's Qdrant would be committed.
+    /// Whether a write through this task's Qdrant would commit.
     pub fn commits(&self, i: usize) -> bool {
         let Some(group) = self.tasks[i].group else {
             return false;
@@ -418,12 +417,13 @@ impl World {
         together * 2 > self.groups[group].voters.len()
     }
 
-    /// Some task can write into this group.
+    /// Whether any task can commit a write in this group.
     pub fn quorum(&self, group: usize) -> bool {
         (0..self.tasks.len()).any(|i| self.tasks[i].group == Some(group) && self.commits(i))
     }
 
-    /// Raft elects where it can; whoever led and hears nobody goes on believing it (docs/qdrant.md).
+    /// Elects a leader in every group with a quorum. An isolated leader still considers itself the leader
+    /// (docs/qdrant.md).
     pub fn elect(&mut self) {
         for group in 0..self.groups.len() {
             let electors: Vec<usize> = (0..self.tasks.len())
@@ -464,12 +464,12 @@ impl Task {
         self.paused.is_none()
     }
 
-    /// Its Qdrant runs and is not asleep.
+    /// Whether the task's Qdrant is running and not paused.
     pub fn runs(&self) -> bool {
         self.up && self.awake()
     }
 
-    /// It is told the other's address by DNS, and the network lies open between them.
+    /// Whether this task can discover `other` through DNS and connect to it.
     pub fn reaches(&self, other: &Task) -> bool {
         !self.cut && !other.cut && other.listed && self.dns == DnsMode::Fresh
     }
@@ -478,7 +478,7 @@ impl Task {
         format!("http://{}:6335", ip(self.address))
     }
 
-    pub fn shaken(&mut self) {
+    pub fn reset_steady(&mut self) {
         self.steady = 0;
     }
 }
