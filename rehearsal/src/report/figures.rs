@@ -1,5 +1,4 @@
-//! Figures of a case, from its story.
-//! Owns: the arithmetic. Must not: ask anybody.
+//! Computes the measurements of a case from its recorded history.
 
 use std::collections::BTreeMap;
 
@@ -9,43 +8,41 @@ use crate::observe::story::Story;
 use crate::world::World;
 use crate::world::repair::RepairFigures;
 
-/// Figures of one case; times in seconds.
+/// The measurements of one case. Times are in seconds.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Figures {
-    /// First launch until every task of the first formation is a voter.
+    /// Time from the first launch until all initial tasks are voters.
     pub all_voters_s: Option<f64>,
-    /// First launch until every task of the first formation is ready.
+    /// Time from the first launch until all initial tasks are ready.
     pub all_ready_s: Option<f64>,
-    /// Tasks that were launched after the first formation was complete.
+    /// Tasks that were launched after all initial tasks had become voters.
     pub replacements: Vec<Replacement>,
-    /// When each task was launched, since the start of the run.
+    /// Launch time of each task, relative to the start of the run.
     pub launched_s: BTreeMap<usize, f64>,
-    /// How each task ended.
+    /// Exit status of each task.
     pub exits: BTreeMap<usize, String>,
-    /// Generations with a formed record.
+    /// Generations that the store records as formed.
     pub formed: Vec<u64>,
-    /// What repair took, in cases about that.
+    /// Repair measurements, for cases that test repair.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "healing")]
     pub repairing: Option<RepairFigures>,
-    /// How long the case took.
     pub took_s: f64,
-    /// How many samples were judged.
+    /// Number of samples that were checked against the invariants.
     pub samples: usize,
 }
 
-/// One replacement.
+/// Startup times of one replacement task.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Replacement {
-    /// Task number.
     pub task: usize,
-    /// From its launch to its vote.
+    /// Time from launch until the task is a voter.
     pub voter_s: f64,
-    /// From its launch to readiness.
+    /// Time from launch until the task is ready.
     pub ready_s: Option<f64>,
 }
 
-/// Figures of a world that has ended.
+/// Computes the measurements of a finished case.
 pub(crate) fn figures(world: &World, story: &Story) -> Figures {
     let tasks = world.ecs.tasks();
     let launched: BTreeMap<usize, f64> = tasks
@@ -85,21 +82,17 @@ pub(crate) fn figures(world: &World, story: &Story) -> Figures {
     }
 }
 
-/// Median and extremes.
+/// Median, minimum and maximum of a series of measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct Spread {
-    /// How many.
     pub count: usize,
-    /// Smallest.
     pub min: f64,
-    /// Middle.
     pub median: f64,
-    /// Largest.
     pub max: f64,
 }
 
 impl Spread {
-    /// Of these values; `None` when there is none.
+    /// Returns `None` if `values` is empty.
     pub(crate) fn of(mut values: Vec<f64>) -> Option<Self> {
         values.sort_by(f64::total_cmp);
         let (min, max) = (*values.first()?, *values.last()?);
@@ -125,7 +118,7 @@ impl std::fmt::Display for Spread {
             1 => write!(f, "{:.2} s", self.median),
             n => write!(
                 f,
-                "median {:.2} s, worst {:.2} s, best {:.2} s ({n} times)",
+                "median {:.2} s, worst {:.2} s, best {:.2} s ({n} measurements)",
                 self.median, self.max, self.min
             ),
         }

@@ -1,6 +1,5 @@
-//! One self-contained page: verdict, picture, figures, events, and the product's own page as it was, moment by
-//! moment. Light and dark.
-//! Owns: the page. Must not: draw lanes (see `svg`).
+//! Renders a report as one self-contained HTML page: the verdict, a timeline, measurements, events and a replay of the
+//! cluster's status page.
 
 use std::fmt::Write;
 
@@ -8,7 +7,6 @@ use super::{PHASES, Report, svg};
 use crate::run::{CaseReport, Outcome};
 use crate::timeline::Kind;
 
-/// A whole page.
 pub(crate) fn page(report: &Report) -> String {
     let pass = report.verdict == "verdict: pass";
     let skipped = report.verdict.starts_with("verdict: skipped");
@@ -43,7 +41,7 @@ pub(crate) fn page(report: &Report) -> String {
     html
 }
 
-/// Makes text safe between tags and in attributes.
+/// Escapes text for use in HTML content and in double-quoted attributes.
 pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
@@ -74,7 +72,7 @@ fn totals(html: &mut String, report: &Report) {
     let samples: usize = report.cases.iter().map(|case| case.figures.samples).sum();
     let _ = write!(
         html,
-        "<div class=\"card\"><b>{samples}</b><span>samples judged</span><small></small></div></div>"
+        "<div class=\"card\"><b>{samples}</b><span>samples checked</span><small></small></div></div>"
     );
 }
 
@@ -118,12 +116,12 @@ fn section(html: &mut String, case: &CaseReport) {
     if let Some(page) = replay(&case.moments) {
         let _ = write!(
             html,
-            "<details><summary>the cluster's own page, moment by moment</summary>\
-             <iframe loading=\"lazy\" title=\"the cluster's page\" srcdoc=\"{}\"></iframe></details>",
+            "<details><summary>Status page replay</summary>\
+             <iframe loading=\"lazy\" title=\"Status page\" srcdoc=\"{}\"></iframe></details>",
             escape(&page)
         );
     }
-    html.push_str("<details><summary>what happened, line by line</summary><ol>");
+    html.push_str("<details><summary>Event log</summary><ol>");
     for event in &case.events {
         let names: Vec<String> = event.tasks.iter().map(|task| format!("t{task}")).collect();
         let class = match event.kind {
@@ -144,13 +142,13 @@ fn section(html: &mut String, case: &CaseReport) {
     html.push_str("</ol></details></section>");
 }
 
-/// The product's page with what it has shown in it; `None` when that is nothing.
+/// Embeds the recorded states in the entrypoint's status page. Returns `None` if none were recorded.
 fn replay(moments: &[serde_json::Value]) -> Option<String> {
     const PLACE: &str = "<script id=\"recorded\" type=\"application/json\">";
     if moments.is_empty() {
         return None;
     }
-    // A name must not end the script that it is in.
+    // Escape `<` so that a recorded name cannot close the script element.
     let recorded = serde_json::to_string(moments).ok()?.replace('<', "\\u003c");
     let (before, after) = entrypoint::api::page::HTML.split_once(PLACE)?;
     Some(format!("{before}{PLACE}{recorded}{after}"))
@@ -158,8 +156,8 @@ fn replay(moments: &[serde_json::Value]) -> Option<String> {
 
 fn tasks(html: &mut String, case: &CaseReport) {
     html.push_str(
-        "<details><summary>figures of each task</summary><table><tr><th>task<th>zone<th>address\
-         <th>launched<th>answered<th>Qdrant up<th>voter<th>ready<th>ended</tr>",
+        "<details><summary>Task timings</summary><table><tr><th>task<th>zone<th>address\
+         <th>launched<th>first response<th>Qdrant up<th>voter<th>ready<th>exit</tr>",
     );
     for (number, task) in &case.story.tasks {
         let show = |at: Option<f64>| at.map_or("–".into(), |at| format!("{at:.2} s"));

@@ -1,5 +1,4 @@
-//! What a command leaves behind: figures, a JSON file, a page, the last line.
-//! Owns: the shape of a report. Must not: run or judge anything.
+//! The report of a run: console summary, verdict line, JSON file and HTML page.
 
 pub(crate) mod figures;
 pub(crate) mod html;
@@ -28,35 +27,31 @@ const PHASES: [&str; 11] = [
     "paused",
 ];
 
-/// Everything, as `--json` writes it.
+/// The report, as `--json` writes it.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Report {
-    /// Version of this shape.
+    /// Version of the JSON format.
     pub format: u32,
-    /// What was asked for.
+    /// The scenario named on the command line.
     pub scenario: String,
-    /// The Qdrant under it.
+    /// Label of the Qdrant build under test.
     pub qdrant: String,
-    /// Tasks and zones asked for.
     pub tasks: u16,
-    /// Zones.
     pub zones: u8,
-    /// First seed.
+    /// Seed of the first repetition.
     pub seed: u64,
-    /// The last line.
+    /// The last line of the console output.
     pub verdict: String,
-    /// First launch to all voters, over all cases that got there, in seconds.
+    /// Seconds from the first launch until all tasks are voters, over all cases that reached that state.
     pub all_voters_s: Option<Spread>,
-    /// First launch to all ready, likewise.
+    /// Seconds from the first launch until all tasks are ready.
     pub all_ready_s: Option<Spread>,
-    /// Start of a replacement to its vote, over all replacements.
+    /// Seconds from the launch of a replacement task until it is a voter.
     pub replacement_voter_s: Option<Spread>,
-    /// Every case.
     pub cases: Vec<CaseReport>,
 }
 
 impl Report {
-    /// Puts the cases together.
     pub(crate) fn new(args: &Args, plan: &Plan, cases: Vec<CaseReport>) -> Self {
         let all = |pick: fn(&CaseReport) -> Option<f64>| {
             Spread::of(cases.iter().filter_map(pick).collect())
@@ -77,7 +72,7 @@ impl Report {
         }
     }
 
-    /// Prints one line for each case and the figures.
+    /// Prints the timings, preceded by one line per case unless cases were repeated.
     pub(crate) fn print(&self) {
         println!();
         if self.cases.iter().all(|case| case.repetition == 1) {
@@ -97,7 +92,7 @@ impl Report {
     }
 }
 
-/// `verdict: pass`, `verdict: fail: …`, or, where nothing could run, `verdict: skipped: …`.
+/// Returns `verdict: pass`, `verdict: fail: …`, or `verdict: skipped: …` if no case could run.
 fn verdict(cases: &[CaseReport]) -> String {
     for case in cases {
         if let Outcome::Fail(failures) = &case.outcome {

@@ -1,5 +1,4 @@
-//! The picture of one case: a lane for each task, coloured by phase, and the faults across it.
-//! Owns: geometry and marks. Must not: choose words.
+//! Draws the timeline of a case as SVG: one lane per task, coloured by phase, with faults as vertical lines.
 
 use std::fmt::Write;
 
@@ -16,7 +15,6 @@ const LANE: f64 = 26.0;
 const GAP: f64 = 7.0;
 const TOP: f64 = 78.0;
 
-/// Draws it.
 pub(crate) fn draw(case: &CaseReport) -> String {
     let end = case.story.end.max(0.5);
     let x = |at: f64| LEFT + (at / end).clamp(0.0, 1.0) * (WIDTH - LEFT - RIGHT);
@@ -70,7 +68,7 @@ pub(crate) fn draw(case: &CaseReport) -> String {
     svg
 }
 
-/// Phases have colours of their own; anything new is drawn neutral.
+/// Returns the CSS class suffix of a phase. Unknown phases get a neutral colour.
 fn class(phase: &str) -> &str {
     PHASES
         .iter()
@@ -99,7 +97,7 @@ fn axis(svg: &mut String, end: f64, x: &impl Fn(f64) -> f64, bottom: f64) {
     }
 }
 
-/// The band above the lanes: which generation serves.
+/// Draws the band above the lanes that shows which generation is serving.
 fn generations(svg: &mut String, case: &CaseReport, end: f64, x: &impl Fn(f64) -> f64) {
     let _ = write!(
         svg,
@@ -154,7 +152,7 @@ fn milestone(
     }
 }
 
-/// A line under the lane of whoever leads.
+/// Underlines the lane of the current Raft leader.
 fn leaders(svg: &mut String, case: &CaseReport, end: f64, x: &impl Fn(f64) -> f64, rows: &[usize]) {
     let marks = &case.story.leaders;
     for (at, mark) in marks.iter().enumerate() {

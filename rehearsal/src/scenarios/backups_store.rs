@@ -1,6 +1,5 @@
-//! Proves that sets whose store misbehaves cost nothing but sets: serving goes on, what has a
-//! manifest is whole, nothing stays behind for ever, and backups are made again as soon as the
-//! store lets them.
+//! Checks that store faults affect only backups: the cluster keeps serving, complete backups are intact, partial files
+//! are cleaned up, and backups resume when the store recovers.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -16,10 +15,9 @@ use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
 use crate::world::backups::{self, Backup};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "backups-store",
-    about: "the store of the backups is full, hangs, is slow, read-only; a source dies in mid-stream",
+    about: "the backup store is full, hung, slow or read-only, or a task dies while uploading a shard",
     cases: &[
         Case {
             name: "full",
@@ -60,9 +58,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// For several slots, and longer than any call to the store may take.
+/// Spans several backup intervals and exceeds the store timeout.
 const OUTAGE: Duration = Duration::from_secs(15);
-/// After four slots nobody's halves of files go, with the next backup.
+/// Orphaned partial files are deleted by the first backup after they are four backup intervals old.
 const TIDY: Duration = Duration::from_secs(90);
 
 fn setup(setup: &mut Setup) {
@@ -81,17 +79,21 @@ async fn misbehaves(world: &World, fault: Fault, what: &str) -> Result<(), Failu
     begun(world, &first).await?;
     world.efs.set(fault);
     world.fault(&[], what);
-    // One that was too busy to answer once says nothing.
+    // A missing status is ignored: the task may have been too busy to respond.
     let disturbed = |sample: &Sample| {
-        let says_no = |view: &View| view.status.is_some() && !view.ready();
-        sample.running().any(says_no).then(|| sample.describe())
+        let not_ready = |view: &View| view.status.is_some() && !view.ready();
+        sample.running().any(not_ready).then(|| sample.describe())
     };
     world
-        .never("a cluster serves without its store", OUTAGE, disturbed)
+        .never(
+            "the cluster serves during a store outage",
+            OUTAGE,
+            disturbed,
+        )
         .await?;
     points.more(world, 30).await?;
     world.efs.set(Fault::None);
-    world.fault(&[], "the store is as ever");
+    world.fault(&[], "the store recovers");
     resumed(world).await?;
     end_unnoticed(world, points).await
 }
@@ -100,37 +102,41 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let first = made(world, None).await?;
     world.efs.set(Fault::Stall);
-    world.fault(&[], "what is written of shards hangs");
+    world.fault(&[], "shard uploads to the store stall");
     let streaming = || {
-        let halves = backups::hidden(world).ok()?;
-        halves.iter().find_map(|half| writer(world, half))
+        let partial_files = backups::hidden(world).ok()?;
+        partial_files.iter().find_map(|file| writer(world, file))
     };
-    let source = world.aim("a shard on its way", PATIENCE, streaming).await?;
+    let source = world.aim("a shard upload", PATIENCE, streaming).await?;
     let open = backups::all(world)?;
     let open = open
         .last()
         .map(|backup| backup.id)
         .filter(|id| *id > first.id);
-    let open = open.ok_or_else(|| Failure::missed("a backup that is being made"))?;
+    let open = open.ok_or_else(|| Failure::missed("a backup in progress"))?;
     let since = world.timeline.now();
-    world.kill(&source, "it streams a shard").await?;
+    world.kill(&source, "it is uploading a shard").await?;
     world.efs.set(Fault::None);
-    world.fault(&[], "the store is as ever");
+    world.fault(&[], "the store recovers");
     let over = |_: &Sample| {
         let all = backups::all(world)?;
         let over = |backup: &Backup| backup.manifest.is_some() || backup.tombstone;
         match all.iter().find(|backup| backup.id == open) {
-            Some(backup) if !over(backup) => bail!("backup {open} is open"),
+            Some(backup) if !over(backup) => bail!("backup {open} is still in progress"),
             _ => Ok(()),
         }
     };
-    world.until("the backup is over", PATIENCE, over).await?;
-    world.repaired("a source died", since, world.size()).await?;
+    world
+        .until("the backup finishes or is cancelled", PATIENCE, over)
+        .await?;
+    world
+        .repaired("a backup source died", since, world.size())
+        .await?;
     resumed(world).await?;
     end(world, points).await
 }
 
-/// What processes that were killed leave is laid there by hand, as old as it takes.
+/// Plants the partial files that a killed process would leave, backdated so that they are due for cleanup.
 async fn left_over(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let first = made(world, None).await?;
@@ -139,14 +145,18 @@ async fn left_over(world: &World) -> Result<(), Failure> {
         .records()
         .join(layout::SETS)
         .join("20200101T000000Z");
-    let half = |folder: &Path, name: &str| {
+    let plant_partial = |folder: &Path, name: &str| {
         let id = "0123456789abcdef0123456789abcdef";
-        lay(&folder.join(format!(".{name}.{id}.partial")))
+        create_backdated(&folder.join(format!(".{name}.{id}.partial")))
     };
-    half(&bare, layout::PLAN).context("lay half a plan")?;
-    half(&first.folder().join("c000"), "s0-7.shard").context("lay half a shard")?;
-    world.fault(&[], "a folder without a plan, and half a shard in a backup");
-    // Pinned, so that it goes without its backup.
+    plant_partial(&bare, layout::PLAN).context("create a partial plan")?;
+    plant_partial(&first.folder().join("c000"), "s0-7.shard")
+        .context("create a partial shard file")?;
+    world.fault(
+        &[],
+        "a backup folder has no plan, and another has a partial shard file",
+    );
+    // Pin the backup, so that retention cannot remove the partial file by deleting the whole backup.
     let pin = format!(
         r#"{{"format":1,"set":"{}","at":"2026-01-01T00:00:00Z","by":"rehearsal","why":"to stay"}}"#,
         first.id
@@ -159,7 +169,7 @@ async fn left_over(world: &World) -> Result<(), Failure> {
     end_unnoticed(world, points).await
 }
 
-fn lay(path: &Path) -> std::io::Result<()> {
+fn create_backdated(path: &Path) -> std::io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
     let file = File::create(path)?;
     let hours = Duration::from_secs(2 * 3600);
@@ -170,7 +180,7 @@ fn lay(path: &Path) -> std::io::Result<()> {
     )
 }
 
-/// Waits for a backup that is being made.
+/// Waits until a backup newer than `after` is in progress.
 async fn begun(world: &World, after: &Backup) -> Result<(), Failure> {
     let begun = || {
         let all = backups::all(world).ok()?;
@@ -179,12 +189,12 @@ async fn begun(world: &World, after: &Backup) -> Result<(), Failure> {
             .any(|backup| backup.plan.is_some() && backup.manifest.is_none())
             .then_some(())
     };
-    world.aim("a backup that has begun", PATIENCE, begun).await
+    world.aim("a backup in progress", PATIENCE, begun).await
 }
 
-/// The task that writes this half of a file, as its name says.
-fn writer(world: &World, half: &Path) -> Option<Arc<Task>> {
-    let name = half.file_name()?.to_str()?;
+/// Finds the task that is writing a partial shard file, from the peer id in the file name.
+fn writer(world: &World, partial: &Path) -> Option<Arc<Task>> {
+    let name = partial.file_name()?.to_str()?;
     let (_, rest) = name.strip_prefix(".s")?.split_once('-')?;
     let peer: u64 = rest.split_once(".shard.")?.0.parse().ok()?;
     let sample = world.observer.latest();
@@ -193,8 +203,7 @@ fn writer(world: &World, half: &Path) -> Option<Arc<Task>> {
     world.ecs.task(&views.find(is_it)?.id)
 }
 
-/// Two more backups are made, every one that has a manifest is whole, and nothing is left of what
-/// was broken off.
+/// Checks that two more backups finish, that complete backups are intact, and that interrupted ones leave no files.
 async fn resumed(world: &World) -> Result<(), Failure> {
     let mut last = backups::all(world)?.pop();
     for _ in 0..2 {
@@ -205,7 +214,7 @@ async fn resumed(world: &World) -> Result<(), Failure> {
     }
     let tidy = |_: &Sample| {
         let left = backups::left_over(world)?;
-        // A backup that is being made has halves of files, and is the newest.
+        // Skip the newest backup: it may be in progress and have partial files.
         let newest = backups::all(world)?.pop();
         let newest = newest.map(|backup| backup.folder().to_owned());
         let mut left = left.iter().filter(|path| {
@@ -213,10 +222,13 @@ async fn resumed(world: &World) -> Result<(), Failure> {
                 .as_ref()
                 .is_none_or(|newest| !path.starts_with(newest))
         });
-        left.next()
-            .map_or(Ok(()), |path| Err(anyhow!("{} is left", path.display())))
+        left.next().map_or(Ok(()), |path| {
+            Err(anyhow!("{} was not cleaned up", path.display()))
+        })
     };
-    world.until("nothing is left behind", TIDY, tidy).await?;
+    world
+        .until("partial files are cleaned up", TIDY, tidy)
+        .await?;
     for backup in backups::all(world)? {
         if backup.manifest.is_some() && !backup.tombstone {
             verify(world, &backup)?;
@@ -225,7 +237,7 @@ async fn resumed(world: &World) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Every file that the manifest names is good, unless the backup has gone meanwhile.
+/// Verifies the files of a complete backup. A failure is ignored if the backup has since been deleted.
 fn verify(world: &World, backup: &Backup) -> Result<(), Failure> {
     let whole = |backup: &Backup| {
         let all = backup.manifest.iter().flat_map(|there| &there.collections);

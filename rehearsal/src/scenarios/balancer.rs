@@ -1,5 +1,4 @@
-//! Proves that clients notice nothing when every task is replaced: behind a real load balancer that repeats no
-//! request, none fails.
+//! Checks that no client request fails during a rolling update, behind a real load balancer that does not retry.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -17,10 +16,9 @@ use crate::lock;
 use crate::world::API_KEY;
 use crate::world::balancer::Balancer;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "balancer",
-    about: "every task is replaced behind a load balancer that repeats nothing: no request fails",
+    about: "a rolling update behind a load balancer without retries: no request fails",
     cases: &[Case {
         name: "",
         setup: |balanced| {
@@ -31,11 +29,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     }],
 };
 
-/// So many clients at a time.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 8;
-/// Between two requests of one of them.
+/// Delay between two requests of one client.
 const PAUSE: Duration = Duration::from_millis(25);
-/// Before and after the tasks are replaced there are so many requests at least.
+/// Minimum number of successful requests before the rolling update, and again after it.
 const MORE: u64 = 200;
 
 async fn run(world: &World) -> Result<(), Failure> {
@@ -56,19 +54,22 @@ async fn run(world: &World) -> Result<(), Failure> {
 
     let (answered, failed) = (requests.answered(), lock(&requests.seen.failed).clone());
     world.step(format!(
-        "{answered} requests were answered, {} failed",
+        "{answered} requests succeeded, {} failed",
         failed.len()
     ));
     match failed.first() {
         None => Ok(()),
         Some(first) => {
-            let detail = format!("{} of {answered} failed, first: {first}", failed.len());
+            let detail = format!(
+                "{} requests failed and {answered} succeeded; first failure: {first}",
+                failed.len()
+            );
             Err(Failure::new("no request fails", detail))
         }
     }
 }
 
-/// Clients that write and search all the time, and try nothing twice.
+/// Clients that write and read continuously, without retries.
 struct Requests {
     seen: Arc<Seen>,
     _clients: Vec<AbortOnDropHandle<()>>,
@@ -95,19 +96,19 @@ impl Requests {
         self.seen.answered.load(Ordering::Relaxed)
     }
 
-    /// Waits for some more.
+    /// Waits until [`MORE`] further requests have succeeded.
     async fn more(&self, world: &World) -> Result<(), Failure> {
         let enough = self.answered() + MORE;
         let what = format!("{MORE} more requests");
         let answered = |_: &_| match self.answered() {
             now if now >= enough => Ok(()),
-            now => bail!("{now} of {enough} were answered"),
+            now => bail!("{now} of {enough} requests succeeded"),
         };
         world.until(&what, timing::REST, answered).await.map(drop)
     }
 }
 
-/// One client, on a connection of its own that it keeps.
+/// Runs one client on its own keep-alive connection.
 async fn ask(address: SocketAddr, number: u64, seen: Arc<Seen>) {
     let client = reqwest::Client::builder().no_proxy().build();
     let client = match client {

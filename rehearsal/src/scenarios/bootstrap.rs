@@ -1,4 +1,4 @@
-//! Scenarios in which empty tasks form their first cluster, also while the first node fails.
+//! Scenarios in which empty tasks bootstrap a cluster, including failures of the bootstrap node.
 
 use std::sync::Mutex;
 
@@ -13,11 +13,10 @@ use crate::ecs::task::Pause;
 use crate::lock;
 use crate::world::API_KEY;
 
-/// Proves the main job: identical empty tasks order their own bootstrap and survive the loss of
-/// the first one.
+/// Checks that identical empty tasks bootstrap one cluster, and that it survives the loss of the bootstrap node.
 pub(super) const FIRST_LIGHT: Scenario = Scenario {
     name: "first-light",
-    about: "empty tasks form one cluster; its founder is killed; the replacement joins",
+    about: "empty tasks form one cluster; the bootstrap node is killed and its replacement joins",
     cases: &[case!("", three_tasks, first_light)],
 };
 
@@ -25,16 +24,16 @@ async fn first_light(world: &World) -> Result<(), Failure> {
     world.step(format!("{} empty tasks start at once", world.size()));
     form(world).await?;
     let founder = world.founder()?;
-    world.step("the founder dies");
-    world.kill(&founder, "the founder").await?;
+    world.step("killing the task that bootstrapped the cluster");
+    world.kill(&founder, "the bootstrap node").await?;
     settled(world).await
 }
 
-/// Proves that tasks which start together, when DNS knows nobody yet and remembers that it knew
-/// nobody, still found exactly once.
+/// Checks that tasks which start together bootstrap exactly once, even though DNS is empty at first and caches the
+/// negative answer.
 pub(super) const COLD_START: Scenario = Scenario {
     name: "cold-start",
-    about: "all tasks at once, DNS empty at first: one cluster",
+    about: "all tasks start at once while DNS is still empty: exactly one cluster forms",
     cases: &[case!("", |_| (), cold_start)],
 };
 
@@ -43,15 +42,15 @@ async fn cold_start(world: &World) -> Result<(), Failure> {
         behaviour.appear_after = Duration::from_millis(200);
         behaviour.negative_cache = Some(Duration::from_millis(300));
     });
-    world.step("DNS shows a task 0.2 s late, and remembers for 0.3 s that there was nobody");
+    world.step("DNS lists tasks 0.2 s late and caches negative answers for 0.3 s");
     form(world).await
 }
 
-/// Proves that tasks may arrive over time: the first ones found, later ones join, and nobody is
-/// ready before the formation is complete.
+/// Checks that tasks may start one at a time: the first ones bootstrap, later ones join, and none is ready until all
+/// have joined.
 pub(super) const STAGGER: Scenario = Scenario {
     name: "stagger",
-    about: "tasks arrive one by one; nobody is ready before all are in",
+    about: "tasks start one by one; none is ready until all have joined",
     cases: &[case!("", |setup| setup.at_least = 2, stagger)],
 };
 
@@ -68,16 +67,16 @@ async fn stagger(world: &World) -> Result<(), Failure> {
             ))
         };
         world
-            .never("readiness waits for the first formation", watch, early)
+            .never("no task is ready before all have joined", watch, early)
             .await?;
     }
     form(world).await
 }
 
-/// Proves that one node is a cluster by the same rules, and that it grows to three by two joins.
+/// Checks that a single task bootstraps like any other cluster, and can scale out to three.
 pub(super) const ONE: Scenario = Scenario {
     name: "one",
-    about: "one task is a cluster of one; then two more join it",
+    about: "one task forms a single-node cluster; then two more join",
     cases: &[case!("", |setup| setup.size = 1, one)],
 };
 
@@ -88,11 +87,11 @@ async fn one(world: &World) -> Result<(), Failure> {
     world.rest(3).await.map(|_| ())
 }
 
-/// Proves that the founder may die at any moment of its work: before its claim, after it, with a
-/// Qdrant up but nothing formed, just formed, and while others are joining.
+/// Checks that the bootstrap node may die at any step: before or after its claim, after starting Qdrant, right after
+/// the cluster has formed, and while other tasks are joining.
 pub(super) const FOUNDER_DIES: Scenario = Scenario {
     name: "founder-dies",
-    about: "kill -9 of the founder at each phase of founding",
+    about: "the bootstrap node is killed at each step of the bootstrap",
     cases: &[
         case!("before-claim", three_tasks, before_claim),
         case!("after-claim", three_tasks, after_claim),
@@ -103,18 +102,17 @@ pub(super) const FOUNDER_DIES: Scenario = Scenario {
     ],
 };
 
-/// Everything of generation 1 died with its founder, and no backup was ever made: after
-/// the loss time-out a second one may be founded.
+/// Generation 1 dies with the bootstrap node and has no backup, so a second generation may be bootstrapped after the
+/// loss timeout.
 fn just_formed_setup(setup: &mut Setup) {
     setup.at_least = 3;
     setup.generations = 2;
-    // A cluster is given up, empty as it was: that is said aloud.
+    // Abandoning a cluster raises an alarm, even if the cluster was empty.
     setup.allowed.events = vec!["alarm"];
 }
 
-/// With two of three voters left there is a quorum; with one of two there is none.
-/// Without one the rest waits for Qdrant's own time-outs and ours, and says so aloud.
-/// The founder is a peer by then, and the controller says when it is gone.
+/// At least three tasks must have joined for a quorum to survive the bootstrap node. The remaining tasks may raise an
+/// alarm while they wait for timeouts, and the controller logs the lost peer.
 fn mid_join_setup(setup: &mut Setup) {
     setup.at_least = 4;
     setup.allowed.events = vec!["alarm", "peer.gone"];
@@ -123,13 +121,13 @@ fn mid_join_setup(setup: &mut Setup) {
 async fn before_claim(world: &World) -> Result<(), Failure> {
     world.ecs.scale(1);
     world
-        .until("the first answer of a task", timing::REST, |sample| {
+        .until("the first status response", timing::REST, |sample| {
             let answers = sample.running().any(|view| view.status.is_some());
             answers.then_some(()).with_context(|| sample.describe())
         })
         .await?;
     let only = world.leader()?;
-    // The claim may come at any moment now; what counts is that the task dies before *formed*.
+    // The task may claim at any moment now. It only has to die before the generation has formed.
     world.kill(&only, "the only candidate").await?;
     if world.efs.formed(1) {
         return Err(Failure::missed("the time before the claim"));
@@ -139,9 +137,13 @@ async fn before_claim(world: &World) -> Result<(), Failure> {
 
 async fn after_claim(world: &World) -> Result<(), Failure> {
     let claimant = claimant(world).await?;
-    world.kill(&claimant, "it has just claimed").await?;
+    world
+        .kill(&claimant, "it has just claimed the generation")
+        .await?;
     if world.efs.formed(1) {
-        return Err(Failure::missed("the time between claim and formed"));
+        return Err(Failure::missed(
+            "the time between the claim and cluster formation",
+        ));
     }
     settled(world).await
 }
@@ -149,28 +151,33 @@ async fn after_claim(world: &World) -> Result<(), Failure> {
 async fn qdrant_up(world: &World) -> Result<(), Failure> {
     let claimant = claimant(world).await?;
     let up = || (!claimant.below().is_empty()).then_some(());
-    world.aim("the founder's Qdrant", timing::REST, up).await?;
-    // Its entrypoint stands still, so that nothing is recorded while Qdrant elects itself.
+    world
+        .aim("the bootstrap node's Qdrant", timing::REST, up)
+        .await?;
+    // Suspend the entrypoint, so that it records nothing while Qdrant elects itself leader.
     claimant.pause(Pause::Entrypoint);
     if world.efs.formed(1) {
-        return Err(Failure::missed("the time before formed"));
+        return Err(Failure::missed("the time before cluster formation"));
     }
     world.fault(
         &[&claimant],
-        "its entrypoint is stopped; its Qdrant goes on",
+        "its entrypoint is suspended; its Qdrant keeps running",
     );
     let limit = std::time::Instant::now() + timing::REST;
     while !world.leads_itself(&claimant).await {
         if std::time::Instant::now() > limit {
             return Err(Failure::new(
-                "a first peer leads itself",
+                "the first peer elects itself leader",
                 world.observer.latest().describe(),
             ));
         }
         tokio::time::sleep(timing::AIM).await;
     }
     world
-        .kill(&claimant, "its Qdrant leads itself, nothing is formed")
+        .kill(
+            &claimant,
+            "its Qdrant is leader, but the cluster has not formed",
+        )
         .await?;
     settled(world).await
 }
@@ -178,13 +185,21 @@ async fn qdrant_up(world: &World) -> Result<(), Failure> {
 async fn just_formed(world: &World) -> Result<(), Failure> {
     let claimant = claimant(world).await?;
     let formed = || world.efs.formed(1).then_some(());
-    world.aim("the formed record", timing::REST, formed).await?;
-    world.kill(&claimant, "it has just formed").await?;
+    world
+        .aim(
+            "the store to record the generation as formed",
+            timing::REST,
+            formed,
+        )
+        .await?;
+    world
+        .kill(&claimant, "it has just formed the cluster")
+        .await?;
     settled(world).await
 }
 
 async fn mid_join(world: &World) -> Result<(), Failure> {
-    world.step("three tasks first, so that two of them are a quorum without the founder");
+    world.step("starting three tasks first, so that a quorum survives the bootstrap node");
     world.ecs.scale(3);
     world
         .until("three voters", timing::REST, |sample| {
@@ -201,9 +216,9 @@ async fn mid_join(world: &World) -> Result<(), Failure> {
         newcomers.into_iter().find(|task| !task.below().is_empty())
     };
     world
-        .aim("the Qdrant of a newcomer", timing::REST, joining)
+        .aim("the Qdrant of a joining task", timing::REST, joining)
         .await?;
-    world.kill(&founder, "others are joining").await?;
+    world.kill(&founder, "other tasks are joining").await?;
     settled(world).await
 }
 
@@ -221,7 +236,7 @@ async fn address_taken(world: &World) -> Result<(), Failure> {
     world.kill_all(&tasks, "all tasks are lost").await?;
     // From then on DNS lists no task, and the rehearsal no longer sends the key to these addresses.
     world
-        .until("the end of all tasks", timing::REST, |sample| {
+        .until("all tasks have exited", timing::REST, |sample| {
             let ended = tasks.iter().all(|task| task.ended().is_some());
             (ended && sample.running().next().is_none())
                 .then_some(())
@@ -273,7 +288,7 @@ async fn address_taken(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// Starts all tasks and returns the one that claims the first generation, as soon as it does.
+/// Starts all tasks and returns the one that claims generation 1, as soon as its claim appears.
 async fn claimant(world: &World) -> Result<Arc<Task>, Failure> {
     world.ecs.scale(world.size());
     world
@@ -281,11 +296,11 @@ async fn claimant(world: &World) -> Result<Arc<Task>, Failure> {
         .await
 }
 
-/// Proves that the claim of a claimant which stood still past the claim time-out is abandoned,
-/// that nobody founds past a frozen task, and that on waking it gives its claim up: one cluster.
+/// Checks that a claim is abandoned when its task freezes for longer than the claim timeout, that no other task
+/// bootstraps meanwhile, and that only one cluster forms after the task resumes.
 pub(super) const FOUNDER_SLEEPS: Scenario = Scenario {
     name: "founder-sleeps",
-    about: "the claimant freezes past the claim time-out, then goes on",
+    about: "the bootstrap node freezes for longer than the claim timeout, then resumes",
     cases: &[case!("", founder_sleeps_setup, founder_sleeps)],
 };
 
@@ -298,7 +313,9 @@ async fn founder_sleeps(world: &World) -> Result<(), Failure> {
     let claimant = claimant(world).await?;
     claimant.pause(Pause::Whole);
     if world.efs.formed(1) {
-        return Err(Failure::missed("the time between claim and formed"));
+        return Err(Failure::missed(
+            "the time between the claim and cluster formation",
+        ));
     }
     world.fault(&[&claimant], "the claimant freezes");
     world
@@ -306,10 +323,10 @@ async fn founder_sleeps(world: &World) -> Result<(), Failure> {
             world.efs.abandoned(1).then_some(())
         })
         .await?;
-    // A frozen task answers nothing and is listed in DNS: nobody founds past it.
+    // The frozen task is unresponsive but still listed in DNS, so no other task may bootstrap.
     world
         .never(
-            "nobody founds while somebody unreadable is there",
+            "no task bootstraps while another is unresponsive",
             timing::CLAIM,
             |_| {
                 (2..9)
@@ -318,7 +335,7 @@ async fn founder_sleeps(world: &World) -> Result<(), Failure> {
             },
         )
         .await?;
-    world.fault(&[&claimant], "the claimant wakes");
+    world.fault(&[&claimant], "the claimant resumes");
     claimant.resume();
     settled(world).await
 }

@@ -1,5 +1,5 @@
-//! Random faults and rolling updates under a workload of everything that clients do. `--seed` fixes the
-//! faults, not the races. A violation does not end the run; the verdict counts them by kind.
+//! Random faults and rolling updates under a mixed client workload. `--seed` determines the faults, but not their
+//! timing. A violation does not end the run; the verdict counts violations by kind.
 
 mod checks;
 mod client;
@@ -20,7 +20,6 @@ use super::prelude::*;
 use crate::ecs::cut::Cut;
 use crate::efs::Efs;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "chaos",
     about: "random faults under contended writes, schema changes and snapshots; all replicas checked after each",
@@ -41,7 +40,7 @@ fn setup(setup: &mut Setup) {
     setup.policy.rebalancing = true;
     setup.breakable_store = Efs::cannot_break().is_none();
     setup.breakable_network = Cut::cannot().is_none();
-    // Qdrant's default, for one collection. The others have the entrypoint's.
+    // One collection uses Qdrant's default write consistency factor. The others use the entrypoint's.
     setup.least = 1;
     setup.env = vec![
         (
@@ -56,9 +55,9 @@ fn setup(setup: &mut Setup) {
             "1".into(),
         ),
     ];
-    // A node that was away learns that it was removed.
+    // These are logged when a returning node learns that it was removed.
     setup.allowed.events.extend(super::returns::EVENTS);
-    // Faults and deleted collections interrupt backups; the restore after each fault judges them.
+    // Faults and deleted collections interrupt backups. The restore after each fault checks the result.
     setup.allowed.events.extend([
         "set.kept",
         "set.missed",

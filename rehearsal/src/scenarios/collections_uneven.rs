@@ -1,24 +1,22 @@
-//! Proves that it does not matter when a collection was created: while the cluster forms, while a
-//! dead peer is still listed (Qdrant places copies on it), while a task is missing. At rest every
-//! copy is there and in its zone.
+//! Checks that a collection ends up with all replicas, spread over the zones, whenever it is created: while the cluster
+//! is forming, while a dead peer is still listed (Qdrant places replicas on it), or after a repair.
 
 use anyhow::Context;
 
 use super::prelude::*;
 use super::repairing::{Wanted, begin, end, setup};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "collections-uneven",
-    about: "collections created at odd moments: all copies in their zones at rest",
+    about: "collections created during bootstrap or a failure get all their replicas, spread over the zones",
     cases: &[Case {
         name: "",
         setup: |uneven| {
             setup(uneven);
-            // Four tasks join at once a cluster that creates collections. Of two changes of
-            // membership at a time Qdrant drops one without a word, which costs ten seconds each
-            // (docs/qdrant.md); three short loss time-outs are soon over.
-            // Collections with fewer copies are part of it, and stay as they were created.
+            // Four tasks join at once while collections are created. Qdrant silently drops one of two concurrent
+            // membership changes, which costs ten seconds each time (docs/qdrant.md) and can trigger the alarm after
+            // three short loss timeouts.
+            // Collections with fewer replicas are part of the test and must keep their replication factor.
             uneven.env.push(("ENTRYPOINT_COPIES", "off".into()));
             uneven.allowed.events.extend(["alarm", "heal.failed"]);
         },
@@ -31,7 +29,7 @@ const fn wanted(shards: usize, copies: usize) -> Wanted {
 }
 
 async fn run(world: &World) -> Result<(), Failure> {
-    world.step("two tasks first, and a collection that wants three copies");
+    world.step("starting two tasks and creating a collection with replication factor 3");
     world.ecs.scale(2);
     world
         .until("two voters", timing::REST, |sample| {
@@ -49,16 +47,16 @@ async fn run(world: &World) -> Result<(), Failure> {
     let victim = world.any(&world.ecs.running())?;
     let since = world.timeline.now();
     world
-        .kill(&victim, "and a collection is created at once")
+        .kill(&victim, "a collection is created right afterwards")
         .await?;
     let mut living = world.ecs.running();
     living.retain(|task| task.number != victim.number);
-    // Two copies, of which the dead get one at most: an only copy placed there never was anywhere.
+    // Use two replicas, so that at most one lands on the dead peer. A sole replica placed there could not be repaired.
     let through = world.any(&living)?;
     world
         .create(&through, "with-the-dead", wanted(3, 2))
         .await?;
-    let fault = "a collection was created beside a dead peer";
+    let fault = "a collection was created while a dead peer was listed";
     world.repaired(fault, since, world.size()).await?;
 
     let since = world.timeline.now();
@@ -67,7 +65,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         .create(&world.leader()?, "one-copy", wanted(1, 1))
         .await?;
     world
-        .repaired("two more collection", since, world.size())
+        .repaired("two more collections were created", since, world.size())
         .await?;
     end(world, points).await
 }

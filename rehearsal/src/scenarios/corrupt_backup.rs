@@ -1,6 +1,5 @@
-//! Proves that files of backups which are not what they should be are found by the verifications, each at the level
-//! that can find it, that nothing of a verification is left behind, and that such backups are passed over when
-//! everything is lost.
+//! Checks that verification detects each kind of backup corruption at the expected level and cleans up after itself,
+//! and that disaster recovery skips corrupt backups.
 
 use anyhow::Context;
 use planner::records::backup::VerificationLevel;
@@ -12,10 +11,9 @@ use crate::world::backups::{self, Backup};
 use crate::world::damage::Damage;
 use crate::world::points::Points;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "corrupt-backup",
-    about: "backups are damaged in the store: verification finds it, and a restore takes the one that is good",
+    about: "backups are corrupted in the store: verification detects it, and the restore uses the intact one",
     cases: &[Case {
         name: "",
         setup,
@@ -23,9 +21,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     }],
 };
 
-/// A backup by hand, and what is found of it.
+/// Timeout for an on-demand backup, and for each verification result.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// A backup may be proven before it could be damaged: then another one is.
+/// Number of attempts to take a complete backup, or to corrupt one before it is verified.
 const TRIES: usize = 5;
 
 fn setup(setup: &mut Setup) {
@@ -33,7 +31,7 @@ fn setup(setup: &mut Setup) {
     setup.generations = 2;
     setup.longest = Duration::from_secs(600);
     setup.env = vec![
-        // Backups by hand alone, so that each can be damaged before anybody reads it.
+        // Only on-demand backups, so that each can be corrupted before it is verified.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h".to_owned()),
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
@@ -42,16 +40,16 @@ fn setup(setup: &mut Setup) {
     setup.archives();
     let events = [
         "set.missed",
-        // Whole files are synced: a small record that comes just then may wait for its answer.
+        // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
         "set.part_failed",
         "set.given_up",
         "set.incomplete",
         "set.not_taken",
-        // Nor may a file be read in time while it is.
+        // The same delay can make a file read time out.
         "set.not_lent",
         "proof.failed",
-        // That a backup is bad, and that the cluster is lost, a person must know.
+        // A corrupt backup and a lost cluster both raise an alarm.
         "alarm",
         "restore.*",
     ];
@@ -79,7 +77,7 @@ async fn corrupted(world: &World) -> Result<(), Failure> {
     restored(world, points, since, good.id).await
 }
 
-/// A backup that is found to be good at every level; with what was acknowledged before it.
+/// Takes a backup and waits until it passes every verification level. Also returns the writes acknowledged before it.
 async fn good(
     world: &World,
     points: Points,
@@ -109,17 +107,17 @@ async fn good(
         (restored.count() >= files && wrong == 0).then_some(())
     };
     world
-        .aim("every shard of a backup restored", PATIENCE, all)
+        .aim("a test restore of every shard", PATIENCE, all)
         .await?;
     let took = world.timeline.now() - since;
     world.step(format!(
-        "backup {} is good at every level after {took:.1} s",
+        "backup {} passed every verification level after {took:.1} s",
         backup.id
     ));
     Ok((points, then, backup))
 }
 
-/// A backup that was damaged before anybody had read it.
+/// Takes a backup and corrupts it before it is verified.
 async fn damaged(world: &World, damage: Damage) -> Result<Backup, Failure> {
     for _ in 0..TRIES {
         let backup = made(world).await?;
@@ -129,11 +127,11 @@ async fn damaged(world: &World, damage: Damage) -> Result<Backup, Failure> {
             return Ok(backup);
         }
     }
-    let detail = format!("{TRIES} were verified at once");
-    Err(Failure::new("a backup can be damaged", detail))
+    let detail = format!("all {TRIES} backups were verified before they could be corrupted");
+    Err(Failure::new("a backup can be corrupted", detail))
 }
 
-/// Waits for a finding of a backup; gives it in words.
+/// Waits for a verification result that satisfies `is`, and describes it.
 async fn found(
     world: &World,
     backup: &Backup,
@@ -151,7 +149,7 @@ async fn found(
             ))
         })
     };
-    world.aim("what a verification found", PATIENCE, look).await
+    world.aim("a verification result", PATIENCE, look).await
 }
 
 fn again(world: &World, backup: &Backup) -> Option<Backup> {
@@ -159,7 +157,7 @@ fn again(world: &World, backup: &Backup) -> Option<Backup> {
     all.into_iter().find(|now| now.id == backup.id)
 }
 
-/// A whole backup, made now. One for which the disk was too slow is made again.
+/// Takes a complete on-demand backup, retrying if a slow disk leaves it incomplete.
 pub(super) async fn made(world: &World) -> Result<Backup, Failure> {
     for _ in 0..TRIES {
         let backup = asked(world).await?;
@@ -168,8 +166,8 @@ pub(super) async fn made(world: &World) -> Result<Backup, Failure> {
             return Ok(backup);
         }
     }
-    let detail = format!("of {TRIES} none was");
-    Err(Failure::new("a backup by hand is complete", detail))
+    let detail = format!("all {TRIES} attempts were incomplete");
+    Err(Failure::new("an on-demand backup is complete", detail))
 }
 
 async fn asked(world: &World) -> Result<Backup, Failure> {
@@ -181,12 +179,12 @@ async fn asked(world: &World) -> Result<Backup, Failure> {
             backup.answers(&token) && (backup.manifest.is_some() || backup.tombstone)
         })
     };
-    // `--times` is the number of collections where there are many.
+    // In scenarios with many collections, `--times` is their number.
     let patience = PATIENCE + Duration::from_secs(3) * world.times.unwrap_or(0) as u32;
-    world.aim("a backup by hand", patience, finished).await
+    world.aim("an on-demand backup", patience, finished).await
 }
 
-/// At most the task that restores just now has a folder for it.
+/// Checks that scratch directories are cleaned up. Only the task that is running a test restore may have one.
 fn nothing_is_left(world: &World) -> Result<(), Failure> {
     let left = world.ecs.running();
     let left = left
@@ -195,7 +193,7 @@ fn nothing_is_left(world: &World) -> Result<(), Failure> {
     match left.count() {
         0 | 1 => Ok(()),
         more => {
-            let detail = format!("{more} tasks have one");
+            let detail = format!("{more} tasks have a scratch directory");
             Err(Failure::new("one scratch Qdrant at a time", detail))
         }
     }

@@ -1,5 +1,5 @@
-//! Proves that the only node can be stopped each day: its final backup holds all that it has ever
-//! acknowledged, and the next, empty task brings it back before it serves, without waiting for silence.
+//! Checks that a single-node service can be stopped every day. The final backup holds every acknowledged write, and the
+//! next empty task restores it before serving, without waiting for the loss timeout.
 
 use anyhow::ensure;
 use planner::records::backup::BackupOrigin;
@@ -12,10 +12,9 @@ use crate::ecs::{agent, api};
 use crate::efs::Fault;
 use crate::world::backups::{self, Backup};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "daily-shutdown",
-    about: "the only task is stopped and an empty one started, again and again: nothing is lost",
+    about: "a single task is repeatedly stopped and replaced by an empty one: no data is lost",
     cases: &[
         Case {
             name: "",
@@ -50,7 +49,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             setup: |same| {
                 setup(same);
                 same.allowed.events.push("requorum.*");
-                // Nobody but the test waits for its end.
+                // No ECS stop timeout applies here, so the task can be given longer.
                 same.env.push(("ENTRYPOINT_STOP_TIMEOUT", "30s".to_owned()));
             },
             run: |world| Box::pin(same_disk(world)),
@@ -71,16 +70,16 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// How often it is stopped, when the command does not say it.
+/// Number of shutdowns, unless `--times` is given.
 const DAYS: usize = 3;
-/// Far longer than a start takes: whoever waits for it is found out.
+/// The loss timeout. It is much longer than [`BACK`], so a task that waits for it fails the test.
 const SILENCE: Duration = Duration::from_secs(40);
-/// From the launch of an empty task until it serves all, the end of the one before being on record.
+/// Time limit from the launch of an empty task until it serves all data, after a clean shutdown.
 const BACK: Duration = Duration::from_secs(20);
-/// The same after silence.
+/// The same time limit after an unclean shutdown.
 const RESTORED: Duration = Duration::from_secs(60);
 
-/// One shard in one copy, as of a service of one task.
+/// One shard with one replica, as in a single-task service.
 const ONE: Wanted = Wanted {
     shards: 1,
     copies: 1,
@@ -91,19 +90,19 @@ fn setup(setup: &mut Setup) {
     setup.repairs = true;
     setup.generations = 64;
     setup.env = vec![
-        // No slot begins meanwhile: what is back is of the final backup.
+        // No scheduled backup runs, so restored data must come from the final backup.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
         ("ENTRYPOINT_LOSS_TIMEOUT", format!("{}s", SILENCE.as_secs())),
     ];
     setup.allowed.events = vec![
-        // That no task is wanted, or that all is lost, a person must know.
+        // Scaling to zero and losing the cluster both raise an alarm.
         "alarm",
         "peer.gone",
-        // ECS takes no more protection than tasks are wanted.
+        // ECS refuses to protect more tasks than the desired count.
         "protection.*",
         "set.missed",
-        // Whole files are synced: a small record that comes just then may wait for its answer.
+        // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
         "set.given_up",
         "set.part_failed",
@@ -130,7 +129,7 @@ async fn days(world: &World) -> Result<(), Failure> {
         let backup = last(world)?;
         let took = start(world, BACK).await?;
         world.step(format!(
-            "day {day}: backup {} is back after {took:.1} s",
+            "day {day}: backup {} restored after {took:.1} s",
             backup.id
         ));
         points.more(world, 30).await?;
@@ -143,24 +142,24 @@ async fn killed(world: &World) -> Result<(), Failure> {
     let then = points.acknowledged();
     let begun = newest(world)?.map(|backup| backup.id);
     let newer = || newest(world).ok()?.filter(|backup| Some(backup.id) > begun);
-    // One that is finished now may have been planned before.
+    // The next backup to finish may have started before those writes, so wait for two.
     let first = world.aim("a finished backup", timing::REST, newer).await?;
     let next = || newest(world).ok()?.filter(|backup| backup.id > first.id);
-    world.aim("the next one", timing::REST, next).await?;
+    world.aim("the next backup", timing::REST, next).await?;
     points.more(world, 10).await?;
     points.halt().await?;
     points.fall_back(then);
     world.watcher()?.lost();
     let tasks = world.ecs.running();
-    world.kill_all(&tasks, "it is killed, not asked").await?;
+    world.kill_all(&tasks, "no graceful shutdown").await?;
     let since = world.timeline.now();
     world
-        .repaired_within("it was killed", since, 1, RESTORED)
+        .repaired_within("the task was killed", since, 1, RESTORED)
         .await?;
     if newest(world)?.is_some_and(|backup| is_final(&backup)) {
         return Err(Failure::new(
             "a killed task makes no final backup",
-            "it did",
+            "a final backup exists",
         ));
     }
     points.resume();
@@ -174,17 +173,17 @@ async fn start_first(world: &World) -> Result<(), Failure> {
     nobody_served_less(world, points).await
 }
 
-/// A container that is stopped and started again keeps its disk, whose generation has ended.
+/// A restarted container keeps its disk, which holds data of a generation that has ended.
 async fn same_disk(world: &World) -> Result<(), Failure> {
     let points = begin_with(world, ONE).await?;
     let task = world.leader()?;
     world.repairing.harm(&task);
     world.watcher()?.lost();
-    world.fault(&[&task], "SIGTERM; its disk stays");
+    world.fault(&[&task], "SIGTERM; its disk is kept");
     world.ecs.put_down(&task);
     world
-        .until("the end of its process", timing::STOP * 3, |_| {
-            ensure!(!task.running(), "it runs");
+        .until("the process has exited", timing::STOP * 3, |_| {
+            ensure!(!task.running(), "it is still running");
             Ok(())
         })
         .await?;
@@ -192,7 +191,7 @@ async fn same_disk(world: &World) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.ecs.bring_up(&task).await?;
     world
-        .repaired_within("it was started again", since, 1, BACK)
+        .repaired_within("the task was restarted", since, 1, BACK)
         .await?;
     points.more(world, 30).await?;
     nobody_served_less(world, points).await
@@ -205,7 +204,7 @@ async fn store_hangs(world: &World) -> Result<(), Failure> {
     let newer = || newest(world).ok()?.filter(|backup| Some(backup.id) > begun);
     let first = world.aim("a finished backup", timing::REST, newer).await?;
     let next = || newest(world).ok()?.filter(|backup| backup.id > first.id);
-    world.aim("the next one", timing::REST, next).await?;
+    world.aim("the next backup", timing::REST, next).await?;
     points.halt().await?;
     points.fall_back(then);
     world.efs.set(Fault::Hang);
@@ -214,63 +213,62 @@ async fn store_hangs(world: &World) -> Result<(), Failure> {
     down(world, &task).await?;
     let log = std::fs::read_to_string(&task.log).unwrap_or_default();
     if !log.contains("set.last_failed") {
-        let detail = format!("{} says nothing of it", task.name());
-        return Err(Failure::new(
-            "a backup that does not fit is an alarm",
-            detail,
-        ));
+        let detail = format!("{} did not log set.last_failed", task.name());
+        return Err(Failure::new("a failed final backup is logged", detail));
     }
     world.efs.set(Fault::None);
-    world.fault(&[], "the store answers again");
+    world.fault(&[], "the store recovers");
     start(world, RESTORED).await?;
     points.resume();
     points.more(world, 30).await?;
     nobody_served_less(world, points).await
 }
 
-/// Has the only task stopped while it is written to as fast as it takes it.
+/// Stops the only task while a client writes to it at full speed.
 async fn stop(world: &World, points: &Points) -> Result<(), Failure> {
     let task = world.leader()?;
     let (taken, ended) = tokio::join!(points.to_the_end(&task), down(world, &task));
     ended?;
-    world.step(format!("it acknowledged {taken} writes on its way out"));
+    world.step(format!(
+        "the task acknowledged {taken} writes while shutting down"
+    ));
     Ok(())
 }
 
-/// No task is wanted any more; it ends with 0 within its time.
+/// Scales to zero and checks that the task exits with code 0 in time.
 async fn down(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
     world.repairing.harm(task);
     world.watcher()?.lost();
     world.ecs.scale(0);
-    // Drained first; protection is given back when ECS says that nobody is wanted.
+    // The task drains first, and releases its protection once ECS reports a desired count of zero.
     let bound = timing::DRAIN + timing::STOP + timing::REST;
     world.all_end(bound).await?;
     let exit = task.ended();
     match exit.and_then(|exit| exit.code) {
         Some(0) => Ok(()),
         _ => {
-            let how = exit.map_or("has not ended".into(), |exit| exit.to_string());
-            Err(Failure::new("it ends cleanly within its time", how))
+            let how = exit.map_or("still running".into(), |exit| exit.to_string());
+            Err(Failure::new("the task exits cleanly and in time", how))
         }
     }
 }
 
-/// One empty task is wanted again: everything is there within `bound`; gives how long that took.
+/// Scales to one task and waits up to `bound` for the restore. Returns the seconds it took.
 async fn start(world: &World, bound: Duration) -> Result<f64, Failure> {
     let since = world.timeline.now();
     world.ecs.scale(1);
     world
-        .repaired_within("one task was wanted again", since, 1, bound)
+        .repaired_within("the service was scaled to one task", since, 1, bound)
         .await?;
     Ok(world.timeline.now() - since)
 }
 
-/// The final backup, which is the newest and whole.
+/// Checks that the newest backup is a final backup and is intact, and returns it.
 fn last(world: &World) -> Result<Backup, Failure> {
     let backup = newest(world)?.filter(is_final);
-    let backup = backup.ok_or_else(|| Failure::new("there is a final backup", "there is none"))?;
+    let backup = backup.ok_or_else(|| Failure::new("a final backup exists", "none was found"))?;
     let points = backup.verify()?;
-    world.step(format!("final backup {} of {points} points", backup.id));
+    world.step(format!("final backup {} holds {points} points", backup.id));
     Ok(backup)
 }
 

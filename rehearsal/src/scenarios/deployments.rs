@@ -1,4 +1,4 @@
-//! Proves that every way in which ECS replaces tasks ends, and loses nothing.
+//! Checks that each way in which ECS replaces tasks completes without data loss.
 
 use anyhow::Context;
 use nix::sys::signal::Signal;
@@ -13,10 +13,9 @@ use crate::template::resolve::secret_arn;
 use crate::world::absence::Away;
 use crate::world::{API_KEY, backups};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "deployments",
-    about: "a forced deployment, a retirement, a slow scale-in, a key rotation and a frozen task all end without a loss",
+    about: "forced deployment, retirement, slow scale-in, key rotation and a frozen task: no data is lost",
     cases: &[
         Case {
             name: "forced",
@@ -70,7 +69,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "single-replacement-hangs",
             setup: |hangs| {
                 setup_single(hangs);
-                // The newcomer gets no replica.
+                // Keep the replacement from getting a replica.
                 hangs.env.push(("ENTRYPOINT_COPIES", "1".to_owned()));
             },
             run: |world| Box::pin(single_replacement_hangs(world)),
@@ -110,12 +109,12 @@ fn each_was_replaced_once(world: &World) -> Result<(), Failure> {
         true => Ok(()),
         false => Err(Failure::new(
             "each task is replaced once",
-            format!("tasks {running:?} run"),
+            format!("tasks {running:?} are running"),
         )),
     }
 }
 
-/// From nine tasks to three. ECS renews no protection meanwhile, and the first drain takes a day.
+/// Scales in from nine tasks to three. ECS renews no protection meanwhile, and the first drain takes a simulated day.
 async fn slow_scale_in(world: &World) -> Result<(), Failure> {
     let points = begin_with(
         world,
@@ -125,7 +124,7 @@ async fn slow_scale_in(world: &World) -> Result<(), Failure> {
         },
     )
     .await?;
-    let begun = world.rolls("nine tasks were wanted")?;
+    let begun = world.rolls("the service was scaled to nine tasks")?;
     world.ecs.scale(9);
     world.rolled(begun, 9).await?;
     let all_protected = || {
@@ -140,7 +139,10 @@ async fn slow_scale_in(world: &World) -> Result<(), Failure> {
         .aim("all tasks are protected", timing::REST, all_protected)
         .await?;
 
-    let (begun, leader) = (world.rolls("three tasks were wanted")?, world.leader()?);
+    let (begun, leader) = (
+        world.rolls("the service was scaled to three tasks")?,
+        world.leader()?,
+    );
     ask::pause(&leader, true).await?;
     world.ecs.scale(3);
     world.ecs.agent().skip(Duration::from_secs(24 * 3600));
@@ -167,7 +169,8 @@ async fn slow_scale_in(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// A change of the secret's value, which must change nothing, and then the three updates of deploy/README.md.
+/// Changes the secret's value, which must have no effect, then rotates the key with the three stack updates of
+/// docs/security.md.
 async fn key_rotation(world: &World) -> Result<(), Failure> {
     const NEW: &str = "rotated-key";
     const VARIABLES: [&str; 2] = ["QDRANT__SERVICE__API_KEY", "QDRANT__SERVICE__ALT_API_KEY"];
@@ -176,14 +179,14 @@ async fn key_rotation(world: &World) -> Result<(), Failure> {
     let generated = stack
         .secret(VARIABLES[0])?
         .context("the tasks have no API key")?;
-    world.fault(&[], "the secret gets another value");
+    world.fault(&[], "the secret's value changes");
     if !generated.copied {
         world.ecs.change(VARIABLES[0], "changed-in-place");
     }
     let (since, replaced) = (world.timeline.now(), repairing::follower(world)?);
     world.stop(&replaced, "its replacement reads the secret");
     world
-        .aim("its end", timing::REST, || replaced.ended())
+        .aim("the task to exit", timing::REST, || replaced.ended())
         .await?;
     world
         .repaired("the secret was changed", since, world.size())
@@ -231,14 +234,14 @@ async fn key_rotation(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// ECS ignores the failed health checks during its grace period, so the controller has the task stopped.
+/// ECS ignores failed health checks during its grace period, so the controller must stop the task.
 async fn frozen_for_good(world: &World) -> Result<(), Failure> {
     let points = repairing::begin(world).await?;
     world.ecs.permit_stop_task();
     let frozen = repairing::follower(world)?;
     let _never_back = world.send_away(std::slice::from_ref(&frozen), Away::Frozen)?;
     world
-        .aim("the frozen task has ended", timing::REST * 2, || {
+        .aim("the frozen task to exit", timing::REST * 2, || {
             frozen.ended()
         })
         .await?;
@@ -267,7 +270,7 @@ fn setup_single(single: &mut Setup) {
     ]);
 }
 
-/// The only task, and the number of points that it has acknowledged.
+/// Starts a single-task service. Returns the task and the number of points it has acknowledged.
 async fn single(world: &World) -> Result<(Arc<Task>, u64), Failure> {
     let mut points = begin_with(
         world,
@@ -284,7 +287,7 @@ async fn single(world: &World) -> Result<(Arc<Task>, u64), Failure> {
     Ok((task, points.acknowledged().len() as u64))
 }
 
-/// The only task is stopped while its data is on the way to its replacement.
+/// Stops the only task while its shard is being transferred to the replacement.
 async fn single_too_slow(world: &World) -> Result<(), Failure> {
     let (old, written) = single(world).await?;
     world.ecs.force_deployment();
@@ -294,7 +297,7 @@ async fn single_too_slow(world: &World) -> Result<(), Failure> {
     stops_with_a_final_backup(world, &old, written).await
 }
 
-/// The same with a replacement whose Qdrant hangs, so that Raft has no quorum.
+/// Stops the original task while its replacement's Qdrant hangs, so that Raft has no quorum.
 async fn single_replacement_hangs(world: &World) -> Result<(), Failure> {
     let (old, written) = single(world).await?;
     world.ecs.scale(2);
@@ -311,7 +314,7 @@ async fn stops_with_a_final_backup(
 ) -> Result<(), Failure> {
     world.ecs.stop(old);
     world
-        .aim("the old task has ended", timing::REST, || old.ended())
+        .aim("the old task to exit", timing::REST, || old.ended())
         .await?;
     let backup = backups::all(world)?.pop().filter(|backup| {
         let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);

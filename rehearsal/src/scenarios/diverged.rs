@@ -1,8 +1,8 @@
-//! Proves that a copy which lacks writes is found although it is Active and has as many points as the
-//! others, that nothing is copied from it when another holder dies, and that it is then made anew.
+//! Checks that an Active replica with missing writes is detected even though its point count is correct, that it is not
+//! used as a transfer source when another replica is lost, and that it is then rebuilt.
 //!
-//! It is a disk on which a shard is as it was a while ago: Qdrant starts with it and calls it Active
-//! (conformance: `an_older_copy_stays_active`). [`content`] has the cases in which the clocks agree.
+//! The fault rolls a shard's directory back to an earlier state. Qdrant loads it and reports it as Active (conformance
+//! test `an_older_copy_stays_active`). [`content`] covers replicas whose clocks agree.
 
 mod content;
 
@@ -19,10 +19,9 @@ use crate::verdict::repaired::Wanted;
 use crate::world::points::ledger::Write;
 use crate::world::points::rest::Rest;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "diverged",
-    about: "replicas differ in their clocks or points: that is found and repaired, or an alarm names the points",
+    about: "replicas differ in their clocks or points: they are repaired, or an alarm names the points",
     cases: &[
         Case {
             name: "",
@@ -63,8 +62,8 @@ const ONE_SHARD: Wanted = Wanted {
     shards: 1,
     copies: 3,
 };
-/// Found after four looks at rest, each half a second after the one before and as long itself; over after
-/// two transfers, of which the first may wait for a dead address (docs/qdrant.md).
+/// Timeout for detecting or repairing a divergence. Detection takes four comparisons of about a second each. Repair
+/// takes two transfers, the first of which may wait on a dead address (docs/qdrant.md).
 const FOUND: Duration = timing::REPAIRED;
 
 async fn run(world: &World) -> Result<(), Failure> {
@@ -81,13 +80,13 @@ async fn run(world: &World) -> Result<(), Failure> {
     let holders = holders(world)?;
     let [older, other, ..] = holders.as_slice() else {
         return Err(Failure::new(
-            "two followers hold copies",
+            "two followers hold replicas",
             holders.len().to_string(),
         ));
     };
     let copy = copy_of(older);
     let quarantined = older.disk.join("older");
-    take_down(world, older, "its copy of the shard is put by").await;
+    take_down(world, older, "it is stopped to save a copy of its replica").await;
     copy_all(&copy, &quarantined)?;
     back(world, older).await?;
     let leader = world.leader()?;
@@ -96,26 +95,36 @@ async fn run(world: &World) -> Result<(), Failure> {
     write(&rest, &leader, 5..10, 2).await?;
     nothing_differs(world).await?;
     ask::pause(&leader, true).await?;
-    take_down(world, older, "its copy is as it was before the last writes").await;
-    std::fs::remove_dir_all(&copy).context("remove the copy")?;
-    std::fs::rename(&quarantined, &copy).context("put the older copy in place")?;
+    take_down(
+        world,
+        older,
+        "its replica is rolled back to before the last writes",
+    )
+    .await;
+    std::fs::remove_dir_all(&copy).context("remove the replica")?;
+    std::fs::rename(&quarantined, &copy).context("put the older replica in place")?;
     back(world, older).await?;
     let found = |sample: &Sample| match divergence(sample) {
         Some(alarm) if alarm.contains("writes are missing on peer") => Ok(()),
         other => bail!("{other:?}"),
     };
     let found = world
-        .until("the missing writes to be found", FOUND, found)
+        .until("the missing writes are detected", FOUND, found)
         .await?;
     let peer = found.views.iter().find(|view| view.task == older.number);
     let peer = peer.and_then(|view| view.raft.as_ref());
-    let peer = peer.ok_or_else(|| Failure::new("Qdrant answers", "the holder's does not"))?;
+    let peer = peer.ok_or_else(|| {
+        Failure::new(
+            "Qdrant responds",
+            "no response from the task with the stale replica",
+        )
+    })?;
     let peer = peer.peer_id;
 
     let since = world.timeline.now();
-    // So that the copy which is made anew is not held against the controller.
+    // Mark the task as faulted, so that rebuilding its replica does not count as a violation.
     world.repairing.harm(older);
-    world.kill(other, "it holds all writes").await?;
+    world.kill(other, "it holds an up-to-date replica").await?;
     ask::pause(&leader, false).await?;
     let watcher = world.watcher()?;
     let transfer = || {
@@ -127,27 +136,29 @@ async fn run(world: &World) -> Result<(), Failure> {
     };
     let first = world.aim("a transfer", timing::REPAIRED, transfer).await?;
     if [first.from, first.to].contains(&peer) {
-        let what = "the missing copy is made first, from one that has all writes";
+        let what = "the lost replica is rebuilt first, from an up-to-date source";
         return Err(Failure::new(
             what,
-            format!("{first:?}, and {peer} lacks some"),
+            format!("{first:?} involves peer {peer}, which is missing writes"),
         ));
     }
     nothing_differs(world).await?;
-    world.repaired("a holder died", since, world.size()).await?;
+    world
+        .repaired("a task with a replica died", since, world.size())
+        .await?;
     for task in self::holders(world)? {
         let points = rest.copy(&task, repairing::COLLECTION, 0).await;
-        let points = points.context("read a copy")?;
+        let points = points.context("read a replica")?;
         let whole = (0..100).map(|id| (id, if id < 10 { 2 } else { 1 }));
         if points != whole.collect::<BTreeMap<u64, u64>>() {
             let detail = format!("{} holds {points:?}", task.name());
-            return Err(Failure::new("every copy has every write", detail));
+            return Err(Failure::new("every replica has every write", detail));
         }
     }
     Ok(())
 }
 
-/// The alarm about it, whoever has it.
+/// Returns the divergence alarm of any task.
 fn divergence(sample: &Sample) -> Option<String> {
     let views = sample.running().filter_map(|view| view.status.as_ref());
     let mut alarms = views.flat_map(|status| &status.alarms);
@@ -156,12 +167,12 @@ fn divergence(sample: &Sample) -> Option<String> {
         .cloned()
 }
 
-/// The followers that hold a copy. Its folder proves nothing: Qdrant has one for every shard everywhere.
+/// Returns the followers that hold a replica. Directories do not show this: Qdrant creates one per shard on every node.
 fn holders(world: &World) -> Result<Vec<Arc<Task>>, Failure> {
     holder_tasks(world, repairing::followers(world, &[])?)
 }
 
-/// Those of `tasks` that hold a replica.
+/// Filters `tasks` to those that hold a replica.
 fn holder_tasks(world: &World, mut tasks: Vec<Arc<Task>>) -> Result<Vec<Arc<Task>>, Failure> {
     let looks = world.watcher()?.looks();
     let look = looks.borrow().clone();
@@ -217,7 +228,7 @@ async fn back(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
         .await
 }
 
-/// Until no task has such an alarm any more, and for a while longer.
+/// Waits until the divergence alarm clears on all tasks, and checks that it stays clear.
 async fn nothing_differs(world: &World) -> Result<(), Failure> {
     world
         .until("no divergence", FOUND, |sample| match divergence(sample) {
@@ -227,7 +238,7 @@ async fn nothing_differs(world: &World) -> Result<(), Failure> {
         .await?;
     world
         .never(
-            "equal copies are not suspected",
+            "identical replicas raise no alarm",
             timing::WATCH / 2,
             divergence,
         )
@@ -235,11 +246,11 @@ async fn nothing_differs(world: &World) -> Result<(), Failure> {
 }
 
 fn copy_all(from: &Path, to: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(to).context("make a folder")?;
+    std::fs::create_dir_all(to).context("create a directory")?;
     for entry in std::fs::read_dir(from).context("list a folder")? {
         let entry = entry.context("list a folder")?;
         let target = to.join(entry.file_name());
-        match entry.file_type().context("see a file")?.is_dir() {
+        match entry.file_type().context("read a file type")?.is_dir() {
             true => copy_all(&entry.path(), &target)?,
             false => drop(std::fs::copy(entry.path(), target).context("copy a file")?),
         }

@@ -1,4 +1,4 @@
-//! Scenarios in which DNS is late, stale, empty or fails.
+//! Scenarios in which DNS is delayed, stale, empty or failing.
 
 use super::prelude::*;
 use super::repairing::{begin, end, followers, kill_and_repair, setup_of_several};
@@ -10,10 +10,10 @@ fn set_dns(world: &World, mode: Mode, text: &str) {
     world.fault(&[], text);
 }
 
-/// Proves that late DNS is only late: registrations appear and vanish seconds after the fact.
+/// Checks that the cluster tolerates DNS records that appear and disappear seconds late.
 pub(super) const DNS_LAG: Scenario = Scenario {
     name: "dns-lag",
-    about: "DNS shows everything two seconds late: start and replacement",
+    about: "bootstrap and task replacement while DNS lags by two seconds",
     cases: &[case!("", three_tasks, lag)],
 };
 
@@ -21,16 +21,20 @@ async fn lag(world: &World) -> Result<(), Failure> {
     world
         .dns
         .change(|behaviour| behaviour.set_lag(Duration::from_secs(2)));
-    world.step("DNS shows everything 2 s late");
+    world.step("DNS lags by 2 s");
     form(world).await?;
-    replace(world, World::founder, "the founder, still listed for 2 s").await
+    replace(
+        world,
+        World::founder,
+        "the bootstrap node; DNS lists it for 2 s more",
+    )
+    .await
 }
 
-/// Proves that DNS is never trusted: it lists the dead, it lists addresses nobody ever had, and it
-/// does not list the living.
+/// Checks that the cluster tolerates DNS that lists dead tasks and unused addresses, and omits live tasks.
 pub(super) const DNS_STALE: Scenario = Scenario {
     name: "dns-stale",
-    about: "DNS lists the dead and misses the living",
+    about: "DNS lists dead tasks and omits live ones",
     cases: &[
         case!("frozen", three_tasks, frozen),
         case!("leftover", |_| (), leftover),
@@ -41,7 +45,7 @@ async fn frozen(world: &World) -> Result<(), Failure> {
     form(world).await?;
     set_dns(world, Mode::Stale, "DNS answers are frozen");
     for _ in 0..2 {
-        replace(world, ordinary, "DNS will list it for ever").await?;
+        replace(world, ordinary, "DNS will keep listing it").await?;
     }
     Ok(())
 }
@@ -51,22 +55,22 @@ async fn leftover(world: &World) -> Result<(), Failure> {
     world
         .dns
         .change(|behaviour| behaviour.foreign = vec![stranger.into()]);
-    world.fault(&[], format!("DNS lists {stranger}, where nobody is"));
+    world.fault(&[], format!("DNS lists {stranger}, an unused address"));
     world.ecs.scale(world.size());
-    // Whether anybody may found meanwhile is not this scenario's question; that only one does, is.
+    // The tasks may or may not bootstrap meanwhile. All that matters here is that at most one generation serves.
     world
         .never("one generation serves", timing::LOSS, |_| None)
         .await?;
     world.dns.change(|behaviour| behaviour.foreign.clear());
-    world.fault(&[], "DNS forgets the leftover");
+    world.fault(&[], "DNS drops the stale record");
     settled(world).await
 }
 
-/// Proves that DNS is a help and no necessity: without one record tasks find each other through
-/// the store, and nobody founds beside a living cluster because names are silent.
+/// Checks that DNS is optional: without DNS records, tasks find each other through the store, and none bootstraps a
+/// second cluster.
 pub(super) const DNS_EMPTY: Scenario = Scenario {
     name: "dns-empty",
-    about: "DNS knows nobody, or fails: at the start and under a living cluster",
+    about: "DNS is empty or failing, at bootstrap and in a running cluster",
     cases: &[
         case!("from-the-start", |_| (), empty_at_start),
         case!("living", failing_setup, fails_later, Mode::NxDomain),
@@ -80,29 +84,28 @@ fn failing_setup(setup: &mut Setup) {
 }
 
 async fn empty_at_start(world: &World) -> Result<(), Failure> {
-    set_dns(world, Mode::Empty, "DNS answers without records, for ever");
+    set_dns(world, Mode::Empty, "DNS returns no records");
     form(world).await
 }
 
 async fn fails_later(world: &World, mode: Mode) -> Result<(), Failure> {
     form(world).await?;
     set_dns(world, mode, &format!("DNS answers {mode:?}"));
-    replace(world, ordinary, "its replacement finds no names").await
+    replace(world, ordinary, "its replacement cannot use DNS").await
 }
 
-/// Proves that healing needs one witness and never goes on without any: without the store DNS says
-/// who is gone; without both nobody is removed, however long that takes, and it goes on when one of
-/// them is back.
+/// Checks that removing a dead peer needs evidence from either the store or DNS. While both are unavailable no peer is
+/// removed, and repair resumes when one of them recovers.
 pub(super) const DNS_AND_STORE_OUT: Scenario = Scenario {
     name: "dns-and-store-out",
-    about: "healing without the store; without store and DNS nobody is removed, until one is back",
+    about: "repair works without the store; without both store and DNS, no peer is removed until one recovers",
     cases: &[
         case!("dns-back", both_out_setup, both_out, Back::Dns),
         case!("store-back", both_out_setup, both_out, Back::Store),
     ],
 };
 
-/// What comes back first.
+/// The dependency that recovers first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Back {
     Dns,
@@ -120,10 +123,10 @@ async fn both_out(world: &World, back: Back) -> Result<(), Failure> {
     world.efs.set(Fault::Hang);
     world.fault(&[], "the store hangs");
     let first = ordinary(world)?;
-    kill_and_repair(world, &points, &first, "a task died without a store").await?;
+    kill_and_repair(world, &points, &first, "a task died during a store outage").await?;
 
     set_dns(world, Mode::ServFail, "DNS fails as well");
-    // One that the store knows: a task that began while it hung has no record there.
+    // Pick a task with a heartbeat record. A task that started during the outage has none.
     let mut known = followers(world, &[])?;
     known.retain(|task| task.number <= world.size());
     let second = world.any(&known)?;
@@ -134,27 +137,37 @@ async fn both_out(world: &World, back: Back) -> Result<(), Failure> {
         .find(raft)
         .and_then(|view| view.raft.as_ref());
     let peer = peer.map(|raft| raft.peer_id);
-    let peer = peer.ok_or_else(|| Failure::new("a member answers", second.name()))?;
+    let peer = peer.ok_or_else(|| Failure::new("a member responds", second.name()))?;
     let since = world.timeline.now();
-    world.kill(&second, "nobody can witness it").await?;
     world
-        .never("no removal without a witness", timing::DEAD * 3, |sample| {
-            let listed = |view: &&crate::observe::sample::View| {
-                let raft = view.raft.as_ref().filter(|raft| raft.is_voter);
-                raft.is_some_and(|raft| !raft.peers.contains_key(&peer))
-            };
-            let without = sample.running().filter(|view| view.votes()).find(listed);
-            without.map(|view| format!("t{} does not list {peer} any more", view.task))
-        })
+        .kill(&second, "neither the store nor DNS can confirm its death")
+        .await?;
+    world
+        .never(
+            "no peer is removed without evidence",
+            timing::DEAD * 3,
+            |sample| {
+                let listed = |view: &&crate::observe::sample::View| {
+                    let raft = view.raft.as_ref().filter(|raft| raft.is_voter);
+                    raft.is_some_and(|raft| !raft.peers.contains_key(&peer))
+                };
+                let without = sample.running().filter(|view| view.votes()).find(listed);
+                without.map(|view| format!("t{} no longer lists peer {peer}", view.task))
+            },
+        )
         .await?;
     points.more(world, 30).await?;
     match back {
         Back::Dns => world.dns.change(|behaviour| behaviour.mode = Mode::Normal),
         Back::Store => world.efs.set(Fault::None),
     }
-    world.fault(&[], "one of the two is back");
+    world.fault(&[], "the store or DNS recovers");
     world
-        .repaired("a task died unseen", since, world.size())
+        .repaired(
+            "a task died while the store and DNS were down",
+            since,
+            world.size(),
+        )
         .await?;
     world.dns.change(|behaviour| behaviour.mode = Mode::Normal);
     world.efs.set(Fault::None);

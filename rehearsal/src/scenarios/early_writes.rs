@@ -1,5 +1,5 @@
-//! Proves that no write is acknowledged and lost while everything is restored: a load balancer without a ready task
-//! sends requests to all. It fails on a Qdrant without `patches/0012-closed-for-restore`.
+//! Checks that no acknowledged write is lost during disaster recovery, when a load balancer with no ready target sends
+//! requests to all tasks. Fails on a Qdrant without `patches/0012-closed-for-restore`.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,9 @@ use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::{Direct, Weight};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "early-writes",
-    about: "a client writes while everything is restored: what is acknowledged stays",
+    about: "a client writes during disaster recovery: no acknowledged write is lost",
     cases: &[Case {
         name: "",
         setup: quiet_setup,

@@ -1,5 +1,5 @@
-//! Proves that the first write after a restore reaches a copy that is being made, whenever in the transfer it
-//! comes. It fails on a Qdrant without `patches/0011-first-write`.
+//! Checks that the first write after a restore reaches a new replica, at whatever point of the transfer it arrives.
+//! Fails on a Qdrant without `patches/0011-first-write`.
 
 use anyhow::Context;
 use serde_json::json;
@@ -7,15 +7,14 @@ use serde_json::json;
 use super::prelude::*;
 use crate::direct::{Direct, Weight};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "first-write",
-    about: "a restored shard is written to for the first time while it is copied: both copies have the point",
+    about: "a restored shard gets its first write during a transfer: both replicas have the point",
     cases: &[Case {
         name: "",
         setup: |setup| {
             (setup.size, setup.real) = (2, true);
-            // The transfers are this scenario's.
+            // The scenario starts the transfers itself.
             setup.env = vec![("ENTRYPOINT_REPAIR", "dry-run".to_owned())];
             setup.allowed.events = vec!["entrypoint.warning", "alarm.warning"];
         },
@@ -51,17 +50,17 @@ async fn run(world: &World) -> Result<(), Failure> {
             .await?
             .all
             .first()
-            .context("a copy")?
+            .context("a replica")?
             .1;
         let (to, target) = peers
             .iter()
             .find(|(id, _)| *id != from)
             .context("another peer")?;
-        // A restore leaves the write-ahead log empty; that of a new shard has an entry.
+        // A restore leaves the write-ahead log empty, whereas a new shard's log has an entry.
         let (_, source) = peers
             .iter()
             .find(|(id, _)| *id == from)
-            .context("its holder")?;
+            .context("the peer that holds the replica")?;
         direct.recover(source, &name, 0, &seed, None).await?;
         let copy = json!({"replicate_shard": {"shard_id": 0, "from_peer_id": from, "to_peer_id": to, "method": "snapshot"}});
         direct
@@ -79,7 +78,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     match lost.is_empty() {
         true => Ok(()),
         false => Err(Failure::new(
-            "a new copy has every acknowledged write",
+            "a new replica has every acknowledged write",
             lost.join(", "),
         )),
     }

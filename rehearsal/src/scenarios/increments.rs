@@ -1,5 +1,4 @@
-//! Proves that backups which read only what has changed hold exactly what Qdrant held, also when they are brought
-//! back with restic and curl alone.
+//! Checks that incremental backups hold exactly what Qdrant held, and can be restored with only restic and curl.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -10,10 +9,9 @@ use super::prelude::*;
 use crate::direct::{Direct, Weight};
 use crate::world::API_KEY;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "increments",
-    about: "a backup after each kind of change reads little, and restic and curl bring back every point",
+    about: "incremental backups read little after each kind of change, and restic and curl restore every point",
     cases: &[
         Case {
             name: "changes",
@@ -35,7 +33,7 @@ const WEIGHT: Weight = Weight {
     payload: 50,
 };
 
-/// As `docs/backups.md` has it.
+/// The documented procedure for restoring a collection with restic and curl.
 const BY_HAND: &str = r#"set -e -o pipefail
 restic --no-cache --no-lock check --read-data
 restic --no-cache --no-lock dump latest /collections/notes/create.json |
@@ -82,7 +80,7 @@ async fn changes(world: &World) -> Result<(), Failure> {
         ),
         ("a deletion", json!({"delete": {"points": [2, 3, POINTS]}})),
         (
-            "another payload",
+            "a payload change",
             json!({"set_payload": {"payload": {"a": 1}, "points": [1, 4]}}),
         ),
     ] {
@@ -94,17 +92,23 @@ async fn changes(world: &World) -> Result<(), Failure> {
         let cost = format!("{what}: {read:.1} % read, {added:.1} % added");
         world.step(cost.clone());
         if read > 50.0 || added > 10.0 {
-            return Err(Failure::new("a backup costs what changed", cost));
+            return Err(Failure::new(
+                "an incremental backup reads and adds little",
+                cost,
+            ));
         }
         same_by_hand(world, &direct, &host).await.context(what)?;
     }
     match made(world).await?.cost(world)? {
         (_, 0.0) => Ok(()),
-        cost => Err(Failure::new("no change adds nothing", format!("{cost:?}"))),
+        cost => Err(Failure::new(
+            "a backup of unchanged data adds nothing",
+            format!("{cost:?}"),
+        )),
     }
 }
 
-/// It fails on a Qdrant without `patches/0010-pending-deletions`.
+/// Fails on a Qdrant without `patches/0010-pending-deletions`.
 async fn deleted_while_optimized(world: &World) -> Result<(), Failure> {
     let (direct, host) = begin(world).await?;
     let slow = json!({
@@ -130,7 +134,7 @@ async fn deleted_while_optimized(world: &World) -> Result<(), Failure> {
     Ok(same_by_hand(world, &direct, &host).await?)
 }
 
-/// Brings the newest backup back under another name, and compares every point.
+/// Restores the newest backup under another name with restic and curl, and compares every point.
 async fn same_by_hand(world: &World, direct: &Direct, host: &str) -> Result<()> {
     let done = Command::new("bash")
         .args(["-c", BY_HAND])

@@ -1,9 +1,8 @@
-//! Proves that a backup which is taken while new points are written holds an exact prefix of what was
-//! acknowledged, and that this could be seen if it were not so: Qdrant's own snapshot of a collection
-//! has a hole, unless the build is patched (patches/0003-whole-snapshots): then there must be none.
+//! Checks that a backup taken during inserts holds an exact prefix of the acknowledged writes. As a control, Qdrant's
+//! own collection snapshot must have a gap, unless the build has `patches/0003-whole-snapshots`.
 //!
-//! One writer, one point after the other, each with the next id and only after the one before was
-//! acknowledged: so what a copy holds is a prefix, or something is missing.
+//! A single writer inserts consecutive ids, each after the previous one was acknowledged, so any gap in the restored
+//! ids is a lost write.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,10 +17,9 @@ use super::prelude::*;
 use crate::direct::{Direct, Weight};
 use crate::world::backups::{self, Backup};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "insert-during-snapshot",
-    about: "a backup taken under inserts is an exact prefix of what was acknowledged; a collection snapshot only when patched",
+    about: "a backup taken during inserts has no gaps; a collection snapshot has none only on a patched Qdrant",
     cases: &[
         Case {
             name: "backup",
@@ -44,16 +42,15 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// The collection that is written to, and what is made of its snapshot.
+/// The collection that is written to, and the one that its snapshot is restored into.
 const COUNTED: &str = "counted";
 const RESTORED: &str = "restored";
-/// Ids from here on are ballast, so that a snapshot takes its time; those of the writer begin with 1.
+/// First id of the filler points that make a snapshot slow. The writer's ids start at 1.
 const BALLAST: u64 = 1 << 40;
-/// `flush_interval_sec` of every Qdrant here.
+/// Qdrant's `flush_interval_sec` in this scenario.
 const FLUSH: Duration = Duration::from_secs(1);
-/// So many writes come before a snapshot, and after it.
+/// Number of writes before a snapshot, and again after it.
 const AROUND: u64 = 300;
-/// How long a snapshot may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
@@ -61,7 +58,7 @@ fn setup(setup: &mut Setup) {
     setup.longest = Duration::from_secs(900);
     setup.env = vec![
         ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
-        // Hardly a slot begins.
+        // Makes a scheduled backup during the test unlikely.
         ("ENTRYPOINT_BACKUP_INTERVAL", "12h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "12h".to_owned()),
         (
@@ -69,11 +66,11 @@ fn setup(setup: &mut Setup) {
             FLUSH.as_secs().to_string(),
         ),
     ];
-    // A disk that takes gigabytes lets the store wait.
+    // Writing gigabytes to the disk can make store operations time out.
     setup.allowed.events = vec!["set.missed", "store.*"];
 }
 
-/// The writer, and the only Qdrant.
+/// A single Qdrant and the client that inserts into it.
 struct Under {
     task: Arc<Task>,
     host: String,
@@ -89,7 +86,7 @@ async fn begin(world: &World) -> Result<Under, Failure> {
     form(world).await?;
     let task = world.leader()?;
     let (host, direct) = (task.address.to_string(), Direct::new()?);
-    // With the real Qdrant about 1.2 GB: the snapshot must last for several flushes.
+    // About 1.2 GB on a real Qdrant, because the snapshot must span several flushes.
     let (ballast, payload) = match world.standin {
         true => (500, 100),
         false => (60_000, 20_000),
@@ -102,7 +99,7 @@ async fn begin(world: &World) -> Result<Under, Failure> {
     let hosts = [host.clone()];
     let ids = BALLAST..BALLAST + ballast;
     direct.fill(&hosts, COUNTED, ids, weight).await?;
-    world.step(format!("{ballast} points of {payload} bytes are there"));
+    world.step(format!("wrote {ballast} points of {payload} bytes"));
     let acknowledged = Arc::new(AtomicU64::new(0));
     let stop = CancellationToken::new();
     let small = Weight {
@@ -138,14 +135,14 @@ impl Under {
         self.acknowledged.load(Ordering::Acquire)
     }
 
-    /// Waits until so many more are acknowledged.
+    /// Waits until [`AROUND`] more writes are acknowledged.
     async fn more(&self, world: &World) -> Result<(), Failure> {
         let enough = self.acknowledged() + AROUND;
         let done = || (self.acknowledged() >= enough || self.writer.is_finished()).then_some(());
         world.aim("more acknowledged writes", PATIENCE, done).await
     }
 
-    /// Ends the writer.
+    /// Stops the writer.
     async fn halt(self) -> Result<Self, Failure> {
         self.stop.cancel();
         let Self { writer, .. } = self;
@@ -157,7 +154,7 @@ impl Under {
         })
     }
 
-    /// The writer's points of a restored copy, once all the ballast is there as well.
+    /// Waits until the restored collection has all filler points, then returns the writer's ids in it.
     async fn found(&self, world: &World) -> Result<BTreeSet<u64>, Failure> {
         let limit = Instant::now() + timing::REST;
         loop {
@@ -168,7 +165,10 @@ impl Under {
             }
             if Instant::now() > limit {
                 let detail = format!("{ballast} of {} points", self.ballast);
-                return Err(Failure::new("what was there before is restored", detail));
+                return Err(Failure::new(
+                    "the points written before the snapshot are restored",
+                    detail,
+                ));
             }
             world.check()?;
             tokio::time::sleep(timing::LOOK_AT_COPIES).await;
@@ -197,11 +197,11 @@ async fn backup_holds_a_prefix(world: &World, increment: bool) -> Result<(), Fai
     direct
         .create(host, RESTORED, under.weight, 1, 1)
         .await
-        .context("make the copy")?;
+        .context("create the collection to restore into")?;
     for (path, sha256) in backup.files()? {
         let location = format!("http://{host}:6336/v1/backups/{}/{path}", backup.id);
         let recovered = direct.recover(host, RESTORED, 0, &location, sha256.as_deref());
-        recovered.await.context("restore the copy")?;
+        recovered.await.context("restore the backup")?;
     }
     let found = under.found(world).await?;
     let held = is_prefix(&found, before, after + 1);
@@ -209,18 +209,22 @@ async fn backup_holds_a_prefix(world: &World, increment: bool) -> Result<(), Fai
         held.map_err(|why| Failure::new("a backup holds an exact prefix", format!("{why:#}")))?;
     world.step(format!(
         "the backup took {took:.1} s; {before} writes were acknowledged before, {after} at its end, \
-         {} until now; the copy holds the first {held} and no other",
+         {} until now; the restored collection holds exactly the first {held}",
         under.acknowledged()
     ));
     Ok(())
 }
 
-/// How long the backup was taken; with the real Qdrant it must have been longer than two flushes.
+/// Returns the backup's duration in seconds. On a real Qdrant it must span two flushes.
 fn taking(world: &World, backup: &Backup) -> Result<f64, Failure> {
     let took = backup.lasted()?;
     if !world.standin && took < 2 * FLUSH {
-        let detail = format!("{:.1} s, {} s between two flushes", took.as_secs_f64(), 1);
-        return Err(Failure::new("it lasts for two flushes", detail));
+        let detail = format!(
+            "it took {:.1} s; the flush interval is {} s",
+            took.as_secs_f64(),
+            1
+        );
+        return Err(Failure::new("the backup spans two flushes", detail));
     }
     Ok(took.as_secs_f64())
 }
@@ -246,26 +250,28 @@ async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure>
     let (last, missing) = hole(&found);
     let said = format!(
         "the collection snapshot took {took:.1} s; {before} writes were acknowledged before, {after} at \
-         its end; its copy goes up to number {last}, of which {} are missing",
+         its end; the restored ids go up to {last}, and {} of them are missing",
         missing.len()
     );
     world.step(said.clone());
     if world.qdrant.has_patch("whole-snapshots") {
         let held = is_prefix(&found, before, after + 1);
         let held =
-            held.map_err(|why| Failure::new("a patched snapshot has no hole", format!("{why:#}")))?;
-        world.step(format!("the copy holds the first {held} and no other"));
+            held.map_err(|why| Failure::new("a patched snapshot has no gap", format!("{why:#}")))?;
+        world.step(format!(
+            "the restored collection holds exactly the first {held}"
+        ));
         return Ok(());
     }
     if let (Some(first), Some(end)) = (missing.first(), missing.last()) {
-        world.step(format!("the missing are from number {first} to {end}"));
+        world.step(format!("the missing ids range from {first} to {end}"));
         return Ok(());
     }
-    // With a plain Qdrant that has none the patch, this, and what the documents say, can go.
-    Err(Failure::new("the hole can be seen", said))
+    // If an unpatched Qdrant stops leaving a gap, the patch, this case and their documentation can be removed.
+    Err(Failure::new("an unpatched snapshot has a gap", said))
 }
 
-/// Waits for the finished backup of this request.
+/// Waits until the backup with this request token has finished.
 async fn made(world: &World, token: &str) -> Result<Backup, Failure> {
     let of = |backup: &Backup| backup.answers(token);
     let finished = || {
@@ -273,28 +279,28 @@ async fn made(world: &World, token: &str) -> Result<Backup, Failure> {
         all.into_iter()
             .find(|backup| of(backup) && (backup.manifest.is_some() || backup.tombstone))
     };
-    world.aim("a backup by hand", PATIENCE, finished).await
+    world.aim("an on-demand backup", PATIENCE, finished).await
 }
 
-/// The last of these numbers, and those before it that are not there.
+/// Returns the highest id, and the lower ids that are missing.
 fn hole(found: &BTreeSet<u64>) -> (u64, Vec<u64>) {
     let last = found.last().copied().unwrap_or(0);
     let missing = (1..=last).filter(|number| !found.contains(number));
     (last, missing.collect())
 }
 
-/// How many of the first numbers these are: at least so many, at most so many, and none is left out.
+/// Checks that `found` is exactly `1..=n` for some `n` in `least..=most`, and returns `n`.
 fn is_prefix(found: &BTreeSet<u64>, least: u64, most: u64) -> Result<u64> {
     let (last, missing) = hole(found);
     if let (Some(first), Some(end)) = (missing.first(), missing.last()) {
         bail!(
-            "of {last} numbers {} are missing, from {first} to {end}",
+            "of {last} ids, {} are missing, from {first} to {end}",
             missing.len()
         );
     }
     match (least..=most).contains(&last) {
         true => Ok(last),
-        false => bail!("it ends with number {last}, which is not between {least} and {most}"),
+        false => bail!("the highest id is {last}, which is not between {least} and {most}"),
     }
 }
 

@@ -14,7 +14,6 @@ use super::repairing::{self, end};
 use super::restore_beside::{asked, finished, under};
 use crate::observe::ask;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "interface",
     about: "routes, stored records, metrics and alarms keep their names and types",
@@ -89,7 +88,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     }
 }
 
-/// Each field is there twice: alone, and with its type unless it is null.
+/// Holds each field twice: by name alone, and with its type unless the value is null.
 #[derive(Default)]
 struct Fields(BTreeSet<String>);
 
@@ -179,7 +178,7 @@ impl Fields {
         self.0.extend(kind.map(|kind| format!("{path}: {kind}")));
     }
 
-    /// Without the lines that a longer one implies.
+    /// Formats the fields, omitting lines that a longer line implies.
     fn text(&self) -> String {
         let implied = |line: &String| {
             let longer = [

@@ -1,12 +1,11 @@
-//! Proves that a 401 is someone alive: newcomers with another API key wait, say so, and never
-//! found; with the right key they join.
+//! Checks that a 401 response counts as a live peer: new tasks with a different API key wait, report why, and never
+//! bootstrap. With the correct key they join.
 
 use super::prelude::*;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "key-rotated",
-    about: "newcomers have another API key: they wait and say so, and nobody founds",
+    about: "new tasks have a different API key: they wait, report why, and do not bootstrap",
     cases: &[Case {
         name: "",
         setup: |setup| {
@@ -22,8 +21,10 @@ async fn run(world: &World) -> Result<(), Failure> {
     form(world).await?;
     let dead = ordinary(world)?;
     world.ecs.change("QDRANT__SERVICE__API_KEY", "rotated-key");
-    world.fault(&[], "new tasks get another API key");
-    world.kill(&dead, "its replacement has another key").await?;
+    world.fault(&[], "new tasks get a different API key");
+    world
+        .kill(&dead, "its replacement has a different key")
+        .await?;
     let newcomer = world
         .aim("the replacement", timing::REST, || {
             world.ecs.running().into_iter().last()
@@ -38,7 +39,10 @@ async fn run(world: &World) -> Result<(), Failure> {
         .map(|status| format!("{} {}", status.reason, status.alarms.join(" ")).to_lowercase());
     let says = words.is_some_and(|words| ["key", "401", "403"].iter().any(|w| words.contains(w)));
     if !says {
-        return Err(Failure::new("a wait names its cause", sample.describe()));
+        return Err(Failure::new(
+            "a waiting task reports the cause",
+            sample.describe(),
+        ));
     }
     world
         .ecs

@@ -6,7 +6,7 @@ use super::repairing::{
 };
 use crate::observe::copies::Look;
 
-/// Proves that replacement is not a single stroke of luck: two tasks die one after the other.
+/// Checks that replacement is repeatable: two tasks die, one after the other.
 pub(super) const REPLACE_TWO: Scenario = Scenario {
     name: "replace-two",
     about: "two tasks die, one after the other; both are replaced",
@@ -19,8 +19,8 @@ async fn replace_two(world: &World) -> Result<(), Failure> {
     replace(world, ordinary, "an ordinary member").await
 }
 
-/// Proves that a replacement may get the very address of the dead task: the entry with our own
-/// address is a dead peer, and no reason to wait or to believe in it.
+/// Checks that a replacement may reuse the dead task's address. It must treat the Raft peer with its own address as
+/// dead.
 pub(super) const ADDRESS_REUSE: Scenario = Scenario {
     name: "address-reuse",
     about: "the replacement gets the dead task's address",
@@ -31,7 +31,7 @@ async fn address_reuse(world: &World) -> Result<(), Failure> {
     world.ecs.reuse_addresses();
     form(world).await?;
     let dead = ordinary(world)?;
-    world.kill(&dead, "its address will be used again").await?;
+    world.kill(&dead, "its address will be reused").await?;
     let sample = world.rest(world.size()).await?;
     let heirs = sample
         .running()
@@ -39,15 +39,14 @@ async fn address_reuse(world: &World) -> Result<(), Failure> {
         .count();
     match heirs {
         1 => Ok(()),
-        _ => Err(Failure::new("the address is used again", sample.describe())),
+        _ => Err(Failure::new("the address is reused", sample.describe())),
     }
 }
 
-/// Proves that nothing hangs on the first task: the founder dies and is replaced, and all copies
-/// come back.
+/// Checks that nothing depends on the bootstrap node: it dies and is replaced, and all replicas are rebuilt.
 pub(super) const KILL_FIRST: Scenario = Scenario {
     name: "kill-first",
-    about: "the founder dies under load: its peer leaves, its copies come back",
+    about: "the bootstrap node dies under load: its peer is removed and its replicas are rebuilt",
     cases: &[case!(
         "",
         setup,
@@ -57,8 +56,8 @@ pub(super) const KILL_FIRST: Scenario = Scenario {
     )],
 };
 
-/// Proves that the controller is no single point either: the task beside the Raft leader dies, and
-/// the next one finds the timers running.
+/// Checks that the controller is not a single point of failure: the Raft leader's task dies, and the next controller
+/// takes over with its failure timers already running.
 pub(super) const KILL_LEADER: Scenario = Scenario {
     name: "kill-leader",
     about: "the Raft leader and its controller die under load: another controller repairs",
@@ -71,11 +70,11 @@ async fn kill_one(world: &World, victim: Choose, why: &str) -> Result<(), Failur
     end(world, points).await
 }
 
-/// Proves that repair can be repeated: tasks chosen by the seed die one after the other
-/// (`--times`), and each time everything comes back.
+/// Checks that repair is repeatable: `--times` random tasks die one after the other, and the cluster recovers each
+/// time.
 pub(super) const KILL_ANY: Scenario = Scenario {
     name: "kill-any",
-    about: "any task dies, one after the other (--times): repaired each time",
+    about: "random tasks die one after the other (--times): the cluster is repaired each time",
     cases: &[case!("", setup, kill_any)],
 };
 
@@ -84,14 +83,14 @@ async fn kill_any(world: &World) -> Result<(), Failure> {
     let times = world.times.unwrap_or(3);
     for time in 1..=times {
         let victim = world.any(&world.ecs.running())?;
-        let why = format!("death {time} of {times}");
+        let why = format!("kill {time} of {times}");
         kill_and_repair(world, &points, &victim, &why).await?;
     }
     end(world, points).await
 }
 
-/// Proves that two tasks of different zones can die at once: four of six voters are a quorum, and
-/// each shard has a copy left.
+/// Checks that two tasks in different zones can die at once: four of six voters are a quorum, and each shard keeps a
+/// replica.
 pub(super) const KILL_TWO: Scenario = Scenario {
     name: "kill-two",
     about: "two tasks in different zones die at once under load",
@@ -108,8 +107,8 @@ async fn kill_two(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Proves that a whole zone can be lost: every task of one zone dies at once, no shard loses more
-/// than one copy, and the replacements get them back.
+/// Checks that the cluster survives the loss of a zone: no shard loses more than one replica, and the lost replicas are
+/// rebuilt on the replacement tasks.
 pub(super) const ZONE_LOSS: Scenario = Scenario {
     name: "zone-loss",
     about: "every task of one zone dies at once under load",
@@ -125,11 +124,11 @@ async fn zone_loss(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Proves that a plan survives its controller: a member dies, and as soon as its removal or a
-/// transfer has begun, so does the leader. The next controller ends what was begun.
+/// Checks that a repair survives its controller: a member dies, and the leader dies as soon as the removal or a
+/// transfer has started. The next controller finishes the repair.
 pub(super) const CONTROLLER_DIES_MID_PLAN: Scenario = Scenario {
     name: "controller-dies-mid-plan",
-    about: "a member dies, and the controller in the middle of healing that",
+    about: "a member dies, and then the controller dies during the repair",
     cases: &[
         case!("at-removal", setup_of_several, mid_plan, removing),
         case!("at-transfer", setup_of_several, mid_plan, transferring),
@@ -139,7 +138,7 @@ pub(super) const CONTROLLER_DIES_MID_PLAN: Scenario = Scenario {
 /// Whether repair has begun, given the dead peer.
 type Begun = fn(&Look, u64) -> bool;
 
-/// A copy of the dead peer was dropped, or it is out already.
+/// Whether the dead peer's replica has been dropped, or the peer has been removed.
 fn removing(look: &Look, dead: u64) -> bool {
     let Some(view) = look.newest() else {
         return false;
@@ -153,7 +152,7 @@ fn removing(look: &Look, dead: u64) -> bool {
     out || !shards.any(|copies| copies.contains_key(&dead))
 }
 
-/// A copy is on its way.
+/// Whether a shard transfer is running.
 fn transferring(look: &Look, _: u64) -> bool {
     !look.transfers().is_empty()
 }
@@ -167,10 +166,10 @@ async fn mid_plan(world: &World, begun: Begun) -> Result<(), Failure> {
     let watcher = world.watcher()?;
     let seen = || begun(&watcher.latest(), dead).then_some(());
     world
-        .aim("the first step of healing", timing::REPAIRED, seen)
+        .aim("the first repair step", timing::REPAIRED, seen)
         .await?;
     world
-        .kill(&world.leader()?, "its controller is healing")
+        .kill(&world.leader()?, "its controller is repairing the cluster")
         .await?;
     let fault = "a member and then the controller died";
     world.repaired(fault, since, world.size()).await?;
@@ -184,14 +183,13 @@ fn peer_of(world: &World, task: &Task) -> Result<u64, Failure> {
         .iter()
         .find(|holder| holder.task == task.number);
     let peer = holder.and_then(|holder| holder.peer());
-    peer.ok_or_else(|| Failure::new("a member answers", task.name()))
+    peer.ok_or_else(|| Failure::new("a member responds", task.name()))
 }
 
-/// Proves that a transfer whose target dies does not stand in the way: it is aborted, and the copy
-/// is made elsewhere.
+/// Checks that a transfer whose target dies is aborted, and that the replica is built elsewhere.
 pub(super) const DEAD_DURING_TRANSFER: Scenario = Scenario {
     name: "dead-during-transfer",
-    about: "a member dies, and then the task that its copy is on the way to",
+    about: "a member dies, and then the target of the transfer that replaces its replica",
     cases: &[case!("", setup_of_several, dead_during_transfer)],
 };
 
@@ -207,8 +205,10 @@ async fn dead_during_transfer(world: &World) -> Result<(), Failure> {
         world.ecs.task(&format!("t{}", look.task_of(transfer.to)?))
     };
     let target = world.aim("a transfer", timing::REPAIRED, target).await?;
-    world.kill(&target, "a copy is on its way to it").await?;
-    let fault = "a member and then the target of its copy died";
+    world
+        .kill(&target, "it is the target of a transfer")
+        .await?;
+    let fault = "a member and then a transfer target died";
     world.repaired(fault, since, world.size()).await?;
     end(world, points).await
 }

@@ -1,5 +1,5 @@
-//! Proves that the newest backup comes back by itself when every task and every disk is gone: exactly
-//! once, before anybody is served, and with all that was acknowledged before it was planned.
+//! Checks disaster recovery: after all tasks and disks are lost, the newest backup is restored automatically, exactly
+//! once, before any client is served, and with every write acknowledged before the backup started.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,9 @@ use crate::world::points::Points;
 use crate::world::points::rest::Target;
 use crate::world::restores;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "lose-everything",
-    about: "all tasks die at once: the newest backup comes back by itself before anybody is served",
+    about: "all tasks die at once: the newest backup is restored automatically before any client is served",
     cases: &[
         Case {
             name: "",
@@ -31,9 +30,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "described",
             setup: |keys| {
                 setup(keys);
-                // Copies of a new key move to their zones while backups are made.
+                // Replicas of a new shard key move between zones while backups run.
                 keys.allowed.events.push("set.incomplete");
-                // With fewer, a key has no three zones.
+                // With fewer tasks, a shard key may not span three zones.
                 keys.at_least = 6;
             },
             run: |world| Box::pin(described(world)),
@@ -89,13 +88,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Beside the usual collection.
+/// A second collection, in addition to [`COLLECTION`].
 const TENANTS: &str = "tenants";
-/// From one backup to the next.
+/// The backup interval.
 const EVERY: Duration = Duration::from_secs(6);
-/// A backup comes within so many slots: one may be missed when its controller has just changed.
+/// Spans several backup intervals, because a backup may be missed after a controller failover.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Silence is counted first, then a cluster is formed, and only then is anything restored.
+/// Time limit for disaster recovery: the loss timeout, then the bootstrap, then the restore.
 pub(super) const RESTORED: Duration = Duration::from_secs(90);
 
 pub(super) fn setup(setup: &mut Setup) {
@@ -110,24 +109,24 @@ pub(super) fn setup(setup: &mut Setup) {
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
     ];
     let events = [
-        // A machine that is busy sees slots begin too late, and says so.
+        // A busy machine can miss a scheduled backup.
         "set.missed",
-        // Whole files are synced: a small record that comes just then may wait for its answer.
+        // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
         "set.given_up",
         "set.part_failed",
         "set.not_taken",
-        // The cluster is lost, which a person must know.
+        // Losing the cluster raises an alarm.
         "alarm",
         "restore.finished",
         "restore.waits",
-        // The loss may come in the middle of a backup. Which one is restored is looked at.
+        // The loss may interrupt a backup. The scenario checks which backup is restored.
         "restore.skipped",
     ];
     setup.allowed.events.extend(events);
 }
 
-/// One task on the real Qdrant that makes backups only when it is asked.
+/// Sets up one task on a real Qdrant, with on-demand backups only.
 pub(super) fn quiet_setup(setup: &mut Setup) {
     (setup.size, setup.real, setup.generations) = (1, true, 2);
     setup.longest = Duration::from_secs(1800);
@@ -148,7 +147,7 @@ pub(super) fn quiet_setup(setup: &mut Setup) {
 pub(super) async fn replace_all(world: &World) -> Result<(), Failure> {
     let lost = world.ecs.running();
     let last = lost.iter().map(|task| task.number).max();
-    world.kill_all(&lost, "everything is lost").await?;
+    world.kill_all(&lost, "total loss").await?;
     let ready = || {
         let sample = world.observer.latest();
         sample
@@ -174,7 +173,7 @@ async fn all_die(world: &World) -> Result<(), Failure> {
     restored(world, points, since, from).await
 }
 
-/// Beside points: a second collection with a user's own shard key and limits, payload indexes, and aliases.
+/// Checks that shard keys, strict mode limits, payload indexes and aliases are restored along with the points.
 async fn described(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let (since, through) = (world.timeline.now(), world.leader()?);
@@ -184,7 +183,7 @@ async fn described(world: &World) -> Result<(), Failure> {
         key: Some("first".into()),
     };
     world.create_key(&through, &key, 2, None).await?;
-    let (what, tasks) = ("a key was created", world.size());
+    let (what, tasks) = ("a shard key was created", world.size());
     world.repaired(what, since, tasks).await?;
     for (collection, field, alias) in [
         (TENANTS, "city", "people"),
@@ -195,7 +194,7 @@ async fn described(world: &World) -> Result<(), Failure> {
     }
     world.limit(TENANTS).await?;
     let before = world.described().await?;
-    // The backup that is under way may have been planned before.
+    // The backup in progress may have started before these changes, so wait for two.
     let (points, _) = one_more(world, points).await?;
     let (mut points, then) = one_more(world, points).await?;
     let since = lose(world, &mut points, then).await?;
@@ -206,7 +205,10 @@ async fn described(world: &World) -> Result<(), Failure> {
         true => Ok(()),
         false => {
             let detail = format!("before: {before}; after: {after}");
-            Err(Failure::new("collections are what they were", detail))
+            Err(Failure::new(
+                "collection settings are restored unchanged",
+                detail,
+            ))
         }
     }
 }
@@ -216,28 +218,32 @@ async fn newest_is_bad(
     spoil: fn(&Backup) -> anyhow::Result<()>,
 ) -> Result<(), Failure> {
     let (points, then) = one_more(world, begin(world).await?).await?;
-    // Of what the newest holds more than the one before it nothing is promised.
+    // Writes that only the newest backup holds may be lost.
     let (mut points, _) = one_more(world, points).await?;
     let since = lose(world, &mut points, then).await?;
     let bad = newest(world)?;
-    spoil(&bad).context("spoil a backup")?;
-    world.fault(&[], format!("a byte of backup {} is another one", bad.id));
+    spoil(&bad).context("corrupt a backup")?;
+    world.fault(&[], format!("one byte of backup {} is corrupted", bad.id));
     let mut older = finished(world)?;
     older.retain(|backup| backup.id < bad.id);
     let from = older.pop().map(|backup| backup.id);
-    let from = from.ok_or_else(|| Failure::new("there is an older backup", "there is none"))?;
+    let from = from.ok_or_else(|| Failure::new("an older backup exists", "none was found"))?;
     restored(world, points, since, from).await
 }
 
-/// The collection comes from the backup before, and nobody is asked.
+/// The incomplete collection must be restored from the previous backup, without operator action.
 async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
-    // A backup in which nothing is complete is none.
+    // A backup needs at least one complete collection to be usable, so add a second collection.
     world
         .create(&world.leader()?, TENANTS, super::repairing::USUAL)
         .await?;
     world
-        .repaired("another collection", world.timeline.now(), world.size())
+        .repaired(
+            "another collection was created",
+            world.timeline.now(),
+            world.size(),
+        )
         .await?;
     let (points, then) = one_more(world, points).await?;
     let (mut points, _) = one_more(world, points).await?;
@@ -247,10 +253,10 @@ async fn newest_lacks_a_shard(world: &World) -> Result<(), Failure> {
     restored(world, points, since, newest.id).await
 }
 
-/// The new Qdrants take one collection only: it is served, and an alarm names the other.
+/// The new Qdrant nodes accept only one collection. It must be served, and an alarm must name the other.
 async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
-    // Not through the world, which would expect it back; with a copy on every task, so that none is moved.
+    // Create it directly, or the harness would expect it to be restored. A replica on every task avoids any moves.
     let host = world.leader()?.address.to_string();
     let weight = Weight {
         dimensions: 4,
@@ -266,7 +272,7 @@ async fn one_is_refused(world: &World) -> Result<(), Failure> {
     let since = lose(world, &mut points, then).await?;
     let from = newest(world)?;
     restored(world, points, since, from.id).await?;
-    let told = || {
+    let alarmed = || {
         let sample = world.observer.latest();
         let statuses = sample.running().filter_map(|view| view.status.as_ref());
         let mut alarms = statuses.flat_map(|status| &status.alarms);
@@ -274,21 +280,30 @@ async fn one_is_refused(world: &World) -> Result<(), Failure> {
         alarms.any(names).then_some(())
     };
     world
-        .aim("an alarm that names what is left out", PATIENCE, told)
+        .aim(
+            "an alarm that names the skipped collection",
+            PATIENCE,
+            alarmed,
+        )
         .await
 }
 
-/// Nobody takes it by itself that the newest backup lacks what an earlier one has; a person does.
+/// When the newest manifest is unreadable, the restore must wait until an operator chooses an older backup.
 async fn a_person_chooses(world: &World) -> Result<(), Failure> {
     let (points, then) = one_more(world, begin(world).await?).await?;
     let older = newest(world)?.id;
     let (mut points, _) = one_more(world, points).await?;
     let since = lose(world, &mut points, then).await?;
     let newest = newest(world)?;
-    newest.hide_manifest().context("spoil a manifest")?;
+    newest
+        .hide_manifest()
+        .context("make a manifest unreadable")?;
     world.fault(
         &[],
-        format!("the manifest of backup {} is from the future", newest.id),
+        format!(
+            "the manifest of backup {} has an unknown format version",
+            newest.id
+        ),
     );
     let waits = || {
         let sample = world.observer.latest();
@@ -299,18 +314,21 @@ async fn a_person_chooses(world: &World) -> Result<(), Failure> {
         })?;
         world.ecs.task(&view.id)
     };
-    let through = world.aim("a restore that waits", RESTORED, waits).await?;
+    let through = world
+        .aim("a restore that waits for the operator", RESTORED, waits)
+        .await?;
     let ask = Ask {
         owner: "rehearsal".to_owned(),
         backup: Some(older),
         ..Ask::default()
     };
     restores::decide(&through, &ask).await?;
-    world.step(format!("a person chooses backup {older}"));
+    world.step(format!("the operator chooses backup {older}"));
     restored(world, points, since, older).await
 }
 
-/// Writes on until a backup is finished that was planned after now; gives what was acknowledged now.
+/// Keeps writing until a backup that starts after this call has finished. Also returns the writes acknowledged before
+/// the call.
 pub(super) async fn one_more(
     world: &World,
     points: Points,
@@ -319,14 +337,14 @@ pub(super) async fn one_more(
     let backup = super::scheduled_backups::next(world).await?;
     let held = then.len();
     world.step(format!(
-        "backup {} is complete; {held} points were there before",
+        "backup {} is complete; {held} points were acknowledged before it",
         backup.id
     ));
     points.more(world, 10).await?;
     Ok((points, then))
 }
 
-/// Every task dies with its disk; gives when.
+/// Kills all tasks with their disks, and returns the time of the loss.
 pub(super) async fn lose(
     world: &World,
     points: &mut Points,
@@ -337,11 +355,11 @@ pub(super) async fn lose(
     let since = world.timeline.now();
     let tasks = world.ecs.running();
     world.watcher()?.lost();
-    world.kill_all(&tasks, "everything is lost").await?;
+    world.kill_all(&tasks, "total loss").await?;
     Ok(since)
 }
 
-/// The finished backups, the oldest first.
+/// Returns the finished backups, oldest first.
 fn finished(world: &World) -> Result<Vec<Backup>, Failure> {
     let mut all = backups::all(world)?;
     all.retain(|backup| backup.manifest.is_some() && !backup.tombstone);
@@ -350,11 +368,11 @@ fn finished(world: &World) -> Result<Vec<Backup>, Failure> {
 
 pub(super) fn newest(world: &World) -> Result<Backup, Failure> {
     let newest = finished(world)?.pop();
-    newest.ok_or_else(|| Failure::new("there is a backup", "there is none"))
+    newest.ok_or_else(|| Failure::new("a backup exists", "none was found"))
 }
 
-/// Waits until the cluster is whole again after everything was lost at `since`, and reads what must be
-/// there: the backup `from`, and no less than what `points` were promised.
+/// Waits for recovery from a total loss at `since`, then checks that backup `from` was restored and that it holds every
+/// write that `points` expects.
 pub(super) async fn restored(
     world: &World,
     points: Points,
@@ -364,7 +382,7 @@ pub(super) async fn restored(
     restored_within(world, points, since, from, world.size(), RESTORED).await
 }
 
-/// The same with so many tasks, and so much time.
+/// Like [`restored`], with a given task count and time limit.
 pub(super) async fn restored_within(
     world: &World,
     mut points: Points,
@@ -374,20 +392,20 @@ pub(super) async fn restored_within(
     bound: Duration,
 ) -> Result<(), Failure> {
     let from = from.to_string();
-    let what = "the generation that is restored into";
+    let what = "the new generation";
     let formed = || world.efs.formed(2).then_some(());
     world.aim(what, RESTORED, formed).await?;
     world
-        .repaired_within("everything was lost", since, tasks, bound)
+        .repaired_within("a total loss", since, tasks, bound)
         .await?;
     let took = world.timeline.now() - since;
-    world.step(format!("restored {took:.1} s after everything was lost"));
+    world.step(format!("restored {took:.1} s after the total loss"));
     points.resume();
     points.more(world, 30).await?;
     let formed = world.efs.all_formed();
     if formed.len() > world.setup.generations {
-        let detail = format!("{formed:?} are formed");
-        return Err(Failure::new("it is restored once", detail));
+        let detail = format!("generations {formed:?} have formed");
+        return Err(Failure::new("the cluster is restored exactly once", detail));
     }
     let taken = taken(world).await?;
     if taken != from {
@@ -397,8 +415,8 @@ pub(super) async fn restored_within(
     nobody_served_less(world, points).await
 }
 
-/// Nothing that was promised is missing, and through every task that called itself ready, all the time, nobody has
-/// read less, or found no collection at all.
+/// Checks that no expected write is missing, and that no ready task ever returned stale data or a 404 for the
+/// collection.
 pub(super) async fn nobody_served_less(world: &World, points: Points) -> Result<(), Failure> {
     let tally = points.audit(world).await?;
     let absent = |complaint: &&String| complaint.contains("404");
@@ -407,15 +425,18 @@ pub(super) async fn nobody_served_less(world: &World, points: Points) -> Result<
         (0, 0) => Ok(()),
         (stale, absent) => {
             let detail = format!(
-                "{stale} reads found less, {absent} nothing: {:?}",
+                "{stale} reads were stale and {absent} returned 404: {:?}",
                 tally.complaints
             );
-            Err(Failure::new("nobody serves before it is restored", detail))
+            Err(Failure::new(
+                "no task serves before the restore completes",
+                detail,
+            ))
         }
     }
 }
 
-/// The backup that was restored, as the cluster's own record says.
+/// Returns the id of the restored backup, from the cluster metadata.
 async fn taken(world: &World) -> Result<String, Failure> {
     let (client, leader) = (ask::client().context("build a client")?, world.leader()?);
     let path = format!("/cluster/metadata/keys/{RESTORE_KEY}");
@@ -424,6 +445,11 @@ async fn taken(world: &World) -> Result<String, Failure> {
     let backup = record
         .as_ref()
         .and_then(|record| record.get("set")?.as_str());
-    let none = || Failure::new("the restore is on record", format!("{record:?}"));
+    let none = || {
+        Failure::new(
+            "the cluster metadata records the restore",
+            format!("{record:?}"),
+        )
+    };
     backup.map(str::to_owned).ok_or_else(none)
 }

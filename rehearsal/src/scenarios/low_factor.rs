@@ -1,15 +1,13 @@
-//! Proves that nobody has to know about copies: a collection created without a number gets our
-//! defaults, one created with too few copies gets the rest, and both outlive the death of a task
-//! under load.
+//! Checks that users need not set a replication factor: a collection without one gets the entrypoint's default, one
+//! with too few replicas gets more, and both survive the loss of a task under load.
 
 use super::prelude::*;
 use super::repairing::{COLLECTION, USUAL, Wanted, end, kill_and_repair, setup, writing};
 use crate::world::repair::NewCollection;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "low-factor",
-    about: "collections that ask for nothing, or for one copy, get three, and outlive a death",
+    about: "collections created with the default or one replica get three, and survive the loss of a task",
     cases: &[Case {
         name: "",
         setup,

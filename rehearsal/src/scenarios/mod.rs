@@ -1,5 +1,4 @@
-//! All scenarios, in the order in which `--list` shows them. A family of small ones shares a file.
-//! Owns: the list. Must not: hold a scenario itself.
+//! The list of all scenarios, in the order of `--list`. Small related scenarios share a file.
 
 mod backups_store;
 mod balancer;
@@ -57,7 +56,7 @@ mod watched;
 
 use crate::scenario::Scenario;
 
-/// What nearly every scenario needs.
+/// Imports and helpers that most scenarios use.
 mod prelude {
     pub(super) use std::sync::Arc;
     pub(super) use std::time::Duration;
@@ -68,7 +67,7 @@ mod prelude {
     pub(super) use crate::verdict::Failure;
     pub(super) use crate::world::World;
 
-    /// A [`Case`] from its name, its setup, its async function and that function's arguments after the world.
+    /// Builds a [`Case`] from a name, a setup function, an async function and any arguments that follow the world.
     macro_rules! case {
         ($name:literal, $setup:expr, $run:ident $(, $argument:expr)*) => {
             Case {
@@ -83,29 +82,29 @@ mod prelude {
     /// Chooses the task that a fault hits.
     pub(super) type Choose = fn(&World) -> Result<Arc<Task>, Failure>;
 
-    /// The setup of a case that needs a quorum after the loss of one task.
+    /// Requires three tasks, so that a quorum survives the loss of one.
     pub(super) fn three_tasks(setup: &mut Setup) {
         setup.at_least = 3;
     }
 
-    /// Starts all tasks and waits until they are one cluster at rest.
+    /// Starts all tasks and waits until they form one stable cluster.
     pub(super) async fn form(world: &World) -> Result<(), Failure> {
         world.ecs.scale(world.size());
         settled(world).await
     }
 
-    /// Waits until all tasks are one cluster at rest.
+    /// Waits until all tasks are ready members of one cluster.
     pub(super) async fn settled(world: &World) -> Result<(), Failure> {
         world.rest(world.size()).await.map(drop)
     }
 
-    /// Kills a task and waits until the cluster is at rest with its replacement.
+    /// Kills a task and waits until its replacement has joined and is ready.
     pub(super) async fn replace(world: &World, victim: Choose, why: &str) -> Result<(), Failure> {
         world.kill(&victim(world)?, why).await?;
         settled(world).await
     }
 
-    /// A running task that is neither the founder nor the leader: the most ordinary one.
+    /// Picks a running task that is neither the bootstrap node nor the leader, or the last task if there is none.
     pub(super) fn ordinary(world: &World) -> Result<Arc<Task>, Failure> {
         let (founder, leader) = (world.founder()?.number, world.leader()?.number);
         let running = world.ecs.running();
@@ -116,20 +115,22 @@ mod prelude {
         found
             .or(running.last())
             .cloned()
-            .ok_or_else(|| Failure::new("a task runs", "none does"))
+            .ok_or_else(|| Failure::new("a task is running", "no task is running"))
     }
 
-    /// Watches for a while that nobody forms a generation beyond the first `known`.
+    /// Checks for [`timing::WATCH`] that the store records no more than `known` generations.
     pub(super) async fn nobody_founds(world: &World, known: usize) -> Result<(), Failure> {
         let formed = |_: &_| {
             let formed = world.efs.all_formed();
-            (formed.len() > known).then(|| format!("{formed:?} are formed"))
+            (formed.len() > known).then(|| format!("generations {formed:?} have formed"))
         };
-        world.never("nobody founds", timing::WATCH, formed).await
+        world
+            .never("no new generation is bootstrapped", timing::WATCH, formed)
+            .await
     }
 }
 
-/// Every scenario; the first is what runs without an argument.
+/// All scenarios. The first one is the default.
 pub(crate) const ALL: &[&Scenario] = &[
     &bootstrap::FIRST_LIGHT,
     &bootstrap::COLD_START,

@@ -1,16 +1,15 @@
-//! Proves what happens to a minority that is cut off: it is removed and its copies are made again,
-//! and when it comes back it is fenced within a bound, keeps its data aside and joins anew. The tasks
-//! vanish from the network and stand still, so that on waking they believe what they believed before.
+//! Checks that a partitioned minority is removed and its replicas are rebuilt. When it returns, it is fenced within a
+//! time limit, quarantines its data and rejoins. The tasks are also frozen, so that they return with a stale view of
+//! the cluster.
 
 use super::prelude::*;
 use super::repairing::{begin, end, followers, setup_of_several};
 use crate::ecs::cut::Cut;
 use crate::ecs::task::Pause;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "partition",
-    about: "two members are cut off until they are removed: they come back as new peers",
+    about: "two members are partitioned until they are removed: they rejoin as new peers",
     cases: &[
         Case {
             name: "followers",
@@ -25,13 +24,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// A removed member that wakes takes writes of the old cluster for no longer.
+/// How long a removed member may still accept writes after it resumes.
 const FENCED: Duration = Duration::from_secs(2);
 
 fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.breakable_network = true;
-    // Those that wake are told by everybody that they are removed, and say so.
+    // The returning tasks log these when they learn that they were removed.
     let woken = [
         "alarm",
         "store.*",
@@ -57,14 +56,19 @@ async fn run(world: &World, leader: bool) -> Result<(), Failure> {
         world.repairing.harm(task);
         task.pause(Pause::Whole);
     }
-    world.fault(&cut.iter().collect::<Vec<_>>(), "cut off from all others");
+    world.fault(
+        &cut.iter().collect::<Vec<_>>(),
+        "partitioned from all other tasks",
+    );
     let left = world.size() - cut.len();
-    world.repaired("two were cut off", since, left).await?;
+    world
+        .repaired("two tasks were partitioned", since, left)
+        .await?;
     points.more(world, 30).await?;
     let peers: Vec<_> = cut.iter().map(|task| peer_of(world, task)).collect();
 
     let since = world.timeline.now();
-    world.fault(&cut.iter().collect::<Vec<_>>(), "back again");
+    world.fault(&cut.iter().collect::<Vec<_>>(), "the partition heals");
     drop(network);
     for task in &cut {
         world.repairing.harm(task);
@@ -72,7 +76,7 @@ async fn run(world: &World, leader: bool) -> Result<(), Failure> {
     }
     points.until_deaf(world, &cut, FENCED).await?;
     world
-        .repaired("they came back", since, world.size())
+        .repaired("the partitioned tasks returned", since, world.size())
         .await?;
     for (task, before) in cut.iter().zip(peers) {
         let after = peer_of(world, task);

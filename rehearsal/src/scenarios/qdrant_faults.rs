@@ -9,20 +9,19 @@ use crate::world::qdrants::who;
 
 fn outage(setup: &mut Setup) {
     super::repairing::setup(setup);
-    // That nothing commits for so long is worth an alarm.
+    // A long period without Raft commits raises an alarm.
     setup.allowed.events = vec!["alarm", "qdrant.*", "action.failed"];
 }
 
-/// Proves that a common cause cannot throw disks away: when no Qdrant of the service starts any
-/// more, every task keeps its data and tries again, for longer than the loss time-out, and all come
-/// back as they were once the cause is gone.
+/// Checks that a fault common to all tasks discards no data. While no Qdrant can start, every task keeps its disk and
+/// retries for longer than the loss timeout; once the fault clears, the same cluster returns.
 pub(super) const CRASH_LOOP_EVERYWHERE: Scenario = Scenario {
     name: "crash-loop-everywhere",
-    about: "every Qdrant ends and none starts for a while: no disk is thrown away, all come back",
+    about: "every Qdrant crash-loops for a while: no data is discarded, and all recover",
     cases: &[case!("", breakable_outage, crash_loop_everywhere)],
 };
 
-/// Longer than the time after which a generation may be taken for lost.
+/// Longer than the loss timeout, after which a generation may be declared lost.
 const BROKEN: Duration = timing::LOSS.saturating_mul(2);
 
 fn breakable_outage(setup: &mut Setup) {
@@ -39,25 +38,24 @@ async fn crash_loop_everywhere(world: &World) -> Result<(), Failure> {
     world.signal_qdrants(
         &tasks,
         Signal::SIGKILL,
-        "every Qdrant ends, and none starts",
+        "every Qdrant is killed and fails to restart",
     );
     world.nobody_is_replaced(BROKEN).await?;
     qdrant.set(false)?;
     let since = world.timeline.now();
-    world.fault(&[], "Qdrant starts again");
+    world.fault(&[], "Qdrant can start again");
     world
-        .repaired("no Qdrant started", since, world.size())
+        .repaired("every Qdrant crash-looped", since, world.size())
         .await?;
     world.same_as(&before)?;
     end(world, points).await
 }
 
-/// Proves that one task whose Qdrant cannot run with what its disk holds is repaired in place: by the
-/// controller's permission its data is quarantined, it begins anew, and every copy is back, without
-/// a point lost and without a task replaced.
+/// Checks that a task whose Qdrant cannot run on its data is repaired in place. With the controller's permission it
+/// quarantines the data and rejoins empty; no point is lost and no task is replaced.
 pub(super) const CRASH_LOOP_ONE: Scenario = Scenario {
     name: "crash-loop-one",
-    about: "one Qdrant ends again and again on its disk: the data is quarantined by permission, all copies return",
+    about: "one Qdrant crash-loops on its data: the data is quarantined and the replicas are rebuilt",
     cases: &[case!("", crash_loop_one_setup, crash_loop_one)],
 };
 
@@ -84,10 +82,10 @@ async fn crash_loop_one(world: &World) -> Result<(), Failure> {
     world.signal_qdrants(
         &[Arc::clone(&task)],
         Signal::SIGKILL,
-        "one Qdrant ends, and cannot run with its disk any more",
+        "one Qdrant is killed and can no longer run on its data",
     );
     world
-        .until("the task is another peer", timing::REPAIRED, |sample| {
+        .until("the task has a new peer id", timing::REPAIRED, |sample| {
             let now = who(sample);
             let mut ours = now.iter().filter(|(number, ..)| *number == task.number);
             ensure!(
@@ -98,18 +96,14 @@ async fn crash_loop_one(world: &World) -> Result<(), Failure> {
         })
         .await?;
     world
-        .repaired(
-            "one Qdrant could not run with its disk",
-            since,
-            world.size(),
-        )
+        .repaired("one Qdrant could not run on its data", since, world.size())
         .await?;
     let after = who(&world.observer.latest());
     let changed: Vec<_> = after.iter().filter(|now| !before.contains(now)).collect();
     if !matches!(changed[..], [(number, Some(_), _)] if *number == task.number) {
         let detail = format!("before {before:?}, after {after:?}");
         return Err(Failure::new(
-            "the same task is another peer, and all others are as they were",
+            "only the affected task gets a new peer id",
             detail,
         ));
     }
@@ -117,30 +111,30 @@ async fn crash_loop_one(world: &World) -> Result<(), Failure> {
     let kept = std::fs::read_dir(&quarantined).is_ok_and(|mut entries| entries.next().is_some());
     if !kept {
         return Err(Failure::new(
-            "what was quarantined is kept",
+            "quarantined data is kept",
             quarantined.display().to_string(),
         ));
     }
     end(world, points).await
 }
 
-/// Proves that a Qdrant in trouble is no reason to kill its task: all killed at once as by the
-/// out-of-memory killer, or all too busy to answer for longer than the loss time-out, every
-/// container health check stays green, and the same cluster comes back on its disks.
+/// Checks that ECS does not replace tasks whose Qdrant is failing. When every Qdrant is killed at once (as by the OOM
+/// killer) or is unresponsive for longer than the loss timeout, the container health checks keep passing and the same
+/// cluster recovers from its disks.
 pub(super) const BUSY_EVERYWHERE: Scenario = Scenario {
     name: "busy-everywhere",
-    about: "all Qdrants are killed at once, or stand still: ECS kills nobody, all come back",
+    about: "every Qdrant is killed or frozen at once: ECS replaces no task, and all recover",
     cases: &[case!("killed", outage, killed), case!("busy", outage, busy)],
 };
 
-/// Longer than the time after which a generation may be taken for lost.
+/// Longer than the loss timeout, after which a generation may be declared lost.
 const BUSY: Duration = timing::LOSS.saturating_add(timing::DEAD);
 
 async fn killed(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let before = who(&world.observer.latest());
     for round in 1..=3 {
-        let why = format!("every Qdrant is killed, time {round}");
+        let why = format!("every Qdrant is killed (round {round})");
         let since = world.timeline.now();
         world.signal_qdrants(&world.ecs.running(), Signal::SIGKILL, &why);
         world.nobody_is_replaced(timing::CLAIM).await?;
@@ -154,25 +148,25 @@ async fn busy(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let before = who(&world.observer.latest());
     let tasks = world.ecs.running();
-    world.signal_qdrants(&tasks, Signal::SIGSTOP, "every Qdrant stands still");
+    world.signal_qdrants(&tasks, Signal::SIGSTOP, "every Qdrant freezes");
     world.nobody_is_replaced(BUSY).await?;
     let since = world.timeline.now();
-    world.signal_qdrants(&tasks, Signal::SIGCONT, "every Qdrant goes on");
+    world.signal_qdrants(&tasks, Signal::SIGCONT, "every Qdrant resumes");
     world
-        .repaired("all Qdrants stood still", since, world.size())
+        .repaired("every Qdrant froze", since, world.size())
         .await?;
     world.same_as(&before)?;
     end(world, points).await
 }
 
-/// Proves that a task whose Qdrant hangs for good says that it is not ready, ends by itself, and takes nothing with it.
+/// Checks that a task whose Qdrant hangs permanently reports not ready and exits, without data loss.
 pub(super) const QDRANT_HANGS: Scenario = Scenario {
     name: "qdrant-hangs",
-    about: "one Qdrant hangs for good: its task ends by the controller's permission",
+    about: "one Qdrant hangs permanently: its task exits with the controller's permission",
     cases: &[case!("", hangs_setup, qdrant_hangs)],
 };
 
-/// The controller's patience is two minutes.
+/// Longer than the two minutes that the controller waits for a hung Qdrant.
 const UNREADY: Duration = Duration::from_secs(180);
 
 fn hangs_setup(setup: &mut Setup) {
@@ -198,9 +192,13 @@ async fn qdrant_hangs(world: &World) -> Result<(), Failure> {
             .clone()?;
         (!status.ready).then_some(status.ready_reason)
     };
-    world.step(world.aim("it is not ready", UNREADY, unready).await?);
+    world.step(
+        world
+            .aim("the task to report not ready", UNREADY, unready)
+            .await?,
+    );
     world
-        .aim("its end", timing::STOP * 2, || hung.ended())
+        .aim("the task to exit", timing::STOP * 2, || hung.ended())
         .await?;
     let since = world.timeline.now();
     world.repaired("a Qdrant hung", since, world.size()).await?;

@@ -14,14 +14,14 @@ use crate::ecs::task::Pause;
 /// reboot, recover their quorum with all data.
 pub(super) const ADDRESSES_CHANGE: Scenario = Scenario {
     name: "addresses-change",
-    about: "all tasks restart on their disks, most or all at other addresses: quorum recovery keeps the data",
+    about: "all tasks restart on their disks, most or all with new addresses: quorum recovery keeps the data",
     cases: &[
         case!("most", setup, addresses_change, 1),
         case!("all", setup, addresses_change, 0),
     ],
 };
 
-/// A simulated task cannot change its address, so the disks are made to remember another one.
+/// A simulated task cannot change its address, so this rewrites the addresses in each Raft state file instead.
 async fn addresses_change(world: &World, unmoved: usize) -> Result<(), Failure> {
     let points = begin(world).await?;
     harm_all(world);
@@ -52,11 +52,11 @@ async fn addresses_change(world: &World, unmoved: usize) -> Result<(), Failure> 
     end(world, points).await
 }
 
-/// Proves that half of the voters can die at once: the other half goes on as the next generation with
-/// its data, whether replacements come at once or only later, and no empty one founds.
+/// Checks that when half of the voters die at once, the survivors continue as the next generation with their data.
+/// Replacements may start at once or later, and none of them bootstraps an empty cluster.
 pub(super) const HALF_LOST: Scenario = Scenario {
     name: "half-lost",
-    about: "three of six die at once: the survivors go on with their data, exactly one generation on",
+    about: "three of six tasks die at once: the survivors continue with their data as the next generation",
     cases: &[
         case!("replaced", setup, half_lost, true),
         case!("unreplaced", setup, half_lost, false),
@@ -75,7 +75,7 @@ async fn half_lost(world: &World, replaced: bool) -> Result<(), Failure> {
     if !replaced {
         let left = world.size() - lost.len();
         world
-            .repaired("half died and nobody came", since, left)
+            .repaired("half of the voters died without replacements", since, left)
             .await?;
         no_replacements(world, false);
     }
@@ -86,11 +86,11 @@ async fn half_lost(world: &World, replaced: bool) -> Result<(), Failure> {
     one_more(world, points).await
 }
 
-/// Proves that two of three zones can be lost at once: the third goes on as the next generation with
-/// the one copy of every shard that it holds, and the replacements get theirs from there.
+/// Checks that when two of three zones are lost at once, the third continues as the next generation with its one
+/// replica of every shard, from which the replacement tasks are filled.
 pub(super) const TWO_ZONE_LOSS: Scenario = Scenario {
     name: "two-zone-loss",
-    about: "every task of two zones dies at once: the third goes on with its data",
+    about: "every task in two zones dies at once: the third zone continues with its data",
     cases: &[case!("", setup, two_zone_loss)],
 };
 
@@ -108,16 +108,16 @@ async fn two_zone_loss(world: &World) -> Result<(), Failure> {
     one_more(world, points).await
 }
 
-/// Proves that a majority that was given up and comes back does no harm: it stood still, out of reach
-/// and out of DNS, for so long that the minority went on without it. On waking it takes no writes for
-/// longer than a bound, keeps its data aside and joins anew.
+/// Checks that a returning majority causes no split brain. It is frozen, partitioned and removed from DNS until the
+/// minority has recovered quorum. On resuming, it stops accepting writes within a time limit, quarantines its data and
+/// rejoins.
 pub(super) const MAJORITY_RETURNS: Scenario = Scenario {
     name: "majority-returns",
-    about: "four of six vanish until the others have gone on, and wake: fenced, and new peers",
+    about: "four of six tasks vanish until quorum is recovered, then return: they are fenced and rejoin",
     cases: &[case!("", returns_setup, majority_returns)],
 };
 
-/// Who wakes takes writes of the generation that has ended for no longer.
+/// How long a resumed task may still accept writes for the old generation.
 const FENCED: Duration = Duration::from_secs(2);
 
 fn returns_setup(returns: &mut Setup) {
@@ -139,7 +139,7 @@ async fn majority_returns(world: &World) -> Result<(), Failure> {
         Names::deregister(&world.dns, &task.id);
     }
     let all: Vec<&Arc<Task>> = away.iter().collect();
-    world.fault(&all, "they stand still, out of reach and out of DNS");
+    world.fault(&all, "frozen, partitioned and removed from DNS");
     let left = world.size() - away.len();
     world.repaired("the majority vanished", since, left).await?;
     points.more(world, 30).await?;
@@ -151,19 +151,19 @@ async fn majority_returns(world: &World) -> Result<(), Failure> {
         Names::register(&world.dns, &task.id, task.address);
         task.resume();
     }
-    world.fault(&all, "they are back and go on");
+    world.fault(&all, "reconnected and resumed");
     points.until_deaf(world, &away, FENCED).await?;
     world
         .repaired("the majority came back", since, world.size())
         .await?;
     if let Some(task) = away.iter().find(|task| !task.running()) {
-        let detail = format!("{} has ended", task.name());
-        return Err(Failure::new("who comes back joins anew", detail));
+        let detail = format!("{} has exited", task.name());
+        return Err(Failure::new("a returning task rejoins", detail));
     }
     one_more(world, points).await
 }
 
-/// The world of such a scenario: one generation more is formed, with alarms.
+/// Allows the second generation and the alarms that a quorum recovery causes.
 fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.at_least = 6;
@@ -178,8 +178,8 @@ fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(more);
 }
 
-/// The tasks of so many zones, and so many of the next one: as copies are spread over the zones, one
-/// copy of every shard is left with the others.
+/// Returns all tasks of the first `zones` zones, plus `more` tasks of the next zone. Replicas are spread over the
+/// zones, so the remaining tasks hold a replica of every shard.
 fn of_zones(world: &World, zones: usize, more: usize) -> Vec<Arc<Task>> {
     let running = world.ecs.running();
     let mut letters: Vec<&str> = running.iter().map(|task| task.zone.as_str()).collect();
@@ -198,26 +198,26 @@ fn of_zones(world: &World, zones: usize, more: usize) -> Vec<Arc<Task>> {
     chosen
 }
 
-/// Whatever is done to the others, also the survivors' copies come and go until it is repaired.
+/// Marks every task as faulted, because quorum recovery also changes the survivors' replicas.
 fn harm_all(world: &World) {
     for task in world.ecs.running() {
         world.repairing.harm(&task);
     }
 }
 
-/// No task is launched from now on, or again.
+/// Blocks or unblocks task launches in all zones.
 fn no_replacements(world: &World, none: bool) {
     for task in world.ecs.tasks() {
         world.ecs.shut_zone(&task.zone, none);
     }
 }
 
-/// Nothing that was acknowledged is lost, and there is exactly one generation more than before.
+/// Checks that exactly one new generation has formed and that no acknowledged write is lost.
 async fn one_more(world: &World, points: Points) -> Result<(), Failure> {
     let formed = world.efs.all_formed();
     if formed.len() != 2 {
-        let detail = format!("{formed:?} are formed");
-        return Err(Failure::new("one generation more", detail));
+        let detail = format!("generations {formed:?} have formed");
+        return Err(Failure::new("exactly one new generation forms", detail));
     }
     end(world, points).await
 }

@@ -1,4 +1,4 @@
-//! Proves that no setting of a collection stops its backup or its restore, or is another one afterwards.
+//! Checks that collections with any settings can be backed up and restored, and keep those settings.
 
 use anyhow::Result;
 use rand::rngs::StdRng;
@@ -11,10 +11,9 @@ use super::lose_everything::{quiet_setup, replace_all};
 use super::prelude::*;
 use crate::direct::Direct;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "random-collections",
-    about: "collections with random settings and indexes are the same after a total loss",
+    about: "collections with random settings and indexes are restored unchanged after a total loss",
     cases: &[Case {
         name: "",
         setup: |world| {
@@ -68,8 +67,8 @@ async fn create(direct: &Direct, host: &str, name: &str, random: &mut StdRng) ->
     direct.change(host, name, &part("change")).await
 }
 
-/// All settings, and then all points. Reading those takes the owner's limits away, and `prevent_unoptimized`, under
-/// which Qdrant hides points now and then.
+/// Reads the settings and then the points of each collection. To read the points it disables strict mode, and
+/// `prevent_unoptimized`, under which Qdrant sometimes hides points.
 async fn everything(
     world: &World,
     direct: &Direct,
@@ -122,7 +121,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     {
         None => Ok(()),
         Some((before, after)) => Err(Failure::new(
-            "a collection is what it was",
+            "a collection is restored unchanged",
             format!("{before} became {after}"),
         )),
     }

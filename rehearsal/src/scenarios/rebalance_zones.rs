@@ -1,6 +1,5 @@
-//! Proves that ECS may level its zones: after a zone was away for a while all tasks run in the
-//! others; when it is back, ECS starts a task there and stops one elsewhere until all are even, and
-//! copies follow.
+//! Checks Availability Zone rebalancing. After a zone outage all tasks run in the other zones. When the zone returns,
+//! ECS starts tasks there and stops others until the zones are even, and the replicas follow.
 
 use anyhow::ensure;
 
@@ -8,10 +7,9 @@ use super::prelude::*;
 use super::repairing::end;
 use super::rolling::{begin, setup};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "rebalance-zones",
-    about: "a zone was away; ECS levels its tasks when it is back, and copies follow",
+    about: "ECS rebalances its tasks after a zone outage, and the replicas follow",
     cases: &[Case {
         name: "",
         setup: |world| {
@@ -36,11 +34,11 @@ async fn run(world: &World) -> Result<(), Failure> {
         .await?;
     points.more(world, 100).await?;
 
-    let begun = world.rolls("zones were levelled")?;
+    let begun = world.rolls("the zones were rebalanced")?;
     world.ecs.shut_zone(&away, false);
     let bound = timing::ROLL * u32::try_from(tasks.len() + 1).unwrap_or(u32::MAX);
     world
-        .until("as many tasks in the zone as before", bound, |_| {
+        .until("the zone has as many tasks as before", bound, |_| {
             let mut running = world.ecs.running();
             running.retain(|task| task.zone == away && task.stopping().is_none());
             ensure!(

@@ -1,13 +1,12 @@
-//! Proves that the record of a killed task leaves the store by itself, and those of the living stay,
-//! also of one that stands still for a while.
+//! Checks that a killed task's heartbeat record is removed from the store, and that the records of live tasks stay,
+//! even if one freezes for a while.
 
 use std::collections::BTreeSet;
 
 use super::prelude::*;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
-    name: "records-swept",
+    name: "heartbeat records of killed tasks are removed from the store; those of live tasks stay",
     about: "the records of killed tasks leave the store, those of the living stay",
     cases: &[Case {
         name: "",
@@ -20,29 +19,32 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     }],
 };
 
-/// A record goes after four loss time-outs of silence, counted in steps of half of one.
+/// A record is removed after four loss timeouts without a heartbeat, checked every half loss timeout.
 const SWEPT: Duration = timing::LOSS.saturating_mul(7);
 
 async fn run(world: &World) -> Result<(), Failure> {
     form(world).await?;
     let dead = ordinary(world)?;
-    world.kill(&dead, "its record stays behind").await?;
+    world.kill(&dead, "its record remains in the store").await?;
     world.rest(world.size()).await?;
     let kept = || world.efs.members().contains(&dead.id);
     if !kept() {
-        let detail = format!("{} has none", dead.name());
-        return Err(Failure::new("a record outlives its task for long", detail));
+        let detail = format!("{} has no record", dead.name());
+        return Err(Failure::new(
+            "a dead task's record is not removed early",
+            detail,
+        ));
     }
     let slow = ordinary(world)?;
     world.freeze(&slow, timing::CLAIM).await;
     let swept = || (!kept()).then_some(());
-    world.aim("the record to be swept", SWEPT, swept).await?;
+    world.aim("the removal of the record", SWEPT, swept).await?;
     let living: BTreeSet<String> = (world.ecs.running().iter())
         .map(|task| task.id.clone())
         .collect();
     let there = || (world.efs.members() == living).then_some(());
     world
-        .aim("a record of every living task", timing::REST, there)
+        .aim("a record for every live task", timing::REST, there)
         .await?;
     world.rest(world.size()).await.map(drop)
 }

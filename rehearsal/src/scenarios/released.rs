@@ -1,11 +1,11 @@
-//! Proves that a cluster of the released version becomes one of this version in a rollout, and goes back, under
-//! writes; that a backup made by either is restored by the other; and that the old backups go in their time.
+//! Checks a rolling update from the released version to this one and back, under writes. Each version must restore the
+//! other's backup, and this version must prune the old version's backups when they expire.
 
 use anyhow::Context;
 
 use super::corrupt_backup::made;
 use super::prelude::*;
-// The light load: to the released version, which does not name its Qdrant, copies go point by point.
+// Use the light load: the released version does not report its Qdrant version, so transfers to it stream records.
 use super::repairing::begin;
 use super::restore_beside::under;
 use super::rolling::{end, of_revision};
@@ -15,10 +15,9 @@ use crate::older;
 use crate::world::backups::{self, Backup};
 use crate::world::points::Points;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "released",
-    about: "from the released version of the entrypoint to this one and back, each with a backup of the other",
+    about: "upgrade from the released entrypoint and roll back; each version restores the other's backup",
     cases: &[
         Case {
             name: "",
@@ -49,7 +48,7 @@ fn setup(setup: &mut Setup) {
     super::rolling::setup(setup, 100, 117);
     setup.released = true;
     setup.longest = Duration::from_secs(900);
-    // By hand alone.
+    // On-demand backups only.
     setup.env = vec![
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h".to_owned()),
@@ -57,7 +56,7 @@ fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(EVENTS);
 }
 
-/// The first revision of every world runs this version.
+/// Revision 1 of the task definition always runs the version under test.
 const THIS: u32 = 1;
 
 async fn run(world: &World) -> Result<(), Failure> {
@@ -72,12 +71,18 @@ async fn run(world: &World) -> Result<(), Failure> {
     restore(world, &points, &backup, then, under("from-the-released")).await?;
     let (then, backup) = (points.acknowledged(), made(world).await?);
 
-    rolled(world, &points, released, "the released version came back").await?;
+    rolled(
+        world,
+        &points,
+        released,
+        "the released version was rolled out again",
+    )
+    .await?;
     restore(world, &points, &backup, then, under("from-this")).await?;
     end(world, points).await
 }
 
-/// This version deletes the backups of the released one when their time has come, all but the pinned one.
+/// Checks that this version deletes the released version's expired backups, except the pinned one.
 async fn pruned(world: &World) -> Result<(), Failure> {
     let mut released = older::image(&world.qdrant, world.folder())?;
     released
@@ -101,21 +106,21 @@ async fn pruned(world: &World) -> Result<(), Failure> {
         old.eq([pinned.id]).then_some(())
     };
     world
-        .aim("the end of the old backups", PATIENCE, only_the_pinned)
+        .aim("the deletion of the old backups", PATIENCE, only_the_pinned)
         .await?;
     pinned.verify().context("the pinned backup")?;
     end(world, points).await
 }
 
-/// This version's commands read what the released one has written, by their new names and by the old ones.
+/// Checks that this version's commands, under their new and old names, read the released version's backup.
 async fn listed_and_verified(world: &World, backup: &Backup) -> Result<(), Failure> {
     for names in [NEW_NAMES, OLD_NAMES] {
         for verb in ["list", "verify"] {
-            let said = command(world, names, &[verb]).await?;
-            if !said.contains(&backup.id.to_string()) {
+            let output = command(world, names, &[verb]).await?;
+            if !output.contains(&backup.id.to_string()) {
                 return Err(Failure::new(
-                    "an old backup is read",
-                    format!("{} {verb}: {said}", names.command),
+                    "the released version's backup is readable",
+                    format!("{} {verb}: {output}", names.command),
                 ));
             }
         }
@@ -123,7 +128,7 @@ async fn listed_and_verified(world: &World, backup: &Backup) -> Result<(), Failu
     Ok(())
 }
 
-/// What a version calls the backup command and the variable of the backup interval.
+/// A version's names for the backup command and the backup interval variable.
 #[derive(Clone, Copy)]
 struct Names {
     command: &'static str,
@@ -135,13 +140,13 @@ const NEW_NAMES: Names = Names {
     interval: "ENTRYPOINT_BACKUP_INTERVAL",
 };
 
-/// Both versions know these.
+/// Both versions accept these names.
 const OLD_NAMES: Names = Names {
     command: "snapshots",
     interval: "ENTRYPOINT_SETS",
 };
 
-/// What the backup command of the leader's version prints.
+/// Runs the backup command with the leader's entrypoint binary and returns its standard output.
 async fn command(world: &World, names: Names, arguments: &[&str]) -> Result<String, Failure> {
     let (program, store) = (&world.leader()?.program, world.efs.records());
     let mut command = tokio::process::Command::new(program);
@@ -149,12 +154,12 @@ async fn command(world: &World, names: Names, arguments: &[&str]) -> Result<Stri
     command.env("ENTRYPOINT_STORE", format!("file://{}", store.display()));
     command.env(names.interval, "24h");
     command.env("ENTRYPOINT_QDRANT_BIN", &world.qdrant.program);
-    let said = command.output().await.context("run the entrypoint")?;
-    match said.status.success() {
-        true => Ok(String::from_utf8_lossy(&said.stdout).into_owned()),
+    let output = command.output().await.context("run the entrypoint")?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => Err(Failure::new(
-            "a command ends well",
-            format!("{arguments:?}: {said:?}"),
+            "the backup command succeeds",
+            format!("{arguments:?}: {output:?}"),
         )),
     }
 }

@@ -1,45 +1,43 @@
-//! What every scenario about repair begins and ends with.
-//! Owns: the usual collection, load and audit. Must not: contain a scenario.
+//! Shared steps of the repair scenarios: the default collection, the write load and the final audit.
 
 use super::prelude::*;
 pub(super) use crate::verdict::repaired::Wanted;
 pub(super) use crate::world::points::Points;
 use crate::world::points::{LIGHT, Load};
 
-/// The usual collection.
+/// The default test collection.
 pub(super) const COLLECTION: &str = "points";
-/// Two shards in three copies: on six tasks in three zones, one copy for each task.
+/// Two shards with three replicas each, which gives one replica per task on six tasks.
 pub(super) const USUAL: Wanted = Wanted {
     shards: 2,
     copies: 3,
 };
-/// Writes between two faults, so that each one meets a cluster at work.
+/// Number of writes between two faults, so that each fault hits a busy cluster.
 const BETWEEN: u64 = 30;
 
-/// The usual world of such a scenario.
+/// The default setup of a repair scenario.
 pub(super) fn setup(setup: &mut Setup) {
     setup.at_least = 4;
     setup.repairs = true;
-    // A death is what these scenarios are about.
+    // These scenarios kill tasks on purpose.
     setup.allowed.events = vec!["peer.gone"];
 }
 
-/// The world of a scenario in which faults overlap. What the controller asks for then may be done
-/// already, or be dropped by Qdrant without a word because another change of membership is under
-/// way (docs/qdrant.md): it says so and tries again.
+/// The setup for overlapping faults. A repair step may then fail and be retried, because it is already done or because
+/// Qdrant silently drops a membership change while another is in progress (docs/qdrant.md).
 pub(super) fn setup_of_several(several: &mut Setup) {
     setup(several);
-    // With fewer, two may be half of the voters.
+    // With fewer tasks, losing two could cost the quorum.
     several.at_least = 5;
     several.allowed.events.push("heal.failed");
 }
 
-/// Forms a cluster with the usual collection, its copies in their zones, and starts the load.
+/// Forms a cluster, creates the default collection, starts the load and waits until the replicas are placed.
 pub(super) async fn begin(world: &World) -> Result<Points, Failure> {
     begin_with(world, USUAL).await
 }
 
-/// The same with another collection.
+/// Like [`begin`], with the given shard and replica counts.
 pub(super) async fn begin_with(world: &World, wanted: Wanted) -> Result<Points, Failure> {
     form(world).await?;
     let since = world.timeline.now();
@@ -47,7 +45,7 @@ pub(super) async fn begin_with(world: &World, wanted: Wanted) -> Result<Points, 
     writing(world, "the collection was created", since).await
 }
 
-/// The same under another load.
+/// Like [`begin`], with the given load.
 pub(super) async fn begin_under(world: &World, load: Load) -> Result<Points, Failure> {
     form(world).await?;
     let since = world.timeline.now();
@@ -55,8 +53,7 @@ pub(super) async fn begin_under(world: &World, load: Load) -> Result<Points, Fai
     writing_under(world, "the collection was created", since, load).await
 }
 
-/// Starts the load on the collection that was just created, and waits until its copies are in
-/// their zones.
+/// Starts the load on the newly created collection, and waits until its replicas are spread over the zones.
 pub(super) async fn writing(world: &World, fault: &str, since: f64) -> Result<Points, Failure> {
     writing_under(world, fault, since, LIGHT).await
 }
@@ -73,7 +70,7 @@ async fn writing_under(
     Ok(points)
 }
 
-/// Kills one task and waits until that is repaired.
+/// Kills one task and waits until the cluster is repaired.
 pub(super) async fn kill_and_repair(
     world: &World,
     points: &Points,
@@ -86,7 +83,7 @@ pub(super) async fn kill_and_repair(
     points.more(world, BETWEEN).await
 }
 
-/// Kills several at once and waits until that is repaired.
+/// Kills several tasks at once and waits until the cluster is repaired.
 pub(super) async fn kill_all_and_repair(
     world: &World,
     tasks: &[Arc<Task>],
@@ -97,7 +94,7 @@ pub(super) async fn kill_all_and_repair(
     world.repaired(why, since, world.size()).await
 }
 
-/// The running tasks that neither lead nor are one of these.
+/// Returns the running tasks except the leader and those in `but`.
 pub(super) fn followers(world: &World, but: &[&Arc<Task>]) -> Result<Vec<Arc<Task>>, Failure> {
     let leader = world.leader()?.number;
     let mut tasks = world.ecs.running();
@@ -107,24 +104,24 @@ pub(super) fn followers(world: &World, but: &[&Arc<Task>]) -> Result<Vec<Arc<Tas
     Ok(tasks)
 }
 
-/// One task that does not lead.
+/// Picks a random task other than the leader.
 pub(super) fn follower(world: &World) -> Result<Arc<Task>, Failure> {
     world.any(&followers(world, &[])?)
 }
 
-/// The end where no task dies unasked: nothing that was acknowledged is lost, and no read has failed.
+/// Like [`end`], but also checks that no read has failed. For scenarios in which no task dies abruptly.
 pub(super) async fn end_unnoticed(world: &World, points: Points) -> Result<(), Failure> {
     let tally = points.audit(world).await?;
     match tally.failed_reads {
         0 => Ok(()),
         failed => Err(Failure::new(
             "no read fails",
-            format!("{failed} failed: {:?}", tally.complaints),
+            format!("{failed} reads failed: {:?}", tally.complaints),
         )),
     }
 }
 
-/// The end of every such scenario: nothing that was acknowledged is lost.
+/// Stops the load and checks that no acknowledged write is lost.
 pub(super) async fn end(world: &World, points: Points) -> Result<(), Failure> {
     points.audit(world).await.map(drop)
 }

@@ -1,19 +1,18 @@
-//! Proves that everything comes back into fewer tasks than it was lost from, and into more.
+//! Checks that disaster recovery works with fewer tasks than the lost cluster had, and with more.
 
 use super::lose_everything::{self, RESTORED, lose, newest, one_more, restored_within};
 use super::prelude::*;
 use super::repairing::begin;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "restore-resize",
-    about: "all tasks die at once, and another number of them is wanted: everything comes back",
+    about: "all tasks die at once and the desired count changes: all data is restored",
     cases: &[
         Case {
             name: "fewer",
             setup: |fewer| {
                 lose_everything::setup(fewer);
-                // Some are one too many when everything is lost, and ECS says so to whoever works just then.
+                // The old tasks outnumber the new desired count, so ECS may refuse a protection request.
                 fewer.allowed.events.push("protection.refused");
             },
             run: |world| Box::pin(resized(world, world.size() / 2)),
@@ -33,7 +32,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 async fn resized(world: &World, tasks: usize) -> Result<(), Failure> {
     let (mut points, then) = one_more(world, begin(world).await?).await?;
     world.ecs.scale(tasks);
-    world.step(format!("{tasks} tasks are wanted from now on"));
+    world.step(format!("the desired count is now {tasks}"));
     let since = lose(world, &mut points, then).await?;
     let from = newest(world)?.id;
     restored_within(world, points, since, from, tasks, RESTORED).await

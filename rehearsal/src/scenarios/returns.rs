@@ -1,8 +1,8 @@
-//! Proves that nothing is lost of what a task acknowledges that was away until its copies had been made
-//! anew elsewhere, and takes writes as soon as it is back: its list of who holds what is old.
+//! Checks that no write is lost when a task returns after its replicas were rebuilt elsewhere, and immediately accepts
+//! writes with a stale view of the shard placement.
 //!
-//! A Qdrant without the patch `write-fence` loses some of that. There it is proved that it
-//! loses nothing else, and said how much it was.
+//! A Qdrant without the `write-fence` patch loses some of those writes. On such a build the scenario reports how many,
+//! and checks that no other write is lost.
 
 use futures::future::LocalBoxFuture;
 
@@ -14,10 +14,9 @@ use crate::verdict::repaired::{voters, whole_with};
 use crate::world::absence::Away;
 use crate::world::points::TURNOVER;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "returns",
-    about: "frozen or cut off until their copies are elsewhere, tasks come back and take writes at once",
+    about: "tasks are frozen or partitioned until their replicas are rebuilt, then return and accept writes",
     cases: &[
         case("frozen", setup, |world| {
             Box::pin(run(world, Who::Follower, Away::Frozen, false))
@@ -52,8 +51,8 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Who is cut off notices that, who comes back is told that it was removed, and where writes were lost the
-/// copies differ.
+/// Events that are logged when a task is partitioned, when it learns that it was removed, and when lost writes make
+/// replicas diverge.
 pub(super) const EVENTS: [&str; 7] = [
     "alarm",
     "disk.*",
@@ -74,7 +73,7 @@ fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.breakable_network = true;
     setup.longest = Duration::from_secs(600);
-    // As Qdrant has it unless it is told otherwise.
+    // Qdrant's default write consistency factor.
     setup.least = 1;
     let compared = ("ENTRYPOINT_DIVERGENCE_INTERVAL", "12s".to_owned());
     setup.env.push(compared);
@@ -86,11 +85,11 @@ fn setup_store(store: &mut Setup) {
     store.breakable_store = true;
 }
 
-/// How long it may take until their copies are elsewhere: 41 to 45 s were measured, for one task that was
-/// frozen and for one that was cut off and reached the store.
+/// Time limit for rebuilding the absent tasks' replicas. This was measured at 41 to 45 s, both for a frozen task and
+/// for a partitioned one that could still reach the store.
 const REPLACED: Duration = Duration::from_secs(120);
-/// For so long after its return a task is written to, whatever it answers: longer than it takes to find
-/// out that it was removed, and to join anew.
+/// How long clients write to a returned task, whatever it responds. This is longer than the task needs to learn that it
+/// was removed and to rejoin.
 const RETURNED: Duration = Duration::from_secs(8);
 
 async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failure> {
@@ -101,16 +100,20 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
     let absence = world.send_away(&away, how)?;
     let since = world.timeline.now();
     world
-        .copied_elsewhere("they went away", since, REPLACED)
+        .copied_elsewhere("the tasks became unreachable", since, REPLACED)
         .await?;
     if kill {
         let victims = Who::Follower.choose(world, &[])?;
-        world.kill_all(&victims, "meanwhile").await?;
+        world
+            .kill_all(&victims, "while other tasks are unreachable")
+            .await?;
     }
-    // Who reaches the store stays a voter: a zone and one more leave no majority until they are back.
+    // A task that reaches the store stays a voter, so a zone plus one killed task leaves no quorum until they return.
     if (away.len() + usize::from(kill)) * 2 < world.size() {
         let since = world.timeline.now();
-        world.copied_elsewhere("all that", since, REPLACED).await?;
+        world
+            .copied_elsewhere("all faults", since, REPLACED)
+            .await?;
         points.more(world, 30).await?;
     }
     let gap = points.gap();
@@ -118,21 +121,22 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
     let since = world.timeline.now();
     world.bring_back(absence);
     let direct = points.directly(&away, RETURNED).await?;
-    // Who was not removed brings a copy too many: that is read as well, before anything is dropped or mended.
+    // A task that was not removed returns with a surplus replica. Compare it too, before it is dropped or repaired.
     let wanted = world.repairing.wanted();
     let back = |look: &Look| voters(look).and_then(|()| whole_with(look, &wanted, away.len()));
     world
-        .until_copies("all copies are Active", timing::REPAIRED, back)
+        .until_copies("all replicas are Active", timing::REPAIRED, back)
         .await?;
     let wrong = points.compare(world).await?;
-    // It goes when all were compared at rest, and its holder has stayed for as long as it was away.
+    // The surplus replica is dropped once the idle replicas were compared and its task has been back as long as it was
+    // away.
     points.halt().await?;
     world
-        .repaired_within("they came back", since, world.size(), REPLACED)
+        .repaired_within("the tasks returned", since, world.size(), REPLACED)
         .await?;
     let last = direct.values().max().copied().unwrap_or_default();
     world.step(format!(
-        "{:.1} s the longest gap without a write; {} acknowledged by who came back, the last after {:.1} s; {wrong}",
+        "longest write outage: {:.1} s; returned tasks acknowledged {} writes, the last after {:.1} s; {wrong}",
         gap.as_secs_f64(),
         direct.len(),
         last.as_secs_f64(),
@@ -147,6 +151,8 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
             wrong.to_string(),
         ));
     }
-    world.step("this Qdrant has no `write-fence`: what came back lost writes, and nobody else did");
+    world.step(
+        "this Qdrant has no `write-fence` patch: only writes through the returned tasks were lost",
+    );
     Ok(())
 }

@@ -10,11 +10,11 @@ use super::rolling::{
 use crate::direct::{Direct, Weight};
 use crate::ecs::Change;
 
-/// Proves that a rollout loses nothing: under load every task is replaced by one of a new revision,
-/// with task protection, and never is more than one copy of a shard missing.
+/// Checks that a rolling update with task protection loses no data under load, and that no shard is ever missing more
+/// than one replica.
 pub(super) const ROLLOUT: Scenario = Scenario {
     name: "rollout",
-    about: "a new revision under 500 writes a second, with task protection",
+    about: "a rolling update under 500 writes per second, with task protection",
     cases: &[
         case!("100-117", |it| setup(it, 100, 117), rollout),
         case!("100-200", |it| setup(it, 100, 200), rollout),
@@ -27,11 +27,11 @@ pub(super) const ROLLOUT: Scenario = Scenario {
     ],
 };
 
-/// Proves that readiness alone paces a rollout: without task protection, and without the ECS API,
-/// nothing is lost, and never is more than one copy of a shard missing.
+/// Checks that readiness alone paces a rolling update: without task protection and the ECS API, no data is lost and no
+/// shard is ever missing more than one replica.
 pub(super) const ROLLOUT_WITHOUT_PROTECTION: Scenario = Scenario {
     name: "rollout-without-protection",
-    about: "the same paced by readiness alone: no agent endpoint, no ECS API",
+    about: "a rolling update paced by readiness alone, without the ECS agent endpoint or the ECS API",
     cases: &[
         case!("100-117", |it| setup_blind(it, 100, 117), rollout),
         case!("100-200", |it| setup_blind(it, 100, 200), rollout),
@@ -45,7 +45,8 @@ async fn rollout(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// With more than twenty the controller reads them in one question, and drops and copies in waves.
+/// With more than twenty collections, the controller reads them in one request and drops and transfers replicas in
+/// batches.
 async fn many_collections(world: &World) -> Result<(), Failure> {
     const POINTS: u64 = 20;
     let points = repairing::begin(world).await?;
@@ -71,7 +72,7 @@ async fn many_collections(world: &World) -> Result<(), Failure> {
             .await?;
     }
     world
-        .repaired("more collections", since, world.size())
+        .repaired("more collections were created", since, world.size())
         .await?;
     roll_out(world, &points).await?;
     for name in &names {
@@ -84,7 +85,7 @@ async fn many_collections(world: &World) -> Result<(), Failure> {
         }
         if counts != [POINTS; 3] {
             return Err(Failure::new(
-                "every copy has every point",
+                "every replica has every point",
                 format!("{name}: {counts:?}"),
             ));
         }
@@ -92,18 +93,18 @@ async fn many_collections(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Proves that a bad revision costs nothing but its own tasks: they end at once, or never become
-/// ready, and ECS takes them back; the old ones have lost nothing.
+/// Checks that a broken revision affects only its own tasks: they exit at once or never become ready, ECS rolls back,
+/// and the old tasks lose no data.
 pub(super) const ROLLOUT_BAD_IMAGE: Scenario = Scenario {
     name: "rollout-bad-image",
-    about: "a revision that cannot run: the old tasks lose nothing, and it is rolled back",
+    about: "a broken revision is rolled back, and the old tasks lose no data",
     cases: &[
         case!("ends-at-once", failing, ends_at_once),
         case!("never-ready", unready, never_ready),
     ],
 };
 
-/// For how long a new task may be unready. Longer than an ordinary start, far shorter than in the template.
+/// How long a new task may stay unready: longer than a normal start, but much shorter than in the template.
 const UNREADY: Duration = Duration::from_secs(20);
 
 fn failing(world: &mut Setup) {
@@ -114,7 +115,7 @@ fn failing(world: &mut Setup) {
 fn unready(world: &mut Setup) {
     setup(world, 100, 117);
     world.policy.rollback.unready = Some(UNREADY);
-    // What is started in Qdrant's place does not say which Qdrant it is.
+    // The program that replaces Qdrant reports no version.
     world.allowed.events.push("qdrant.build");
 }
 
@@ -135,20 +136,20 @@ async fn never_ready(world: &World) -> Result<(), Failure> {
     bad_revision(world, bad).await
 }
 
-/// Rolls it out, and waits until ECS has gone back by itself.
+/// Deploys a broken revision and waits until ECS has rolled it back automatically.
 async fn bad_revision(world: &World, bad: Change) -> Result<(), Failure> {
     let points = begin(world).await?;
-    let begun = world.rolls("a bad revision was rolled out and taken back")?;
-    world.fault(&[], "a revision that does not run");
+    let begun = world.rolls("a broken revision was deployed and rolled back")?;
+    world.fault(&[], "a broken revision is deployed");
     let revision = world.ecs.deploy(bad);
-    // With the template's patience this is 15 minutes.
+    // With the template's unscaled timeouts this is 15 minutes.
     let bound = Duration::from_secs(15 * 60) / crate::template::PATIENCE;
     let rolled_back = |_: &_| {
         let mut tasks = world.ecs.tasks().into_iter();
         let launched = tasks.any(|task| task.revision == revision);
         launched
             .then(|| world.ecs.steady())
-            .context("no task of it was launched")?
+            .context("no task of the broken revision was launched")?
     };
     world.until("the rollback", bound, rolled_back).await?;
     points.more(world, 100).await?;
@@ -158,7 +159,7 @@ async fn bad_revision(world: &World, bad: Change) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// No old task had to go, except the one whose place a stop-first deployment gives away.
+/// Checks that ECS stopped no more old tasks than the minimum healthy percent allows.
 async fn kept(world: &World, points: &Points) -> Result<(), Failure> {
     let tasks = world.ecs.tasks();
     let old = tasks.iter().take(world.size());
@@ -168,17 +169,20 @@ async fn kept(world: &World, points: &Points) -> Result<(), Failure> {
         .collect();
     let given = world.size() - world.setup.policy.percent.minimum * world.size() / 100;
     if gone.len() > given {
-        let detail = format!("{} were stopped for nothing", gone.join(", "));
-        return Err(Failure::new("a bad revision costs no good task", detail));
+        let detail = format!("{} were stopped needlessly", gone.join(", "));
+        return Err(Failure::new(
+            "a broken revision stops no healthy task",
+            detail,
+        ));
     }
     points.more(world, 1).await
 }
 
-/// Proves that the way back is just another rollout: in the middle of one the earlier revision is
-/// wanted again, a smaller number than the newest.
+/// Checks that a rollback halfway through a rolling update works like any other update, even though the target revision
+/// has the lower number.
 pub(super) const ROLLBACK: Scenario = Scenario {
     name: "rollback",
-    about: "in the middle of a rollout the earlier revision is wanted again",
+    about: "a rolling update is rolled back halfway through",
     cases: &[
         case!("100-117", |it| setup(it, 100, 117), rollback),
         case!("83-100", |it| setup(it, 83, 100), rollback),
@@ -192,7 +196,7 @@ pub(super) const ROLLBACK: Scenario = Scenario {
 
 async fn rollback(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
-    let begun = world.rolls("half a rollout and its rollback")?;
+    let begun = world.rolls("a partial rolling update and its rollback")?;
     world.ecs.deploy(good());
     replaced(world, world.size() / 2).await?;
     world.ecs.roll_out(1);

@@ -1,6 +1,5 @@
-//! Proves that the store may be a bucket: a cluster forms by it, loses its founder, makes backups under
-//! writes, is not disturbed while the bucket cannot be reached, and comes back from it when everything
-//! is lost.
+//! Checks an S3 bucket as the store: bootstrap, loss of the bootstrap node, backups under writes, serving during a
+//! bucket outage, and disaster recovery.
 
 use anyhow::Context;
 use planner::alarms::AlarmName;
@@ -13,10 +12,9 @@ use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
 use crate::world::points::Points;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "s3",
-    about: "the store is a bucket of an S3 server: founding, backups, no answer from it, total loss",
+    about: "the store is an S3 bucket: bootstrap, backups, an outage and disaster recovery",
     cases: &[
         Case {
             name: "founder-dies",
@@ -27,7 +25,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "unreachable",
             setup: |out| {
                 setup(out);
-                // Backups fail meanwhile, and the operator is told.
+                // Backups fail during the outage, which raises an alarm.
                 out.allowed.alarms.push(AlarmName::BackupsNeedAttention);
             },
             run: |world| Box::pin(unreachable(world)),
@@ -45,18 +43,17 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// Longer than a call to the store may take, and than the silence after which a claim is abandoned.
+/// Longer than the store timeout and the claim timeout.
 const OUTAGE: Duration = Duration::from_secs(15);
 
-/// The next backup comes within so long of an outage. Before it every call that the outage met runs
-/// out, one after the other, and the backup that it met is finished or given up.
+/// Time limit for the first backup after an outage. The interrupted store calls time out one after the other first, and
+/// the interrupted backup finishes or is cancelled.
 const AFTERWARDS: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.bucket = true;
-    // One server of one thread answers all of them, on a machine that is busy: they ask less often, and
-    // wait for longer.
+    // One single-threaded S3 server handles all tasks on a busy machine, so use longer intervals and timeouts.
     setup.env = [
         ("ENTRYPOINT_ROUND", "1s"),
         ("ENTRYPOINT_HEARTBEAT", "1s"),
@@ -91,7 +88,7 @@ async fn founder_dies(world: &World) -> Result<(), Failure> {
     first
         .verify()
         .with_context(|| format!("backup {}", first.id))?;
-    kill_and_repair(world, &points, &world.founder()?, "the founder").await?;
+    kill_and_repair(world, &points, &world.founder()?, "the bootstrap node").await?;
     let next = made(world, Some(first)).await?;
     next.verify()
         .with_context(|| format!("backup {}", next.id))?;
@@ -102,8 +99,8 @@ async fn unreachable(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let mut last = made(world, None).await?;
     for (fault, what) in [
-        (Fault::Hang, "the bucket does not answer"),
-        (Fault::ReadOnly, "the bucket answers 503 to everything"),
+        (Fault::Hang, "the bucket does not respond"),
+        (Fault::ReadOnly, "the bucket returns 503 for every request"),
     ] {
         last.verify()
             .with_context(|| format!("backup {}", last.id))?;
@@ -115,21 +112,25 @@ async fn unreachable(world: &World) -> Result<(), Failure> {
     end_unnoticed(world, points).await
 }
 
-/// While the bucket is out everybody is ready and writes go on.
+/// Causes a bucket outage, and checks that all tasks stay ready and writes continue.
 async fn out(world: &World, points: &Points, fault: Fault, what: &str) -> Result<(), Failure> {
     world.efs.set(fault);
     world.fault(&[], what);
-    // One that was too busy to answer once says nothing.
+    // A missing status is ignored: the task may have been too busy to respond.
     let disturbed = |sample: &Sample| {
-        let says_no = |view: &View| view.status.is_some() && !view.ready();
-        sample.running().any(says_no).then(|| sample.describe())
+        let not_ready = |view: &View| view.status.is_some() && !view.ready();
+        sample.running().any(not_ready).then(|| sample.describe())
     };
     world
-        .never("a cluster serves without its store", OUTAGE, disturbed)
+        .never(
+            "the cluster serves during a store outage",
+            OUTAGE,
+            disturbed,
+        )
         .await?;
     points.more(world, 30).await?;
     world.efs.set(Fault::None);
-    world.fault(&[], "the bucket answers again");
+    world.fault(&[], "the bucket recovers");
     Ok(())
 }
 

@@ -1,15 +1,13 @@
-//! Proves that the number of tasks can change: when three are added to six, copies move to them,
-//! one at a time and never fewer; when three are taken away again, copies move off first, where ECS
-//! lets them.
+//! Checks scaling from six tasks to nine and back. On scale-out, replicas move to the new tasks without reducing
+//! redundancy. On scale-in, tasks are drained before they stop, as far as ECS allows.
 
 use super::prelude::*;
 use super::repairing::{Wanted, begin_with, end_unnoticed};
 use super::rolling::{setup, setup_blind};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "scale-6-9-6",
-    about: "half as many tasks again, and back: copies spread over all, and nothing is lost",
+    about: "scale out by half and back in: replicas spread over all tasks, and no data is lost",
     cases: &[
         Case {
             name: "",
@@ -26,7 +24,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 async fn there_and_back(world: &World) -> Result<(), Failure> {
     let points = grown(world).await?;
-    let begun = world.rolls("fewer tasks were wanted")?;
+    let begun = world.rolls("the service was scaled in")?;
     world.ecs.scale(world.size());
     world.rolled(begun, world.size()).await?;
     points.more(world, 30).await?;
@@ -39,14 +37,14 @@ async fn up(world: &World) -> Result<(), Failure> {
 }
 
 async fn grown(world: &World) -> Result<super::repairing::Points, Failure> {
-    // One copy for every task of the larger cluster, so that each newcomer has to get one.
+    // One replica per task of the larger cluster, so that each new task must get one.
     let more = world.size() * 3 / 2;
     let wanted = Wanted {
         shards: more / 3,
         copies: 3,
     };
     let points = begin_with(world, wanted).await?;
-    let begun = world.rolls("more tasks were wanted")?;
+    let begun = world.rolls("the service was scaled out")?;
     world.ecs.scale(more);
     world.rolled(begun, more).await?;
     Ok(points)

@@ -1,6 +1,5 @@
-//! Proves that nothing wedges and nothing is lost when no task is wanted any more: under writes, every task
-//! ends, in bounded time and cleanly, whether or not it can be protected or ask what is wanted; and when
-//! tasks are wanted again, all that was ever acknowledged is there.
+//! Checks scaling to zero under writes: every task exits cleanly and in time, with or without task protection and the
+//! ECS API. After scaling out again, every acknowledged write is present.
 
 use planner::records::backup::BackupOrigin;
 
@@ -10,10 +9,9 @@ use super::rolling::{Points, begin, setup};
 use crate::ecs::cut::Cut;
 use crate::ecs::{agent, api};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "scale-to-zero",
-    about: "no task is wanted any more, and later they are: all end cleanly, nothing is lost",
+    about: "scale to zero and back: all tasks exit cleanly, and no data is lost",
     cases: &[
         Case {
             name: "",
@@ -55,19 +53,19 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// From one task's SIGTERM to the next one's.
+/// Delay between the SIGTERMs of two tasks.
 const AT_ONCE: Duration = Duration::ZERO;
-/// Some hand over, and while one does the next is told.
+/// Short enough that the next task gets SIGTERM while the previous one is still handing over.
 const STAGGER: Duration = Duration::from_millis(700);
 
-/// Protection that is not renewed lasts a minute, and every task may take its whole stop time-out.
+/// Unrenewed task protection lasts a minute, and every task may use its whole stop timeout.
 const BOUND: Duration = timing::MINUTE
     .saturating_mul(2)
     .saturating_add(STOP.saturating_mul(2));
-/// What ECS gives by default. Two votes may be needed, one after the other: a controller that was
-/// on its way out wins the first and leaves.
+/// The default stop timeout of ECS. It must cover two Raft elections, because a stopping task may win the first and
+/// then leave.
 const STOP: Duration = Duration::from_secs(30);
-/// Silence is counted first, then a cluster is formed, and only then is anything restored.
+/// Time limit for the restart: the loss timeout, then the bootstrap, then the restore.
 const BACK: Duration = Duration::from_secs(90);
 
 fn setup_back(back: &mut Setup) {
@@ -76,17 +74,17 @@ fn setup_back(back: &mut Setup) {
     back.policy.stop = STOP;
     back.env.extend([
         ("ENTRYPOINT_STOP_TIMEOUT", format!("{}s", STOP.as_secs())),
-        // No slot begins meanwhile: what is back is of the final backup.
+        // No scheduled backup runs, so restored data must come from the final backup.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
     ]);
     back.allowed.events.extend([
-        // That no task is wanted, or that all is lost, a person must know.
+        // Scaling to zero and losing the cluster both raise an alarm.
         "alarm",
         "set.missed",
-        // One that had handed over just before may still be listed.
+        // A task that has just handed over may still be listed as a peer.
         "set.last_absent",
-        // Whole files are synced: a small record that comes just then may wait for its answer.
+        // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
         "restore.*",
     ]);
@@ -105,7 +103,7 @@ async fn run(world: &World, apart: Duration) -> Result<(), Failure> {
     restore(world, points).await
 }
 
-/// The stack is deleted, and a new one is created on its store.
+/// Deletes the stack and creates a new one on the same store.
 async fn stack_deleted(world: &World) -> Result<(), Failure> {
     let deletion = world.stack()?.deletion()?;
     let points = begin_to_end_all(world).await?;
@@ -120,7 +118,7 @@ async fn stack_deleted(world: &World) -> Result<(), Failure> {
     if !deletion.too_early.is_empty() {
         let detail = format!("{} are deleted too early", deletion.too_early.join(", "));
         return Err(Failure::new(
-            "a deletion keeps what is still needed",
+            "stack deletion keeps the resources that stopping tasks need",
             detail,
         ));
     }
@@ -141,33 +139,33 @@ async fn end_with_a_final_backup(world: &World) -> Result<(), Failure> {
     for task in world.ecs.tasks() {
         let exit = task.ended();
         if exit.and_then(|exit| exit.code) != Some(0) {
-            let how = exit.map_or("has not ended".into(), |exit| exit.to_string());
+            let how = exit.map_or("still running".into(), |exit| exit.to_string());
             let detail = format!("{}: {how}", task.name());
-            return Err(Failure::new("every task ends cleanly", detail));
+            return Err(Failure::new("every task exits cleanly", detail));
         }
     }
-    world.step(format!("all ended with 0 within {took:.1} s"));
+    world.step(format!("all tasks exited with code 0 within {took:.1} s"));
     let backup = newest(world)?;
     let origin = backup.manifest.as_ref().map(|manifest| manifest.origin);
     if origin != Some(BackupOrigin::Stop) {
-        let detail = format!("the newest, {}, is of {origin:?}", backup.id);
-        return Err(Failure::new("there is a final backup", detail));
+        let detail = format!("the newest backup, {}, has origin {origin:?}", backup.id);
+        return Err(Failure::new("a final backup exists", detail));
     }
     let held = backup.verify()?;
-    world.step(format!("final backup {} of {held} points", backup.id));
+    world.step(format!("final backup {} holds {held} points", backup.id));
     Ok(())
 }
 
 async fn restore(world: &World, points: Points) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.ecs.scale(world.size());
-    let what = "tasks were wanted again";
+    let what = "the service was scaled out again";
     world
         .repaired_within(what, since, world.size(), BACK)
         .await?;
     let took = world.timeline.now() - since;
-    world.step(format!("all is back after {took:.1} s"));
+    world.step(format!("all data was restored after {took:.1} s"));
     points.more(world, 30).await?;
-    // A read may come to a task whose copies are elsewhere since a moment ago; none may find less.
+    // A read may fail on a task whose replicas have just moved, but no read may return stale data.
     nobody_served_less(world, points).await
 }

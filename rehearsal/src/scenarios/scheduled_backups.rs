@@ -1,6 +1,5 @@
-//! Proves that backups are made by the clock under writes, that each is whole, that old ones go,
-//! that a backup survives the controller that began it, and that who asks for one gets one, and not
-//! two.
+//! Checks that scheduled backups run under writes and are intact, that old ones are pruned, that backups survive a
+//! controller failover, and that an on-demand request produces exactly one backup.
 
 use anyhow::{Context, bail};
 
@@ -8,10 +7,9 @@ use super::prelude::*;
 use super::repairing::{USUAL, begin, end, follower, setup_of_several};
 use crate::world::backups::{self, Backup};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "backups",
-    about: "backups are made by the clock under writes, are complete, and go again; the controller dies in one",
+    about: "scheduled and on-demand backups under writes, retention, and a controller failure during a backup",
     cases: &[
         Case {
             name: "by-the-clock",
@@ -31,11 +29,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// From one backup to the next.
+/// The backup interval.
 const EVERY: Duration = Duration::from_secs(6);
-/// So many slots are kept; the tiers need the newest alone.
+/// Number of intervals for which all backups are kept. The hourly, daily and monthly tiers keep one backup each.
 const KEPT: usize = 3;
-/// A backup comes within so many slots: one may be missed when its controller has just changed.
+/// Timeout for the next backup. It spans several intervals, because one may be missed after a controller failover.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 fn often(setup: &mut Setup) {
@@ -52,28 +50,27 @@ fn often(setup: &mut Setup) {
         ("ENTRYPOINT_BACKUP_KEEP_MONTHLY", "1".to_owned()),
     ];
     let events = [
-        // A machine that is busy sees slots begin too late, and says so.
+        // A busy machine can miss a scheduled backup.
         "set.missed",
-        // Whole files are synced: a small record that comes just then may wait for its answer.
+        // Syncing a large file can delay a small record write past the store timeout.
         "store.lost",
-        // A slot may begin while the copies of the new collection are still brought into their
-        // zones: a source that is moved away then is lost to the backup. That backups are made is
-        // asked for below.
+        // A backup may start while the new collection's replicas are still moving between zones, and lose its source.
+        // The cases check separately that backups succeed.
         "set.given_up",
         "set.part_failed",
-        // So is one whose store does not answer in time.
+        // A backup also loses a source whose store operation times out.
         "set.not_taken",
     ];
     setup.allowed.events.extend(events);
 }
 
-/// The same where a task dies that may be a source.
+/// Frequent backups, for cases that may kill a backup source.
 pub(super) fn often_and_broken(setup: &mut Setup) {
     often(setup);
     setup.allowed.events.push("set.not_taken");
 }
 
-/// Hardly a slot begins, and a task dies that may be a source.
+/// Hourly backups, for cases that may kill a backup source.
 fn seldom_and_broken(setup: &mut Setup) {
     often_and_broken(setup);
     for (name, value) in &mut setup.env {
@@ -83,7 +80,7 @@ fn seldom_and_broken(setup: &mut Setup) {
     }
 }
 
-/// Beside the usual collection.
+/// A second collection, in addition to the default one.
 const SECOND: &str = "second";
 
 async fn by_the_clock(world: &World) -> Result<(), Failure> {
@@ -96,11 +93,17 @@ async fn by_the_clock(world: &World) -> Result<(), Failure> {
             .verify()
             .with_context(|| format!("backup {}", backup.id))?;
         if held < before {
-            let detail = format!("{} points after {before} in backup {}", held, backup.id);
-            return Err(Failure::new("a later backup holds no less", detail));
+            let detail = format!(
+                "{} points, down from {before}, in backup {}",
+                held, backup.id
+            );
+            return Err(Failure::new(
+                "a later backup holds at least as many points",
+                detail,
+            ));
         }
         let summary = format!(
-            "backup {} is complete and holds {held} points or more",
+            "backup {} is complete and holds at least {held} points",
             backup.id
         );
         world.step(summary);
@@ -108,19 +111,19 @@ async fn by_the_clock(world: &World) -> Result<(), Failure> {
         points.more(world, 10).await?;
     }
     if before == 0 {
-        return Err(Failure::new("backups hold points", "none does"));
+        return Err(Failure::new("backups hold points", "every backup is empty"));
     }
-    // The newest are there and whole, and beside them one that is being made and a few that wait.
+    // Expect the retained backups, plus at most one in progress and two that are waiting to be pruned.
     let mut there = backups::all(world)?;
     there.retain(|backup| backup.plan.is_some() && !backup.tombstone);
     if there.len() > KEPT + 3 {
-        let detail = format!("{} are there, {KEPT} are kept", there.len());
-        return Err(Failure::new("old backups go", detail));
+        let detail = format!("{} backups exist; retention keeps {KEPT}", there.len());
+        return Err(Failure::new("old backups are pruned", detail));
     }
     there.retain(|backup| backup.manifest.is_some());
     if there.len() < KEPT {
-        let detail = format!("{} are there, {KEPT} are kept", there.len());
-        return Err(Failure::new("new backups stay", detail));
+        let detail = format!("{} backups exist; retention keeps {KEPT}", there.len());
+        return Err(Failure::new("recent backups are kept", detail));
     }
     for backup in &there {
         backup
@@ -136,22 +139,19 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
     let since = first.id;
     let begun = || {
         let all = backups::all(world).ok()?;
-        // A folder alone is nothing yet: a controller that dies before its plan is there leaves no
-        // set.
+        // Wait for the plan, not just the folder: a controller that dies before writing the plan leaves no backup.
         let newer = all
             .into_iter()
             .find(|backup| backup.id > since && backup.plan.is_some())?;
         newer.manifest.is_none().then_some(newer)
     };
-    let open = world
-        .aim("a backup that has begun", PATIENCE, begun)
-        .await?;
+    let open = world.aim("a backup in progress", PATIENCE, begun).await?;
     let since = world.timeline.now();
     let leader = world.leader()?;
     world
-        .kill(&leader, "its controller is making a backup")
+        .kill(&leader, "its controller is running a backup")
         .await?;
-    // Neither half of a backup nor a second plan: it is finished or given up, and the next one is whole.
+    // The interrupted backup must be finished or cancelled, not planned again, and the next one must be intact.
     let next = made(world, Some(first)).await?;
     next.verify()
         .with_context(|| format!("backup {}", next.id))?;
@@ -164,13 +164,13 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
     let open = open.id;
     world
         .until(
-            "the backup of the dead controller is over",
+            "the dead controller's backup finishes or is cancelled",
             PATIENCE,
             |_| {
                 let all = backups::all(world)?;
                 match all.iter().find(|backup| backup.id == open) {
                     Some(backup) if backup.manifest.is_none() && !backup.tombstone => {
-                        bail!("backup {open} is open")
+                        bail!("backup {open} is still in progress")
                     }
                     _ => Ok(()),
                 }
@@ -186,7 +186,7 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
     world.create(&world.leader()?, SECOND, USUAL).await?;
     let made = "the second collection was created";
     world.repaired(made, since, world.size()).await?;
-    // One collection, through a task that does not lead.
+    // Request a backup of one collection through a follower.
     let through = follower(world)?;
     let token = backups::ask(&through, Some(SECOND)).await?;
     let one = asked(world, &token).await?;
@@ -195,39 +195,42 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
         let names = names.iter().map(|there| there.name.0.as_str());
         let detail = format!("{} holds {:?}", one.id, names.collect::<Vec<_>>());
         return Err(Failure::new(
-            "a backup of one collection holds that one",
+            "a backup of one collection holds only that collection",
             detail,
         ));
     }
     one.verify().with_context(|| format!("backup {}", one.id))?;
     points.more(world, 10).await?;
-    // All of them, and who should make the backup dies before it can have.
+    // Request a backup of all collections, and kill the controller before it can finish.
     let leader = world.leader()?;
     let through = follower(world)?;
     let token = backups::ask(&through, None).await?;
     let since = world.timeline.now();
     world
-        .kill(&leader, "its controller is asked for a backup")
+        .kill(&leader, "its controller has a pending backup request")
         .await?;
     let all = asked(world, &token).await?;
     let held = all.verify().with_context(|| format!("backup {}", all.id))?;
     let there = all.manifest.iter().flat_map(|m| &m.collections).count();
     if held == 0 || there != 2 || all.id <= one.id {
         let detail = format!(
-            "{} of {there} collections and {held} points after {}",
+            "backup {} holds {there} collections and {held} points; the previous backup is {}",
             all.id, one.id
         );
-        return Err(Failure::new("a backup by hand is of everything", detail));
+        return Err(Failure::new(
+            "an on-demand backup holds all collections",
+            detail,
+        ));
     }
     world
         .repaired("the controller died", since, world.size())
         .await?;
-    // Whoever has led meanwhile saw that the request has its backup.
+    // Check that no later leader has started a second backup for the same request.
     let _ = asked(world, &token).await?;
     end(world, points).await
 }
 
-/// Waits for the finished backup of this request, which is the only one.
+/// Waits until the backup with this request token has finished, and checks that it is the only one.
 async fn asked(world: &World, token: &str) -> Result<Backup, Failure> {
     let of = |backup: &Backup| backup.answers(token);
     let finished = || {
@@ -237,23 +240,26 @@ async fn asked(world: &World, token: &str) -> Result<Backup, Failure> {
         (!there.is_empty() && there.iter().all(over)).then_some(there)
     };
     let mut there = world
-        .aim("a backup by hand", 2 * PATIENCE, finished)
+        .aim("an on-demand backup", 2 * PATIENCE, finished)
         .await?;
     match (there.pop(), there.len()) {
         (Some(backup), 0) if !backup.tombstone => Ok(backup),
         (last, more) => {
             let detail = format!("{last:?} and {more} more for request {token}");
-            Err(Failure::new("a request becomes one backup", detail))
+            Err(Failure::new(
+                "a request produces exactly one backup",
+                detail,
+            ))
         }
     }
 }
 
-/// Waits for a finished backup that is newer than this one.
+/// Waits for a finished backup that is newer than `last`.
 pub(super) async fn made(world: &World, last: Option<Backup>) -> Result<Backup, Failure> {
     made_within(world, last, PATIENCE).await
 }
 
-/// A backup that was planned after now, verified.
+/// Waits for a backup that starts after this call, and verifies it.
 pub(super) async fn next(world: &World) -> Result<Backup, Failure> {
     let backup = made(world, backups::all(world)?.pop()).await?;
     backup
@@ -262,11 +268,11 @@ pub(super) async fn next(world: &World) -> Result<Backup, Failure> {
     Ok(backup)
 }
 
-/// As [`made`], with another patience.
+/// Like [`made`], with the given timeout.
 pub(super) async fn made_within(
     world: &World,
     last: Option<Backup>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Backup, Failure> {
     let last = last.map(|backup| backup.id);
     let newer = || {
@@ -275,5 +281,5 @@ pub(super) async fn made_within(
             backup.manifest.is_some() && !backup.tombstone && Some(backup.id) > last
         })
     };
-    world.aim("a finished backup", patience, newer).await
+    world.aim("a finished backup", timeout, newer).await
 }

@@ -1,22 +1,20 @@
-//! Proves that a user's own shards are cared for like any other: of a collection with custom sharding
-//! one key was created before and one while a dead task is listed, one asked for a single copy, and
-//! whatever is created, deleted or killed, at rest every shard of every key has its copies, one in each
-//! zone, and every point of every key is there.
+//! Checks that collections with custom sharding are repaired like any other. One shard key is created on a healthy
+//! cluster, one while a dead peer is listed, and one with a single replica. Every shard must end up with one replica
+//! per zone and all of its points.
 
 use super::prelude::*;
 use super::repairing::{end, kill_and_repair, setup};
 use crate::world::points::rest::Target;
 use crate::world::points::{LIGHT, Points};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "shard-keys",
-    about: "custom sharding: keys created at any time get their copies, one in each zone",
+    about: "custom sharding: shard keys created at any time get one replica per zone",
     cases: &[Case {
         name: "",
         setup: |keys| {
             setup(keys);
-            // With fewer, the keys have no three zones.
+            // With fewer tasks, a shard key may not span three zones.
             keys.at_least = 6;
         },
         run: |world| Box::pin(run(world)),
@@ -24,9 +22,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 const COLLECTION: &str = "tenants";
-/// Copies that the collection wants.
+/// The collection's replication factor.
 const COPIES: usize = 3;
-/// Writes between two faults.
+/// Number of writes between two faults.
 const BETWEEN: u64 = 30;
 
 fn key(name: &str) -> Target {
@@ -44,19 +42,21 @@ async fn run(world: &World) -> Result<(), Failure> {
     world.create_key(&through, &key("early"), 2, None).await?;
     let early = Points::start(world, key("early"), LIGHT).await?;
     world
-        .repaired("a first key was created", since, world.size())
+        .repaired("the first shard key was created", since, world.size())
         .await?;
     early.more(world, BETWEEN).await?;
 
     let since = world.timeline.now();
     let victim = world.any(&world.ecs.running())?;
-    world.kill(&victim, "and a key is created at once").await?;
+    world
+        .kill(&victim, "a shard key is created right afterwards")
+        .await?;
     let mut living = world.ecs.running();
     living.retain(|task| task.number != victim.number);
     let through = world.any(&living)?;
     world.create_key(&through, &key("late"), 2, None).await?;
     let late = Points::start(world, key("late"), LIGHT).await?;
-    let fault = "a key was created beside a dead peer";
+    let fault = "a shard key was created while a dead peer was listed";
     world.repaired(fault, since, world.size()).await?;
 
     let since = world.timeline.now();
@@ -66,11 +66,21 @@ async fn run(world: &World) -> Result<(), Failure> {
         .await?;
     let single = Points::start(world, single, LIGHT).await?;
     world
-        .repaired("a key asked for one copy", since, world.size())
+        .repaired(
+            "a shard key was created with one replica",
+            since,
+            world.size(),
+        )
         .await?;
 
     let victim = world.any(&world.ecs.running())?;
-    kill_and_repair(world, &early, &victim, "a task died under all keys").await?;
+    kill_and_repair(
+        world,
+        &early,
+        &victim,
+        "a task died while all shard keys were being written",
+    )
+    .await?;
     for points in [early, late, single] {
         end(world, points).await?;
     }

@@ -1,9 +1,8 @@
-//! Proves that Qdrant's own snapshots may lie in one directory that all tasks share: with temporary files
-//! on each task's own disk, the start of one Qdrant takes nothing from another that is at work, and
-//! snapshots of a collection never have the same name. What else can collide only a change to Qdrant mends
-//! (patches/0002-durable-snapshot-paths): with a plain one it is said, not judged.
+//! Checks that all tasks can share one directory for Qdrant's own snapshots. Temporary files stay on each task's disk,
+//! so a starting Qdrant does not disturb another's snapshot, and collection snapshot names never collide. Other
+//! collisions need `patches/0002-durable-snapshot-paths`; on an unpatched Qdrant they are only reported.
 //!
-//! The second case does it all at once, again and again, while one task after the other is replaced.
+//! The `at-once` case takes all kinds of snapshots repeatedly while tasks are replaced one by one.
 
 mod at_once;
 
@@ -21,10 +20,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::prelude::*;
 use crate::direct::{Direct, Weight};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "shared-snapshots",
-    about: "Qdrant's own snapshots in one directory of all tasks: no start takes from another, no names collide",
+    about: "all tasks share one snapshot directory: a starting task disturbs no snapshot, and no names collide",
     cases: &[
         Case {
             name: "",
@@ -45,24 +43,24 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const COLLECTION: &str = "shared";
 const SHARDS: usize = 2;
 const COPIES: usize = 3;
-/// About 100 MB in each copy: more than pipes and sockets take of a stream that nobody reads.
+/// About 100 MB per replica, which is more than pipes and sockets buffer for a stalled reader.
 const POINTS: u64 = 10_000;
 const WEIGHT: Weight = Weight {
     dimensions: 4,
     payload: 20_000,
 };
-/// From a task's own directory, so that all tasks have the same.
+/// Relative to a task's own directory, so that it resolves to the same place for all tasks.
 const SHARED: &str = "../shared-snapshots";
-/// So much of a stream is read before its reader waits.
+/// Number of bytes read from a stream before the reader pauses.
 const BEGINNING: u64 = 1 << 20;
-/// How long all of it may take.
+/// Timeout for the snapshots to start.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
     setup.real = true;
     setup.at_least = 4;
     setup.longest = Duration::from_secs(600);
-    // A disk that takes gigabytes lets the store wait, and a busy machine its peers.
+    // Writing gigabytes can make store operations time out, and a busy machine can make peers time out.
     setup.allowed.events = vec!["store.*", "peer.*"];
     setup.env = vec![("QDRANT__STORAGE__SNAPSHOTS_PATH", SHARED.to_owned())];
 }
@@ -79,8 +77,8 @@ async fn run(world: &World) -> Result<(), Failure> {
     direct
         .fill(&hosts, COLLECTION, 0..POINTS, WEIGHT)
         .await
-        .context("fill it")?;
-    world.step(format!("{POINTS} points in {SHARDS} shards are there"));
+        .context("fill the collection")?;
+    world.step(format!("wrote {POINTS} points to {SHARDS} shards"));
     let shared = world.folder().join("shared-snapshots");
     let named = others_start(world, &direct, &shared).await?;
     let good = named.len();
@@ -92,7 +90,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         }
     }
     world.step(format!(
-        "{good} collection snapshots are whole and listed everywhere"
+        "{good} collection snapshots are intact and listed on every task"
     ));
     names(world, &direct, &shared).await
 }
@@ -101,8 +99,8 @@ fn addresses(tasks: &[Arc<Task>]) -> Vec<String> {
     tasks.iter().map(|task| task.address.to_string()).collect()
 }
 
-/// All tasks but one make a snapshot of the collection and give a stream of a shard; in the middle of all
-/// that this one dies and another task starts. Gives the snapshots, by name, with their hashes.
+/// Kills and replaces one task while all others take a collection snapshot and stream a shard. Returns the checksum of
+/// each snapshot, by name.
 async fn others_start(
     world: &World,
     direct: &Direct,
@@ -125,7 +123,7 @@ async fn others_start(
         }
     }
     if streams.is_empty() {
-        return Err(Failure::new("somebody holds a copy", "nobody does"));
+        return Err(Failure::new("a task holds a replica", "none was found"));
     }
     let mut made = Vec::new();
     for task in &at_work {
@@ -143,39 +141,42 @@ async fn others_start(
         .aim("temporary files on tasks' own disks", PATIENCE, local)
         .await?;
     world
-        .kill(&victim, "another one starts while all are at work")
+        .kill(
+            &victim,
+            "its replacement starts while the others take snapshots",
+        )
         .await?;
     world.rest(world.size()).await?;
     if streams.iter().any(AbortOnDropHandle::is_finished) {
         return Err(Failure::new(
-            "streams are read while another starts",
-            "one has ended already",
+            "streams stay open while another task starts",
+            "a stream has already ended",
         ));
     }
     if shared.join("tmp").exists() {
         return Err(Failure::new(
             "temporary files are on tasks' own disks",
-            "there is a tmp in the shared directory",
+            "the shared directory contains `tmp`",
         ));
     }
-    // Nobody may be left to hear it: then they have failed, which is said below.
+    // Sending fails only if every reader has already failed, which is reported below.
     let _ = gate.send(true);
     let count = streams.len();
     for stream in streams {
         let bytes = stream.await.context("wait for a stream")?;
-        let whole = |why: anyhow::Error| Failure::new("a stream is whole", format!("{why:#}"));
+        let whole = |why: anyhow::Error| Failure::new("a stream is complete", format!("{why:#}"));
         bytes.map_err(whole)?;
     }
     world.step(format!(
-        "{count} streams are whole though another task started"
+        "{count} streams completed although another task started"
     ));
     let mut named = BTreeMap::new();
     for snapshot in made {
         let made = snapshot.await.context("wait for a snapshot")?;
         let (name, sha256) =
-            made.map_err(|why| Failure::new("a snapshot is made", format!("{why:#}")))?;
+            made.map_err(|why| Failure::new("a snapshot is created", format!("{why:#}")))?;
         proven(&shared.join(COLLECTION), &name, &sha256)
-            .map_err(|why| Failure::new("a snapshot is whole", format!("{name}: {why:#}")))?;
+            .map_err(|why| Failure::new("a snapshot is intact", format!("{name}: {why:#}")))?;
         if named.insert(name.clone(), sha256).is_some() {
             return Err(Failure::new("no names collide", name));
         }
@@ -183,7 +184,7 @@ async fn others_start(
     Ok(named)
 }
 
-/// Whether there is a file or directory in Qdrant's temporary directory there.
+/// Whether Qdrant's temporary directory contains anything other than `upload`.
 fn is_at_work(temporary: &Path) -> bool {
     let inside = std::fs::read_dir(temporary.join("tmp"));
     inside.is_ok_and(|entries| {
@@ -192,7 +193,7 @@ fn is_at_work(temporary: &Path) -> bool {
     })
 }
 
-/// Reads the beginning of a stream, waits for the gate, reads the rest; it must be a whole archive.
+/// Reads the start of a shard stream, pauses until `open` is true, then reads the rest and verifies the archive.
 async fn streamed(
     direct: &Direct,
     host: &str,
@@ -210,11 +211,14 @@ async fn streamed(
         }
     }
     let summary = verifier.finish()?;
-    ensure!(waited, "{read} bytes are too few to be at work for a while");
+    ensure!(
+        waited,
+        "the stream has only {read} bytes, too few to pause it"
+    );
     Ok(summary.bytes)
 }
 
-/// Has a Qdrant make a snapshot of its part of the collection; gives its name and hash.
+/// Takes a collection snapshot on one node, and returns its name and checksum.
 async fn collection_snapshot(direct: &Direct, host: &str) -> Result<(String, String)> {
     let path = format!("/collections/{COLLECTION}/snapshots?wait=true");
     let made = direct.post(host, &path, &json!({})).await?;
@@ -227,14 +231,16 @@ fn named(made: &Value) -> Result<(String, String)> {
     both.with_context(|| format!("no name and checksum in {made}"))
 }
 
-/// A snapshot is there, and what was promised.
+/// Checks that a snapshot file and its checksum file both match the checksum that Qdrant reported.
 fn proven(folder: &Path, name: &str, sha256: &str) -> Result<()> {
-    let bytes = std::fs::read(folder.join(name)).context("read it")?;
+    let bytes = std::fs::read(folder.join(name)).context("read the snapshot")?;
     let found = entrypoint::store::sha256(&bytes).to_string();
     let beside = std::fs::read_to_string(folder.join(format!("{name}.checksum")));
-    let beside = beside.context("read its checksum")?;
+    let beside = beside.context("read the checksum file")?;
     if found != sha256 || beside.trim() != sha256 {
-        bail!("it has {found}, was said to have {sha256}, and {beside} lies beside it");
+        bail!(
+            "the file's SHA-256 is {found}, Qdrant reported {sha256}, and the checksum file has {beside}"
+        );
     }
     Ok(())
 }
@@ -247,11 +253,11 @@ async fn listed(direct: &Direct, host: &str) -> Result<Vec<String>> {
     Ok(names.map(str::to_owned).collect())
 }
 
-/// With this patch whatever is announced must be there and right.
+/// With this patch, every snapshot that Qdrant reports must exist and be intact.
 const PATCH: &str = "durable-snapshot-paths";
 
-/// What becomes of snapshots of one shard by all its holders, and of full ones, in the same second: with a
-/// plain Qdrant their names do not say whose they are.
+/// Takes shard snapshots, then full snapshots, on all tasks in the same second. An unpatched Qdrant does not put the
+/// peer id in their names, so they collide.
 async fn names(world: &World, direct: &Direct, shared: &Path) -> Result<(), Failure> {
     let shard = format!("/collections/{COLLECTION}/shards/0/snapshots?wait=true");
     let folder = shared.join(COLLECTION).join("shards").join("0");
@@ -266,7 +272,7 @@ async fn names(world: &World, direct: &Direct, shared: &Path) -> Result<(), Fail
     .await
 }
 
-/// Asks all tasks at once.
+/// Requests a snapshot from all tasks at once, and verifies the files.
 async fn collide(
     world: &World,
     direct: &Direct,
@@ -287,16 +293,16 @@ async fn collide(
         whole += usize::from(proven(folder, &name, &sha256).is_ok());
     }
     let files = ending(folder, ".snapshot");
-    let said = format!(
-        "{what} by all at once, {:.1} s: {good} said to be made, {files} files, {whole} of those said are what was said",
+    let summary = format!(
+        "{what} on all tasks at once took {:.1} s: {good} reported as created, {files} files, {whole} intact",
         begun.elapsed().as_secs_f64()
     );
-    world.step(said.clone());
+    world.step(summary.clone());
     let broken = good == 0 || whole < good;
     match broken && world.qdrant.has_patch(PATCH) {
         true => Err(Failure::new(
-            "a patched Qdrant announces what is there",
-            said,
+            "a patched Qdrant reports only intact snapshots",
+            summary,
         )),
         false => Ok(()),
     }

@@ -1,19 +1,17 @@
-//! Proves that slow is not dead: a member that stands still for less than the gone time-out keeps
-//! its place in Raft and is whole again by itself.
+//! Checks that a member which freezes for less than the dead timeout stays in Raft and recovers by itself.
 
 use super::prelude::*;
 use super::repairing::{begin, end, followers, setup};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "slow-peer",
-    about: "a member stands still for less than the gone time-out: it is not removed",
+    about: "a member freezes for less than the dead timeout: it is not removed",
     cases: &[Case {
         name: "",
         setup: |slow| {
             setup(slow);
-            // Nobody is gone here, so nobody may say so. A write to the store that was under way
-            // takes as long as the task is suspended.
+            // No task dies here, so `peer.gone` is not allowed. A store write in flight may time out while the task is
+            // frozen.
             slow.allowed.events = vec!["store.lost"];
         },
         run: |world| Box::pin(run(world)),
@@ -26,13 +24,13 @@ async fn run(world: &World) -> Result<(), Failure> {
         let look = world.watcher()?.latest();
         let raft = look.newest().and_then(|view| view.raft.as_ref());
         let peers = raft.map(|raft| raft.peers.clone());
-        peers.ok_or_else(|| Failure::new("a member answers", "none does"))
+        peers.ok_or_else(|| Failure::new("a member responds", "no member responded"))
     };
     let before = voters(world)?;
     let slow = world.any(&followers(world, &[])?)?;
     let since = world.timeline.now();
     world.freeze(&slow, timing::DEAD * 2 / 3).await;
-    let fault = "a member stood still";
+    let fault = "a member froze";
     world.repaired(fault, since, world.size()).await?;
     let after = voters(world)?;
     if before != after || !slow.running() {

@@ -1,4 +1,4 @@
-//! Proves that `deploy/smoke_test.py` passes on a working stack, and says what fails on another.
+//! Checks that `deploy/smoke_test.py` passes on a working stack, and reports the error when the API key is wrong.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
@@ -15,10 +15,9 @@ use crate::ecs::metadata::task_arn;
 use crate::world::API_KEY;
 use crate::world::balancer::Balancer;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "smoke-test",
-    about: "the script that users run against a new stack passes, and fails with a wrong key",
+    about: "deploy/smoke_test.py passes on a working stack, and fails with a wrong API key",
     cases: &[Case {
         name: "",
         setup: |setup| {
@@ -37,7 +36,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 const SCRIPT: &str = include_str!("../../../deploy/smoke_test.py");
-/// Takes the place of the AWS CLI, and passes its arguments to [`answer`].
+/// A fake AWS CLI that passes its arguments to [`answer`].
 const AWS: &str = "import json, socket, sys
 with socket.socket(socket.AF_UNIX) as line:
     line.connect(sys.argv[0] + '.sock')
@@ -54,7 +53,10 @@ async fn run(world: &World) -> Result<(), Failure> {
         let output = script(world, &url, key).await?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() != (key == API_KEY) || !text.contains(expected) {
-            return Err(Failure::new("the smoke test tells the truth", text));
+            return Err(Failure::new(
+                "the smoke test reports the correct result",
+                text,
+            ));
         }
     }
     Ok(())
@@ -87,7 +89,7 @@ async fn script(world: &World, url: &str, key: &str) -> Result<Output> {
     }
 }
 
-/// Python itself, and not a version manager's wrapper, which would extend the path.
+/// Returns the path of the real Python binary. A version manager's wrapper would extend `PATH`.
 async fn interpreter() -> Result<String> {
     let mut ask = Command::new("python3");
     let output = ask
@@ -97,7 +99,7 @@ async fn interpreter() -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// What the AWS CLI prints for these arguments.
+/// Simulates the AWS CLI's output for these arguments.
 fn answer(world: &World, url: &str, key: &str, arguments: &[&str]) -> Result<Value> {
     let ecs = &world.ecs;
     Ok(match arguments {

@@ -6,11 +6,10 @@ use super::prelude::*;
 use super::repairing::{Wanted, begin, begin_with, end, end_unnoticed, setup};
 use crate::world::load::Load;
 
-/// Proves that a cluster whose processes all died comes back with its data: the same generation,
-/// the same peers, and nobody founds.
+/// Checks that a cluster whose processes all died restarts from its disks, with the same generation and the same peers.
 pub(super) const ALL_RESTART: Scenario = Scenario {
     name: "all-restart",
-    about: "every process is killed, the disks stay: the same cluster comes back",
+    about: "every process is killed and the disks are kept: the same cluster comes back",
     cases: &[case!("", |_| (), all_restart)],
 };
 
@@ -43,15 +42,15 @@ async fn all_restart(world: &World) -> Result<(), Failure> {
     Err(Failure::new("the same cluster comes back", detail))
 }
 
-/// Proves a clean stop: SIGTERM to every task under write load ends each with code 0, within the
-/// stop time-out, and Qdrant itself has shut down.
+/// Checks graceful shutdown: after SIGTERM under write load, every task shuts Qdrant down and exits with code 0 within
+/// the stop timeout.
 pub(super) const STOP_ALL: Scenario = Scenario {
     name: "stop-all",
-    about: "SIGTERM to all under write load: clean exits within the stop time-out",
+    about: "SIGTERM to all tasks under write load: all exit cleanly within the stop timeout",
     cases: &[case!("", unprotected, stop_all)],
 };
 
-/// It is about the end of a task; whether ECS may ask for it is another matter.
+/// Disables task protection, because the scenario tests the shutdown and not whether ECS may request it.
 fn unprotected(setup: &mut Setup) {
     setup.env.push(("ENTRYPOINT_PROTECTION", "off".into()));
 }
@@ -62,7 +61,7 @@ async fn stop_all(world: &World) -> Result<(), Failure> {
     let load = Load::start(&tasks).await;
     match &load {
         Some(_) => world.step("points are written through every task"),
-        None => world.step("this Qdrant takes no points: no write load"),
+        None => world.step("this Qdrant accepts no points; running without a write load"),
     }
     if let Some(load) = &load {
         let some = || (load.written() >= 50).then_some(());
@@ -75,52 +74,55 @@ async fn stop_all(world: &World) -> Result<(), Failure> {
     for task in &tasks {
         let ended = || task.ended();
         let exit = world
-            .aim("the end of every task", timing::STOP * 2, ended)
+            .aim("every task to exit", timing::STOP * 2, ended)
             .await?;
         let took = exit.at.saturating_duration_since(asked);
         if exit.code != Some(0) || took >= timing::STOP {
             let detail = format!("{}: {exit} after {:.2} s", task.name(), took.as_secs_f64());
-            return Err(Failure::new("clean exits within the stop time-out", detail));
+            return Err(Failure::new(
+                "tasks exit cleanly within the stop timeout",
+                detail,
+            ));
         }
         let log = std::fs::read_to_string(&task.log).unwrap_or_default();
         if !world.standin && !log.to_lowercase().contains(" shutdown") {
             let detail = format!("{}: Qdrant's own log has no shutdown line", task.name());
-            return Err(Failure::new("Qdrant shuts down by itself", detail));
+            return Err(Failure::new("Qdrant shuts down gracefully", detail));
         }
     }
     let written = load.as_ref().map_or(0, Load::written);
     world.step(format!(
-        "all ended with 0; {written} writes were acknowledged"
+        "all tasks exited with code 0; {written} writes were acknowledged"
     ));
     Ok(())
 }
 
-/// Proves the hand-over: a task that is asked to stop leaves the cluster before it ends. Its copies
-/// are made elsewhere at once, nobody waits for the gone time-out, and no read fails.
+/// Checks the handover: a task that gets SIGTERM leaves the cluster before it exits. Its replicas are rebuilt without
+/// waiting for the dead timeout, and no read fails.
 pub(super) const STOP_ONE: Scenario = Scenario {
     name: "stop-one",
-    about: "SIGTERM to one task under load: it leaves Raft before it ends",
+    about: "SIGTERM to one task under load: it leaves Raft before it exits",
     cases: &[
-        case!("follower", calm, stop_one, ordinary),
-        case!("leader", calm, stop_one, World::leader),
+        case!("follower", no_warnings, stop_one, ordinary),
+        case!("leader", no_warnings, stop_one, World::leader),
         case!("only-copy", only_copy_setup, only_copy),
     ],
 };
 
-/// Nobody dies here, so nobody may be found dead.
-fn calm(calm: &mut Setup) {
-    setup(calm);
-    calm.allowed.events.clear();
+/// No task dies abruptly here, so none may be reported as dead.
+fn no_warnings(strict: &mut Setup) {
+    setup(strict);
+    strict.allowed.events.clear();
 }
 
 async fn stop_one(world: &World, choose: Choose) -> Result<(), Failure> {
     let points = begin(world).await?;
     let task = choose(world)?;
     let since = world.timeline.now();
-    world.stop(&task, "it has to leave first");
+    world.stop(&task, "it must leave the cluster first");
     let ended = || task.ended();
     let exit = world
-        .aim("the end of the task", timing::STOP * 2, ended)
+        .aim("the task to exit", timing::STOP * 2, ended)
         .await?;
     if exit.code != Some(0) {
         return Err(Failure::new("a clean exit", exit.to_string()));
@@ -128,11 +130,11 @@ async fn stop_one(world: &World, choose: Choose) -> Result<(), Failure> {
     let log = std::fs::read_to_string(&task.log).unwrap_or_default();
     let Some(done) = log.lines().find(|line| line.contains("\"handover.done\"")) else {
         let last = log.lines().rev().find(|line| line.contains("handover"));
-        let detail = last.unwrap_or("its log says nothing of it");
-        return Err(Failure::new("the others take over", detail));
+        let detail = last.unwrap_or("the log does not mention a handover");
+        return Err(Failure::new("the handover completes", detail));
     };
     world.step(format!(
-        "it ended {:.2} s after it was asked to: {done}",
+        "the task exited {:.2} s after SIGTERM: {done}",
         world.timeline.now() - since
     ));
     world
@@ -143,7 +145,7 @@ async fn stop_one(world: &World, choose: Choose) -> Result<(), Failure> {
 }
 
 fn only_copy_setup(only: &mut Setup) {
-    calm(only);
+    no_warnings(only);
     (only.size, only.least) = (4, 1);
     only.policy.stop = Duration::from_secs(60);
     only.env = vec![
@@ -152,7 +154,7 @@ fn only_copy_setup(only: &mut Setup) {
     ];
 }
 
-/// Each task has a shard that no other has.
+/// Stops a task that holds the only replica of a shard.
 async fn only_copy(world: &World) -> Result<(), Failure> {
     let points = begin_with(
         world,
@@ -165,9 +167,7 @@ async fn only_copy(world: &World) -> Result<(), Failure> {
     let (task, since) = (ordinary(world)?, world.timeline.now());
     world.stop(&task, "it has to move its shard first");
     world
-        .aim("the end of the task", world.setup.policy.stop, || {
-            task.ended()
-        })
+        .aim("the task to exit", world.setup.policy.stop, || task.ended())
         .await?;
     world
         .repaired("a task was stopped", since, world.size())

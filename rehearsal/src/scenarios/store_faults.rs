@@ -14,11 +14,11 @@ fn set_store(world: &World, fault: Fault, text: &str) {
     world.fault(&[], text);
 }
 
-/// Proves that a slow store only costs time: every file system operation takes 3 ms longer, and a
-/// round makes some hundred of them, for nothing is cached here.
+/// Checks that a slow store only causes delays. Each file system operation takes 3 ms longer, and a reconcile iteration
+/// makes a few hundred of them because the test file system caches nothing.
 pub(super) const STORE_SLOW: Scenario = Scenario {
     name: "store-slow",
-    about: "every store operation takes 3 ms: start and replacement",
+    about: "bootstrap and task replacement while every store operation takes 3 ms",
     cases: &[case!("", slow_setup, slow)],
 };
 
@@ -31,14 +31,14 @@ async fn slow(world: &World) -> Result<(), Failure> {
     let slow = Fault::Slow(Duration::from_millis(3));
     set_store(world, slow, "every store operation takes 3 ms");
     form(world).await?;
-    replace(world, World::founder, "the founder").await
+    replace(world, World::founder, "the bootstrap node").await
 }
 
-/// Proves that a store that does not answer is Unknown: nobody founds without it, and a living
-/// cluster serves and takes in a replacement without it.
+/// Checks that an unresponsive store is not mistaken for an empty one: no task bootstraps, and a running cluster keeps
+/// serving and admits a replacement task.
 pub(super) const STORE_HANGS: Scenario = Scenario {
     name: "store-hangs",
-    about: "the store hangs like an unreachable EFS: at the start and under a living cluster",
+    about: "the store hangs like an unreachable EFS, at bootstrap and in a running cluster",
     cases: &[
         case!("from-the-start", breakable, hangs_at_start),
         case!("living", breakable, hangs_later),
@@ -49,23 +49,22 @@ async fn hangs_at_start(world: &World) -> Result<(), Failure> {
     set_store(world, Fault::Hang, "the store hangs");
     world.ecs.scale(world.size());
     nobody_founds(world, 0).await?;
-    set_store(world, Fault::None, "the store answers again");
+    set_store(world, Fault::None, "the store recovers");
     settled(world).await
 }
 
 async fn hangs_later(world: &World) -> Result<(), Failure> {
     form(world).await?;
     set_store(world, Fault::Hang, "the store hangs");
-    replace(world, ordinary, "its replacement has no store").await?;
-    set_store(world, Fault::None, "the store answers again");
+    replace(world, ordinary, "its replacement cannot reach the store").await?;
+    set_store(world, Fault::None, "the store recovers");
     settled(world).await
 }
 
-/// Proves that a store that refuses writes is named, that nobody founds with it, and that a living
-/// cluster goes on.
+/// Checks that tasks report a read-only store and do not bootstrap on it, and that a running cluster keeps working.
 pub(super) const STORE_READ_ONLY: Scenario = Scenario {
     name: "store-read-only",
-    about: "the store refuses writes: at the start and under a living cluster",
+    about: "the store is read-only, at bootstrap and in a running cluster",
     cases: &[
         case!("from-the-start", read_only_setup, read_only_at_start),
         case!("living", read_only_setup, read_only_later),
@@ -82,15 +81,21 @@ async fn read_only_at_start(world: &World) -> Result<(), Failure> {
     world.ecs.scale(world.size());
     nobody_founds(world, 0).await?;
     let sample = world.observer.latest();
-    let says_so = |reason: &str| reason.to_lowercase().contains("read-only");
+    let mentions_cause = |reason: &str| reason.to_lowercase().contains("read-only");
     let named = sample
         .running()
         .filter_map(|view| view.status.as_ref())
-        .any(|status| says_so(&status.reason) || status.alarms.iter().any(|alarm| says_so(alarm)));
+        .any(|status| {
+            mentions_cause(&status.reason)
+                || status.alarms.iter().any(|alarm| mentions_cause(alarm))
+        });
     if !named {
-        return Err(Failure::new("a wait names its cause", sample.describe()));
+        return Err(Failure::new(
+            "a waiting task reports the cause",
+            sample.describe(),
+        ));
     }
-    set_store(world, Fault::None, "the store takes writes again");
+    set_store(world, Fault::None, "the store is writable again");
     settled(world).await
 }
 
@@ -102,11 +107,11 @@ async fn read_only_later(world: &World) -> Result<(), Failure> {
     settled(world).await
 }
 
-/// Proves that a live peer outranks an empty store: nobody founds when the records vanish under a
-/// living cluster, and its members write them again.
+/// Checks that a live peer takes precedence over an empty store: when the records of a running cluster vanish, no task
+/// bootstraps, and the members rewrite the records.
 pub(super) const STORE_EMPTIED: Scenario = Scenario {
     name: "store-emptied",
-    about: "all records vanish under a living cluster: nobody founds, they are written again",
+    about: "the store of a running cluster is emptied: no task bootstraps, and the records are rewritten",
     cases: &[case!("", emptied_setup, emptied)],
 };
 
@@ -126,16 +131,19 @@ async fn emptied(world: &World) -> Result<(), Failure> {
     world.rest(world.size()).await?;
     let again = || world.efs.formed(1).then_some(());
     world
-        .aim("the formed record again", timing::REST, again)
+        .aim(
+            "the generation's record to be rewritten",
+            timing::REST,
+            again,
+        )
         .await?;
     nobody_founds(world, 1).await
 }
 
-/// Proves that another service's store is refused: nobody founds on it, a living cluster goes on,
-/// and the tasks say what they found.
+/// Checks that tasks reject another service's store: none bootstraps on it, and a running cluster keeps working.
 pub(super) const STORE_OF_ANOTHER_SERVICE: Scenario = Scenario {
     name: "store-of-another-service",
-    about: "another service's store is mounted: nobody founds, the living cluster goes on",
+    about: "another service's store is mounted: no task bootstraps, and the cluster keeps running",
     cases: &[case!("", foreign_setup, foreign)],
 };
 
@@ -148,7 +156,7 @@ fn foreign_setup(setup: &mut Setup) {
 async fn foreign(world: &World) -> Result<(), Failure> {
     form(world).await?;
     let identity = world.efs.give_to("somebody-else")?;
-    world.fault(&[], "the store belongs to somebody else");
+    world.fault(&[], "the store now belongs to another service");
     let dead = ordinary(world)?;
     world
         .kill(&dead, "its replacement finds another service's store")
@@ -162,9 +170,9 @@ async fn foreign(world: &World) -> Result<(), Failure> {
         .count();
     if members + 1 < world.size() {
         let seen = world.observer.latest().describe();
-        return Err(Failure::new("a living cluster goes on", seen));
+        return Err(Failure::new("the cluster keeps running", seen));
     }
     world.efs.give_back(&identity)?;
-    world.fault(&[], "the own store is back");
+    world.fault(&[], "the original store is back");
     settled(world).await
 }

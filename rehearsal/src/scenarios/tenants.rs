@@ -1,5 +1,5 @@
-//! Proves that the promotion of a tenant to a shard key of its own (`replicate_points`) stops neither backups nor
-//! repairs, and that quotas and a key's own replication factor outlive a total loss.
+//! Checks that promoting a tenant to its own shard key (`replicate_points`) blocks neither backups nor repairs, and
+//! that quotas and a shard key's replication factor survive a total loss.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -10,10 +10,9 @@ use super::prelude::*;
 use crate::direct::Direct;
 use crate::observe::sample::Sample;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "tenants",
-    about: "a backup and a repair while a tenant is promoted; quotas and the factor of a key are restored",
+    about: "backup and repair during a tenant promotion; quotas and a shard key's replicas are restored",
     cases: &[
         Case {
             name: "restored",
@@ -30,7 +29,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 const NAME: &str = "tenants";
 const CLUSTER: &str = "/collections/tenants/cluster";
-/// So many that their promotion takes longer than a backup.
+/// Enough points that the promotion takes longer than a backup.
 const POINTS: u64 = 100_000;
 const BATCH: u64 = 10_000;
 
@@ -44,8 +43,8 @@ fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(["peer.gone", "heal.failed"]);
 }
 
-/// A shared key with three copies in a collection that wants one, and a key on this host into which all its points
-/// are on their way.
+/// Creates a shared shard key with three replicas in a collection with replication factor 1, and starts replicating its
+/// points to a new shard key on `host`.
 async fn promote(direct: &Direct, host: &str) -> Result<()> {
     let collection = json!({
         "vectors": {"size": 1, "distance": "Dot"}, "sharding_method": "custom",
@@ -97,9 +96,9 @@ async fn is_as_before(direct: &Direct, host: &str, quotas: &Value) -> Result<()>
     let now = direct.get(host, "/quotas").await?;
     ensure!(now.get("config") == Some(quotas), "the quotas are {now}");
     let copies = direct.copies(host, NAME).await?;
-    ensure!(copies.settled(3), "the copies are {copies:?}");
+    ensure!(copies.settled(3), "the replicas are {copies:?}");
     let points = direct.count_copy(host, NAME, 1).await?;
-    ensure!(points == POINTS, "{points} points are back");
+    ensure!(points == POINTS, "{points} points were restored");
     Ok(())
 }
 
@@ -119,11 +118,13 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
         .find(|view| view.raft.as_ref().is_some_and(|raft| raft.peer_id == from));
     let source = source
         .and_then(|view| world.ecs.task(&view.id))
-        .context("its source")?;
+        .context("the transfer's source")?;
     if source.number == target.number {
         return Err(Failure::missed("Qdrant chose the target as the source"));
     }
-    world.kill(&source, "it promotes a tenant").await?;
+    world
+        .kill(&source, "it is the source of the tenant promotion")
+        .await?;
     let removed = |sample: &Sample| {
         let mut rafts = sample
             .running()

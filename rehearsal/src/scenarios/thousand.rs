@@ -1,38 +1,36 @@
-//! Proves that replacement goes on for ever: one task after the other is stopped or killed
-//! (`--times`), every copy comes back each time, and nothing grows with their number: not the store,
-//! not the list of peers, not the memory of a task that lived through all of them.
+//! Checks that tasks can be replaced indefinitely. `--times` tasks are stopped or killed in turn, and all replicas are
+//! rebuilt each time. The store, the peer list and the memory of a long-lived task must not grow.
 
 use super::prelude::*;
 use super::repairing::{Points, begin, end, setup};
 use crate::ecs::process;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "thousand",
-    about: "one replacement after the other (--times): nothing is lost and nothing grows",
+    about: "many replacements in a row (--times): no data is lost, and store and memory do not grow",
     cases: &[Case {
         name: "",
         setup: |world| {
             setup(world);
-            // Hundreds of stops on a machine that does other things as well: one may not fit into its
-            // ten seconds. What it left short of copies is repaired, or this scenario fails.
+            // On a busy machine, one of hundreds of stops may exceed its ten seconds. The missing replicas must still
+            // be repaired.
             let events = ["heal.failed", "handover.short"];
             world.allowed.events.extend(events);
             world.longest = Duration::from_secs(6 * 3600);
-            // The proof of death is what the others are about.
+            // Other scenarios test failure detection, so keep it short here.
             world.env.push(("ENTRYPOINT_DEAD_TIMEOUT", "1s".into()));
         },
         run: |world| Box::pin(run(world)),
     }],
 };
 
-/// Replacements unless the command says otherwise: what two minutes hold.
+/// Default number of replacements: about two minutes' worth.
 const TIMES: usize = 12;
-/// One in so many is a sudden death; the others are stopped as ECS does it.
+/// Every third victim is killed. The others are stopped gracefully, as ECS does.
 const SUDDEN: usize = 3;
-/// A record of a killed task is swept after four loss time-outs in steps of half of one.
+/// A killed task's record is removed after four loss timeouts, checked every half loss timeout.
 const SWEPT: Duration = timing::LOSS.saturating_mul(7);
-/// What the memory of a task may grow by, in KiB, over any number of replacements.
+/// Allowed memory growth of a task over any number of replacements, in KiB.
 const GROWTH: u64 = 24 * 1024;
 
 async fn run(world: &World) -> Result<(), Failure> {
@@ -44,7 +42,7 @@ async fn run(world: &World) -> Result<(), Failure> {
             .process()
             .and_then(|own| process::resident_kib(own.pid))
     };
-    // Who leads writes it a few seconds later; it stays one file.
+    // The leader writes `peers.json` after a few seconds. Wait for it, so that it does not count as growth.
     let listed = || {
         world
             .efs
@@ -55,7 +53,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     };
     world.aim("peers.json", timing::REPAIRED, listed).await?;
     let files = world.efs.files();
-    // What fills up in the first few replacements is no growth.
+    // Take the memory baseline after a warm-up of a quarter of the replacements.
     let mut first = None;
     for time in 1..=times {
         let mut others = world.ecs.running();
@@ -66,10 +64,14 @@ async fn run(world: &World) -> Result<(), Failure> {
             first = memory();
         }
     }
-    // Only what is swept after a while may be left of the dead, and after that while nothing.
+    // Records of dead tasks remain for a while, but must eventually be removed.
     let few = || (world.efs.files() <= files).then_some(());
     world
-        .aim("a store that has not grown", SWEPT * 2, few)
+        .aim(
+            "the store to shrink to its initial file count",
+            SWEPT * 2,
+            few,
+        )
         .await?;
     if let Some((before, after)) = first.zip(memory()) {
         world.step(format!(
@@ -98,7 +100,9 @@ async fn replace(
         false => {
             world.stop(victim, &why);
             let over = || victim.ended().map(drop);
-            world.aim("its end", timing::STOP * 2, over).await?;
+            world
+                .aim("the task to exit", timing::STOP * 2, over)
+                .await?;
         }
     }
     world.repaired(&why, since, world.size()).await?;

@@ -1,6 +1,6 @@
-//! Proves that a cluster with TLS is one like any other, with certificates that its tasks make: peers that speak it form,
-//! repair and keep every write; and with TLS on every port clients are answered over it, also by a task that came later.
-//! Rollouts switch it on and off under writes.
+//! Checks TLS with certificates that the tasks generate. With peer-to-peer TLS, the cluster forms, repairs itself and
+//! keeps every write. With TLS on all ports, every task serves clients, including a replacement. Rolling updates turn
+//! TLS on and off under writes.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -20,10 +20,9 @@ use super::repairing::{begin, end, kill_and_repair, setup};
 use super::rolling;
 use crate::ecs::Change;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "tls",
-    about: "peers, and then everybody, speak TLS with certificates that the tasks make",
+    about: "TLS between peers, then on all ports, with certificates that the tasks generate",
     cases: &[
         Case {
             name: "peers",
@@ -73,25 +72,22 @@ async fn between_peers(world: &World) -> Result<(), Failure> {
 async fn everybody(world: &World) -> Result<(), Failure> {
     world.ecs.scale(world.size());
     all_ready(world, None).await?;
-    let tls = trust(world).context("trust the tasks")?;
+    let tls = trust(world).context("load the cluster's CA certificate")?;
     let tasks = world.ecs.running();
     let [first, victim, ..] = tasks.as_slice() else {
-        return Err(Failure::new("tasks run", "fewer than two do"));
+        return Err(Failure::new("two tasks are running", "fewer were found"));
     };
     fill(&client(first, &tls)?)
         .await
         .context("write over TLS")?;
-    world.kill(victim, "its replacement has TLS, too").await?;
+    world.kill(victim, "its replacement also uses TLS").await?;
     all_ready(world, Some(victim.number)).await?;
     for task in world.ecs.running() {
         let count = client(&task, &tls)?.count(COLLECTION, true, None).await;
         let count = count.context("count over TLS")?;
         if count != POINTS {
             let detail = format!("{} counts {count} of {POINTS} points", task.name());
-            return Err(Failure::new(
-                "nothing that was acknowledged is lost",
-                detail,
-            ));
+            return Err(Failure::new("no acknowledged write is lost", detail));
         }
     }
     Ok(())
@@ -118,7 +114,7 @@ async fn on_and_off(world: &World) -> Result<(), Failure> {
     };
     world
         .aim(
-            "a task that the others cannot call stays out",
+            "a task with incompatible TLS settings to refuse to join",
             timing::REST,
             refused,
         )
@@ -143,13 +139,13 @@ async fn on_and_off(world: &World) -> Result<(), Failure> {
         all_ready(world, None).await?;
         every_copy_has(world, &either, written).await?;
         world.step(format!(
-            "TLS {tls}, mixed {mixed}: every copy has its share of {written} points"
+            "TLS {tls}, mixed {mixed}: every replica has its share of {written} points"
         ));
     }
     Ok(())
 }
 
-/// Writes the ids from `next` on, each until some task has acknowledged it; gives the first that was not written.
+/// Writes consecutive ids from `next`, retrying each until it is acknowledged. Returns the first unwritten id.
 async fn write_until_rolled_out(
     world: &World,
     tls: &Tls,
@@ -166,7 +162,7 @@ async fn write_until_rolled_out(
                 Ok(()) => (next, acknowledged) = (next + 1, Instant::now()),
                 Err(why) => ensure!(
                     acknowledged.elapsed() < timing::REST,
-                    "nobody takes writes: {why}"
+                    "no task accepts writes: {why}"
                 ),
             }
         }
@@ -194,8 +190,8 @@ async fn every_copy_has(world: &World, tls: &Tls, written: u64) -> anyhow::Resul
     Ok(())
 }
 
-/// The observers see no Qdrant here: they speak no TLS. The tasks say what they are all the same. One that was killed
-/// is `gone` first.
+/// Waits until all tasks report ready and the killed task `gone` has disappeared. It relies on the tasks' own status,
+/// because the observer cannot reach Qdrant over TLS.
 async fn all_ready(world: &World, gone: Option<usize>) -> Result<(), Failure> {
     let ready = world.until("all tasks are ready", timing::REST, |sample| {
         let ready = sample.running().filter(|view| view.ready()).count();
@@ -209,7 +205,7 @@ async fn all_ready(world: &World, gone: Option<usize>) -> Result<(), Failure> {
     ready.await.map(drop)
 }
 
-/// Trusts whom the tasks trust.
+/// Builds a TLS configuration that trusts the cluster's certificate authority.
 fn trust(world: &World) -> anyhow::Result<Tls> {
     let record = std::fs::read(world.efs.records().join("authority.secret"))?;
     let record: Value = serde_json::from_slice(&record)?;

@@ -1,6 +1,6 @@
-//! Proves that a newer Qdrant can be rolled out and taken back under writes and deletions, each time with a task
-//! lost in the middle; that no files go from the newer to the older one; and that a backup of each is restored by
-//! the other, one of the newer only when the older has tried it or a person wants it.
+//! Checks upgrading and downgrading Qdrant under writes and deletions, with a task killed midway each time. No snapshot
+//! may be transferred from the newer version to the older one. Each version restores the other's backup; the older one
+//! does so only after a test restore or with the operator's consent.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,10 +24,9 @@ use crate::world::carried::Carried;
 use crate::world::deletions::Deletions;
 use crate::world::points::TURNOVER;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "two-versions",
-    about: "a newer Qdrant is rolled out and taken back, and each restores a backup of the other",
+    about: "Qdrant is upgraded and rolled back, and each version restores the other's backup",
     cases: &[
         Case {
             name: "there-and-back",
@@ -46,12 +45,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// What entrypoints start as Qdrant.
+/// The variable that selects the Qdrant binary.
 const BINARY: &str = "ENTRYPOINT_QDRANT_BIN";
-/// Silence is counted, a cluster is formed, and every file is tried before anything is restored.
+/// Time limit for the loss timeout, the bootstrap, a test restore of every file, and the restore itself.
 const TRIED_AND_RESTORED: Duration = Duration::from_secs(150);
 
-/// What backups and restores say while tasks are replaced.
+/// Warnings that backups and restores may log while tasks are replaced.
 pub(super) const EVENTS: [&str; 8] = [
     "restore.*",
     "set.missed",
@@ -73,7 +72,7 @@ fn setup(setup: &mut Setup, verifications: &str) {
         maximum: 117,
     };
     setup.env = vec![
-        // By hand alone.
+        // On-demand backups only.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "24h".to_owned()),
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
@@ -107,11 +106,16 @@ async fn there_and_back(world: &World) -> Result<(), Failure> {
     rolled(world, &points, old, "the older Qdrant was rolled out again").await?;
     let shards = carried.sent_to_older()?;
     world.step(format!(
-        "{shards} shards went to the older Qdrant, point by point"
+        "{shards} shards were transferred to the older Qdrant by streaming records"
     ));
     let from_newer = under("from-the-newer");
     match asked(world, &of_newer, from_newer.clone()).await {
-        Ok(job) => return Err(Failure::new("a person is asked first", format!("{job:?}"))),
+        Ok(job) => {
+            return Err(Failure::new(
+                "restoring a newer Qdrant's backup needs the operator's consent",
+                format!("{job:?}"),
+            ));
+        }
         Err(why) if why.to_string().contains("--newer-qdrant") => {}
         Err(why) => return Err(why),
     }
@@ -123,7 +127,7 @@ async fn there_and_back(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-/// Everything is lost while the newest backup is of a newer Qdrant than the one that runs from then on.
+/// A total loss after which the tasks run an older Qdrant than the one that made the newest backup.
 async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
     let older = older::beside(&world.qdrant, world.folder())?;
     let points = begin(world).await?;
@@ -145,7 +149,7 @@ async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
     let all = backups::all(world)?;
     let again = all.iter().find(|there| there.id == backup.id);
     let verifications = again
-        .context("the backup is still there")?
+        .context("the backup no longer exists")?
         .verifications()?;
     let tried = verifications.iter().filter(|verification| {
         verification.level == VerificationLevel::L2 && verification.qdrant == release
@@ -154,16 +158,16 @@ async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
     match tried.count() {
         tried if tried >= files => Ok(()),
         tried => {
-            let detail = format!("{tried} of {files} files were, by {release}");
+            let detail = format!("{tried} of {files} files were test-restored by {release}");
             Err(Failure::new(
-                "the older Qdrant has tried the backup before",
+                "the older Qdrant test-restores the backup first",
                 detail,
             ))
         }
     }
 }
 
-/// A whole backup that this Qdrant made, and what was acknowledged before it.
+/// Takes a complete backup and checks that it names the Qdrant `by`. Also returns the writes acknowledged before it.
 async fn backup(
     world: &World,
     points: &Points,
@@ -180,20 +184,20 @@ async fn backup(
         .as_ref()
         .map(|made| made.source.qdrant.as_str());
     if made_by != Some(release.as_str()) {
-        let detail = format!("backup {} says {made_by:?}, not {release}", backup.id);
-        return Err(Failure::new("a backup says which Qdrant made it", detail));
+        let detail = format!("backup {} records {made_by:?}, not {release}", backup.id);
+        return Err(Failure::new("a backup records its Qdrant version", detail));
     }
-    world.step(format!("backup {} is of Qdrant {release}", backup.id));
+    world.step(format!("backup {} was made by Qdrant {release}", backup.id));
     points.more(world, 10).await?;
     Ok((backup, then))
 }
 
-/// Waits until every task is of this revision, with one of them lost in the middle and points that come and go.
+/// Waits until every task has this revision. Meanwhile it writes and deletes points, and kills one task halfway.
 async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Result<(), Failure> {
     let begun = world.rolls(what)?;
-    // One is lost while another one goes.
+    // One task is killed while another is stopping, so a shard may be down to one replica.
     world.watcher()?.require(Some(1));
-    // The stand-in knows no filters.
+    // The stand-in does not support filters.
     let deletions = match world.standin {
         true => None,
         false => Some(Deletions::start(world, COLLECTION)?),
@@ -202,14 +206,16 @@ async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Re
     let half = before + world.size() / 2;
     let bound = timing::ROLL * u32::try_from(world.size()).unwrap_or(u32::MAX);
     world
-        .until("the end of half of the old tasks", bound, |_| {
+        .until("half of the old tasks have exited", bound, |_| {
             match over(world) {
                 over if over >= half => Ok(()),
-                over => bail!("{over} have ended"),
+                over => bail!("{over} have exited"),
             }
         })
         .await?;
-    world.kill(&ordinary(world)?, "in the middle of it").await?;
+    world
+        .kill(&ordinary(world)?, "halfway through the rolling update")
+        .await?;
     world.rolled(begun, world.size()).await?;
     of_revision(world, revision)?;
     if let Some(deletions) = deletions {
@@ -226,7 +232,7 @@ fn over(world: &World) -> usize {
     tasks.iter().filter(|task| task.ended().is_some()).count()
 }
 
-/// The collection out of this backup, beside the one that is served.
+/// Restores the collection from `backup` under a new name, and checks its points.
 pub(super) async fn restore(
     world: &World,
     points: &Points,
@@ -234,7 +240,10 @@ pub(super) async fn restore(
     then: BTreeMap<u64, u64>,
     wanted: Ask,
 ) -> Result<(), Failure> {
-    let name = wanted.new_name.clone().context("it has a name")?;
+    let name = wanted
+        .new_name
+        .clone()
+        .context("the restore request has no new name")?;
     let job = asked(world, backup, wanted).await?;
     finished(world, &job).await?;
     restored(world, points, &name.0, then).await

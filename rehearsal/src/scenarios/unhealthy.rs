@@ -22,7 +22,6 @@ macro_rules! cases {
     };
 }
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "unhealthy",
     about: "one Qdrant restarts with a damaged file or in recovery mode: it is restarted or rebuilt",
@@ -50,7 +49,7 @@ fn setup(setup: &mut Setup) {
     setup.allowed.events.extend(events);
 }
 
-/// The stand-in has no such file.
+/// For cases that damage a file which only a real Qdrant has.
 fn real(real: &mut Setup) {
     setup(real);
     real.real = true;
@@ -63,7 +62,7 @@ fn allow_recovery_mode(allowed: &mut Setup) {
         .push(("QDRANT_ALLOW_RECOVERY_MODE", "true".to_owned()));
 }
 
-/// Qdrant writes this file when it has loaded.
+/// Removes the marker file that Qdrant writes when it has finished loading.
 fn killed_while_loading(disk: &Path) -> Result<()> {
     match std::fs::remove_file(disk.join(".qdrant-initialized")) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -81,14 +80,14 @@ fn lose_raft_state(disk: &Path) -> Result<()> {
     Ok(std::fs::remove_file(disk.join("storage/raft_state.json"))?)
 }
 
-/// As after a crash during the recovery of a snapshot.
+/// Simulates a crash during the recovery of a snapshot.
 fn leave_shards_uninitialized(disk: &Path) -> Result<()> {
     let collection = disk.join("storage/collections").join(COLLECTION);
     let flag = |shard| collection.join(format!("shard_{shard}.initializing"));
     Ok((0..2).try_for_each(|shard| std::fs::write(flag(shard), ""))?)
 }
 
-/// What an unpatched Qdrant can conclude from replaying Raft's log.
+/// Simulates the wrong replica state that an unpatched Qdrant can derive from replaying the Raft log.
 fn list_a_replica_as_dead(disk: &Path) -> Result<()> {
     let path = disk.join("storage/collections/points/0/replica_state.json");
     let mut state: Value = serde_json::from_slice(&std::fs::read(&path)?)?;
@@ -99,7 +98,7 @@ fn list_a_replica_as_dead(disk: &Path) -> Result<()> {
     Ok(std::fs::write(path, state.to_string())?)
 }
 
-/// `evidence` is a text in the task's log that shows that it has recognized the fault.
+/// `evidence` is the log text that shows that the task has detected the fault.
 async fn run(
     world: &World,
     damage: fn(&Path) -> Result<()>,
@@ -115,7 +114,7 @@ async fn run(
     world.signal_qdrants(
         &victim,
         Signal::SIGSTOP,
-        "one Qdrant stops, and a file is damaged",
+        "one Qdrant is frozen, and a file is damaged",
     );
     damage(&task.disk).context("damage the disk")?;
     world.signal_qdrants(&victim, Signal::SIGKILL, "it is killed");
@@ -138,7 +137,7 @@ async fn run(
         .repaired("a Qdrant was unhealthy", since, world.size())
         .await?;
     if !tasks.iter().all(|task| task.running()) {
-        return Err(Failure::new("no task is replaced", "one has ended"));
+        return Err(Failure::new("no task is replaced", "a task has exited"));
     }
     points.audit(world).await.map(drop)
 }

@@ -13,7 +13,6 @@ use crate::observe::ask;
 use crate::observe::copies::Look;
 use crate::world::repair::NewCollection;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "user-operations",
     about: "a user drops a replica or creates a shard key during a transfer, or recovers a snapshot",
@@ -22,7 +21,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
             name: "drop-in-transfer",
             setup: |dry_run| {
                 setup(dry_run);
-                // A move to the newcomer could replace the replica that it lists wrongly.
+                // Disable repairs: a move to the new task could replace the replica whose state it has wrong.
                 dry_run
                     .env
                     .push(("ENTRYPOINT_REPAIR", "dry-run".to_owned()));
@@ -135,7 +134,7 @@ impl<'w> User<'w> {
     }
 }
 
-/// Fails if the stand-in's fault has passed unnoticed. A real Qdrant may have the patch.
+/// Checks that the task logged the stand-in's fault. Skipped for a real Qdrant, which may be patched.
 fn noticed(world: &World, task: &Task, fault: &str) -> Result<(), Failure> {
     let log = std::fs::read_to_string(&task.log).context("read a task's log")?;
     match !world.qdrant.standin || log.contains(fault) {
@@ -157,10 +156,10 @@ async fn drop_in_transfer(world: &World) -> Result<(), Failure> {
     let members = world.size() + 1;
     world.ecs.scale(members);
     world.rest(members).await?;
-    let newcomer = world.ecs.running().pop().context("find the newcomer")?;
+    let newcomer = world.ecs.running().pop().context("find the new task")?;
     let wanted = world.repairing.wanted();
     let same = |look: &Look| crate::verdict::repaired::whole(look, &wanted);
-    let what = "the newcomer lists all replicas as Active";
+    let what = "the new task lists all replicas as Active";
     world.until_copies(what, timing::REPAIRED, same).await?;
     noticed(world, &newcomer, "other replica states")
 }
@@ -182,7 +181,7 @@ async fn key_in_transfer(world: &World) -> Result<(), Failure> {
         let all = look.live().filter_map(|node| node.collections.as_ref());
         let mut views = all.filter_map(|all| all.get(COLLECTION));
         let both = views.any(|collection| collection.shards.len() == 2);
-        both.then_some(()).context("none has")
+        both.then_some(()).context("no node has both shard keys")
     };
     // The request waits for the frozen node, or for the one that it deadlocks.
     let created = async {
@@ -240,7 +239,7 @@ async fn user_is_left_alone(world: &World) -> Result<(), Failure> {
     match info.pointer("/config/params/replication_factor") {
         Some(factor) if factor == 1 => Ok(()),
         factor => Err(Failure::new(
-            "a collection is left alone during a recovery",
+            "the controller does not change a collection during a snapshot recovery",
             format!("its replication factor is {factor:?}"),
         )),
     }

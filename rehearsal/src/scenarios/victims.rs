@@ -1,42 +1,45 @@
-//! Which tasks a fault hits.
-//! Owns: that choice, by the seed. Must not: harm them.
+//! Chooses the tasks that a fault hits, from the seed.
 
 use super::prelude::*;
 
-/// Who it is.
+/// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Who {
-    /// One task that does not lead.
+    /// One task other than the leader.
     Follower,
-    /// The one that leads.
     Leader,
-    /// All tasks of one zone.
+    /// All tasks in one zone.
     Zone,
 }
 
 impl Who {
-    /// Chooses among the tasks that are there and are none of those.
+    /// Chooses among the running tasks that are not frozen and not in `but`.
     pub(super) fn choose(
         self,
         world: &World,
         but: &[Arc<Task>],
     ) -> Result<Vec<Arc<Task>>, Failure> {
-        let mut there = world.ecs.running();
-        there.retain(|task| !task.paused() && but.iter().all(|other| other.number != task.number));
+        let mut candidates = world.ecs.running();
+        candidates
+            .retain(|task| !task.paused() && but.iter().all(|other| other.number != task.number));
         let leader = world.leader()?.number;
         let one = match self {
-            Self::Zone => world.any(&there)?,
+            Self::Zone => world.any(&candidates)?,
             Self::Leader | Self::Follower => {
                 let leads = |task: &Arc<Task>| (task.number == leader) == (self == Self::Leader);
-                let able: Vec<_> = there.iter().filter(|t| leads(t)).cloned().collect();
-                // The leader may be one of those already.
-                world.any(if able.is_empty() { &there } else { &able })?
+                let matching: Vec<_> = candidates.iter().filter(|t| leads(t)).cloned().collect();
+                // The leader may be excluded; any candidate will do then.
+                world.any(if matching.is_empty() {
+                    &candidates
+                } else {
+                    &matching
+                })?
             }
         };
         match self {
-            Self::Zone => there.retain(|task| task.zone == one.zone),
-            _ => there = vec![one],
+            Self::Zone => candidates.retain(|task| task.zone == one.zone),
+            _ => candidates = vec![one],
         }
-        Ok(there)
+        Ok(candidates)
     }
 }

@@ -1,5 +1,5 @@
-//! Proves that who only watches sees it: within seconds of a fault the metrics tell of it, and they are quiet again
-//! when it is over. A canary tries every node, whichever task is asked for one.
+//! Checks that a fault shows in the metrics within seconds and clears when it ends, and that a canary probes every
+//! node, whichever task receives the request.
 
 use std::time::Instant;
 
@@ -13,10 +13,9 @@ use crate::direct::{Direct, Weight};
 use crate::efs::Fault;
 use crate::observe::ask;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "watched",
-    about: "faults show in the metrics within seconds, and as alarms; a canary tries every node",
+    about: "faults show in metrics and alarms within seconds; a canary probes every node",
     cases: &[
         Case {
             name: "",
@@ -37,13 +36,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// So soon the others' metrics have to say it.
+/// Time limit for a fault to show in the metrics.
 const SHOWN: Duration = Duration::from_secs(15);
-/// So long a canary may take on six nodes.
+/// Time limit for a canary on six nodes, in seconds.
 const CANARY: f64 = 2.0;
-/// A user's collection, whatever its name looks like: it is repaired as the others are.
+/// A user's collection with a canary-like name. It must be repaired like any other.
 const LIKE_A_CANARY: &str = "entrypoint-canary-00000000000000aa";
-/// What a canary that died has left.
+/// The collection that an interrupted canary left behind.
 const LEFT_OVER: &str = "entrypoint-canary-00000000000000bb";
 
 async fn run(world: &World) -> Result<(), Failure> {
@@ -84,7 +83,10 @@ async fn run(world: &World) -> Result<(), Failure> {
         .get(&host, &format!("/collections/{LEFT_OVER}/exists"))
         .await?;
     if exists != json!({"exists": false}) {
-        return Err(Failure::new("a dead canary is cleaned up", LEFT_OVER));
+        return Err(Failure::new(
+            "an interrupted canary is cleaned up",
+            LEFT_OVER,
+        ));
     }
 
     let dead = world.any(&followers(world, &[])?)?;
@@ -95,7 +97,9 @@ async fn run(world: &World) -> Result<(), Failure> {
         .filter(|task| task.number != dead.number)
         .collect();
     let since = world.timeline.now();
-    world.kill(&dead, "do the others' metrics say it?").await?;
+    world
+        .kill(&dead, "the other tasks' metrics must show it")
+        .await?;
     shown(world, &others, "entrypoint_nodes_silent", |count| {
         count >= 1.0
     })
@@ -132,7 +136,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     .await?;
     alarm(world, &leader, "entrypoint_alarm{name=\"node_silent\"}").await?;
     let since = world.timeline.now();
-    world.signal_qdrants(&[hung], Signal::SIGCONT, "its Qdrant goes on");
+    world.signal_qdrants(&[hung], Signal::SIGCONT, "its Qdrant resumes");
     world.repaired("a Qdrant hung", since, world.size()).await?;
     canary(world).await
 }
@@ -142,10 +146,10 @@ async fn store(world: &World) -> Result<(), Failure> {
     world.efs.set(Fault::Hang);
     world.fault(&[], "the store hangs");
     let all = world.ecs.running();
-    let said = alarm(world, &all, "entrypoint_alarm{name=\"store_fails\"}").await;
+    let raised = alarm(world, &all, "entrypoint_alarm{name=\"store_fails\"}").await;
     world.efs.set(Fault::None);
-    world.fault(&[], "the store answers again");
-    said?;
+    world.fault(&[], "the store recovers");
+    raised?;
     world.rest(world.size()).await.map(drop)
 }
 
@@ -154,11 +158,11 @@ async fn alarm(world: &World, tasks: &[Arc<Task>], alarm: &str) -> Result<(), Fa
     shown(world, tasks, alarm, |on| on == 1.0).await
 }
 
-/// Waits until the figure of each of these tasks is as it should be.
+/// Waits until the metric satisfies `is_right` on each of these tasks.
 async fn shown(
     world: &World,
     tasks: &[Arc<Task>],
-    figure: &str,
+    metric: &str,
     is_right: fn(f64) -> bool,
 ) -> Result<(), Failure> {
     let began = Instant::now();
@@ -167,14 +171,15 @@ async fn shown(
     let mut last = String::new();
     while !left.is_empty() {
         if began.elapsed() > SHOWN {
-            let detail = format!("{figure} is not as it should be after {SHOWN:?}: {last}");
-            return Err(Failure::new("the metrics tell of it", detail));
+            let detail =
+                format!("{metric} does not have the expected value after {SHOWN:?}: {last}");
+            return Err(Failure::new("the metrics show the fault", detail));
         }
         let mut wrong = Vec::new();
         for task in left {
-            let value = ask::figure(&client, &task, figure).await;
+            let value = ask::figure(&client, &task, metric).await;
             if !value.is_some_and(is_right) {
-                last = format!("{} says {value:?}", task.name());
+                last = format!("{} reports {value:?}", task.name());
                 wrong.push(task);
             }
         }
@@ -183,16 +188,18 @@ async fn shown(
         tokio::time::sleep(timing::LOOK).await;
     }
     let after = began.elapsed().as_secs_f64();
-    world.step(format!("{figure} is told after {after:.1} s"));
+    world.step(format!(
+        "{metric} has the expected value after {after:.1} s"
+    ));
     Ok(())
 }
 
-/// Has a task that does not lead asked for a canary.
+/// Requests a canary through a follower and checks the result.
 async fn canary(world: &World) -> Result<(), Failure> {
     let asked = world.any(&followers(world, &[])?)?;
-    let wrong = |detail: String| Failure::new("a canary tries every node", detail);
+    let wrong = |detail: String| Failure::new("a canary probes every node", detail);
     let began = Instant::now();
-    // Who has just joined may not be taken for alive by everybody yet.
+    // Retry, because not every task may see a newly joined one as alive yet.
     let outcome = loop {
         let answer = ask::canary(&asked)
             .await

@@ -1,23 +1,22 @@
-//! Whether all copies of a shard hold the same points, one by one.
-//! Owns: that judgement. Must not: ask or wait.
+//! Compares the replicas of a shard point by point.
 //!
-//! Numbers of points do not do: what Qdrant says of a copy without being asked to count is an estimate,
-//! and two copies with as many points may hold different ones, or one of them in an old version.
+//! Point counts are not enough: Qdrant's default count is an estimate, and replicas with equal counts may hold
+//! different points or different versions of a point.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 
-/// The points of one copy: id and version.
+/// The version of each point on one replica, by point id.
 pub(crate) type Content = BTreeMap<u64, u64>;
 
-/// So many differences are named.
+/// Maximum number of differing points that an error lists.
 const NAMED: usize = 5;
 
-/// Whether the copies on these peers are the same.
+/// Checks that the replicas, keyed by peer id, are identical.
 ///
 /// # Errors
-/// How many points differ, and of the first of them which peer has which version.
+/// Reports how many points differ and, for the first few, each peer's version.
 pub(crate) fn same(shard: &str, copies: &BTreeMap<u64, Content>) -> Result<()> {
     let ids: BTreeSet<u64> = copies.values().flat_map(BTreeMap::keys).copied().collect();
     let versions = |id: &u64| {
@@ -35,13 +34,13 @@ pub(crate) fn same(shard: &str, copies: &BTreeMap<u64, Content>) -> Result<()> {
     }
     let sizes: BTreeMap<u64, usize> = copies.iter().map(|(peer, c)| (*peer, c.len())).collect();
     let mut why = format!(
-        "{} points of {shard} differ, of {sizes:?} by peer:",
+        "{} points of {shard} differ (point counts: {sizes:?} by peer):",
         differ.len()
     );
     for id in differ.iter().take(NAMED) {
         let seen = copies.iter().map(|(peer, copy)| match copy.get(id) {
             Some(version) => format!("{peer} has version {version}"),
-            None => format!("{peer} lacks it"),
+            None => format!("{peer} is missing it"),
         });
         why.push_str(&format!(
             " point {id}: {};",
@@ -56,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_too_few_and_an_old_version_are_named_with_their_peers() {
+    fn missing_and_stale_points_are_reported_with_their_peers() {
         let whole: Content = [(1, 1), (2, 4)].into();
         let mut copies: BTreeMap<u64, Content> = [(7, whole.clone()), (8, whole)].into();
         same("c/0", &copies).unwrap();
@@ -68,6 +67,6 @@ mod tests {
         copies.insert(9, [(2, 4)].into());
         let why = same("c/0", &copies).unwrap_err().to_string();
         assert!(why.contains("{7: 2, 8: 2, 9: 1} by peer"), "{why}");
-        assert!(why.contains("9 lacks it"), "{why}");
+        assert!(why.contains("9 is missing it"), "{why}");
     }
 }

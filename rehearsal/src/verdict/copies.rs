@@ -1,52 +1,51 @@
-//! What our actions must never do to copies, judged on every look.
-//! Owns: what was seen last and what a scenario harmed. Must not: ask, or judge rest.
+//! Invariants that the entrypoint's actions on replicas must preserve, checked on every observation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Failure;
 use crate::observe::copies::{Collection, Holder, Look, Transfer};
 
-/// The task that says so, the collection, the shard.
+/// One task's view of one shard: the reporting task, the collection and the shard id.
 type Place = (usize, String, u32);
 
-/// For so many seconds the source of a move may be gone before its target is Active: a node applies
-/// the end of a move in steps, and shows them.
+/// Seconds for which the source of a move may be gone before its target is Active. A node applies the end of a move in
+/// several steps, and the intermediate states are visible.
 const APPLYING: f64 = 5.0;
 
-/// Judges one look after the other.
+/// Checks successive observations of the replicas.
 ///
-/// Every task's own view is followed by itself: it moves along the log and never back, while the
-/// views of two tasks at one moment may be apart.
+/// Each task's view is tracked separately: a single view only moves forward along the Raft log, but the views of two
+/// tasks may differ at any moment.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
-    /// The peer of each task that ever answered.
+    /// The latest peer id of each task that has ever responded.
     peers: BTreeMap<usize, u64>,
-    /// Peers whose task is harmed now, also those that it was before it began anew.
+    /// Peer ids of the currently faulted tasks, including the ids they had before rejoining.
     harmed: BTreeSet<u64>,
-    /// The same by task.
+    /// The same peer ids, by task.
     hurt: BTreeMap<usize, BTreeSet<u64>>,
-    /// Tasks that voted at the last look. One that joins works through the whole log first, and
-    /// shows what was long ago.
+    /// Tasks that were voters in the last observation. A joining task replays the whole log and shows old states.
     voting: BTreeSet<usize>,
-    /// Active copies by place.
+    /// The peers with an Active replica.
     active: BTreeMap<Place, BTreeSet<u64>>,
-    /// Listed copies by place, whatever their state.
+    /// The peers with a replica in any state.
     listed: BTreeMap<Place, BTreeSet<u64>>,
-    /// How many copies a shard had when anybody first saw it: as many as it was created with.
+    /// The replica count of each shard when it was first observed, which is the count it was created with.
     first: BTreeMap<(String, u32), usize>,
-    /// Moves on their way or just over, and when they were last seen.
+    /// Running or recently finished moves, and when each was last seen.
     moves: BTreeMap<Place, BTreeMap<Transfer, f64>>,
-    /// Sources that are gone, by place and target of the move, and since when.
+    /// Moves whose source replica is gone but whose target is not Active yet. Maps the shard and target peer to the
+    /// source peer and the time it disappeared.
     owed: BTreeMap<(Place, u64), (u64, f64)>,
-    /// Transfers that we began, by task, as last seen.
+    /// The transfers that the entrypoint started, as each task last reported them.
     ours: BTreeMap<usize, BTreeSet<(String, Transfer)>>,
-    /// Copies on living tasks that Qdrant itself took out of service because a write failed there.
+    /// Number of replicas on live tasks that Qdrant itself marked Dead after a failed write.
     pub deactivated: usize,
 }
 
 impl Watch {
-    /// Judges a look; `harmed` are the tasks that the scenario has killed or paused, until that
-    /// is repaired.
+    /// Checks one observation. `harmed` holds the tasks that the scenario has killed or frozen and that are not yet
+    /// repaired.
     pub(crate) fn look(&mut self, look: &Look, harmed: &BTreeSet<usize>) -> Vec<Failure> {
         let answered = look.holders.iter();
         let answered = answered.filter_map(|holder| Some((holder.task, holder.peer()?)));
@@ -77,8 +76,8 @@ impl Watch {
         }
     }
 
-    /// While a service is rolled out or scaled at most one copy of any shard is missing, whoever
-    /// stopped its task, beside those on tasks that the scenario harmed. The newest view counts.
+    /// Checks that every shard has at least `least` Active replicas on live tasks during a rolling update or scaling,
+    /// allowing one fewer for each faulted task. Uses the most recent view.
     pub(crate) fn fewer(
         &self,
         look: &Look,
@@ -86,7 +85,7 @@ impl Watch {
         harmed: &BTreeSet<usize>,
     ) -> Option<Failure> {
         let newest = look.newest()?;
-        // A task that does not answer in time is still there.
+        // A task that is slow to respond still counts as live.
         let peer = |holder: &Holder| holder.peer().or(self.peers.get(&holder.task).copied());
         let living = look.live().filter(|holder| !harmed.contains(&holder.task));
         let living: BTreeSet<u64> = living.filter_map(peer).collect();
@@ -105,18 +104,18 @@ impl Watch {
                         })
                         .collect();
                     let detail = format!(
-                        "{name}/{shard} has {there} copies on living tasks, {least} are the least: {}",
+                        "{name}/{shard} has {there} replicas on live tasks, but needs at least {least}: {}",
                         states.join(", ")
                     );
-                    return Some(Failure::new("at most one copy is missing", detail));
+                    return Some(Failure::new("at most one replica is missing", detail));
                 }
             }
         }
         None
     }
 
-    /// An Active copy on an unharmed task stays, unless it was moved or is one too many. One that turns Dead missed a
-    /// write: that is Qdrant's doing and counted. One that is overwritten or vanishes is ours.
+    /// Checks that an Active replica on a healthy task stays, unless it was moved or is surplus. A replica that turns
+    /// Dead was deactivated by Qdrant and is only counted. One that is overwritten or dropped is a violation.
     fn never_fewer(&mut self, at: f64, task: usize, name: &str, now: &Collection) -> Vec<Failure> {
         let mut failures = Vec::new();
         for (shard, copies) in &now.shards {
@@ -138,10 +137,10 @@ impl Watch {
             moves.retain(|_, seen| at - *seen <= APPLYING);
             let taken = |peer: &u64, became: &str| {
                 let detail = format!(
-                    "the copy of {name}/{shard} on peer {peer} was Active and is {became}, \
-                     Active were {before:?} and are {active:?}, as t{task} says"
+                    "the replica of {name}/{shard} on peer {peer} was Active and is {became}; \
+                     t{task} reports that the Active peers changed from {before:?} to {active:?}"
                 );
-                Failure::new("no action of ours takes a copy", detail)
+                Failure::new("the entrypoint never removes a needed replica", detail)
             };
             for peer in &before {
                 if active.contains(peer) || self.harmed.contains(peer) {
@@ -150,16 +149,16 @@ impl Watch {
                 let revives = |t: &Transfer| t.revives && (t.shard, t.to) == (*shard, *peer);
                 match copies.get(peer).map(|copy| copy.state.as_str()) {
                     Some("Dead") => self.deactivated += 1,
-                    // It was Dead between two looks.
+                    // The replica was Dead between two observations.
                     Some(_) if now.transfers.iter().any(revives) => self.deactivated += 1,
                     Some(state) => failures.push(taken(peer, state)),
-                    // A move may be over between two looks: then another copy has come.
+                    // A move may finish between two observations. Another replica is Active then.
                     None if active.iter().any(|other| !before.contains(other)) => {}
                     // It was made for one that is back.
                     None if before.len() > first && active.len() >= first => {}
                     None => {
                         let moved = moves.keys().find(|moved| moved.from == *peer);
-                        // Qdrant reads its own copy's state first: an answer can show a move's end but for that.
+                        // Qdrant reads its local replica's state first, so that state may lag behind a finished move.
                         let own = self.peers.get(&task).copied();
                         let arrives = |own: &u64| {
                             let state = copies.get(own).map(|copy| copy.state.as_str());
@@ -175,7 +174,10 @@ impl Watch {
             self.owed.retain(|(there, to), (from, since)| {
                 let open = *there != place || !(active.contains(to) || self.harmed.contains(to));
                 if open && *there == place && at - *since > APPLYING {
-                    failures.push(taken(from, "dropped, and where it went it is not Active"));
+                    failures.push(taken(
+                        from,
+                        "dropped, and the target of its move is not Active",
+                    ));
                     return false;
                 }
                 open
@@ -184,9 +186,9 @@ impl Watch {
         failures
     }
 
-    /// At most one transfer of a shard that we began. Qdrant's own recoveries go to copies that were listed
-    /// before. Two at once count when two looks in a row show both: the collections are asked one
-    /// after the other.
+    /// Checks that the entrypoint runs at most one transfer per shard. Transfers to replicas that were already listed
+    /// are Qdrant's own recoveries and are ignored. An overlap must show in two consecutive observations, because the
+    /// collections are not read atomically.
     fn one_of_a_shard(
         &mut self,
         holder: &Holder,
@@ -210,7 +212,7 @@ impl Watch {
             }
         }
         let both: Vec<_> = ours.intersection(&before).collect();
-        // They are in the order of their shards.
+        // The set is sorted by collection and shard, so transfers of one shard are adjacent.
         let same = |pair: &&[&(String, Transfer)]| match pair {
             [(name, one), (other, two)] => name == other && one.shard == two.shard,
             _ => false,
@@ -276,7 +278,7 @@ mod tests {
         failures.map(|failure| failure.invariant).collect()
     }
 
-    /// A watch that has seen all tasks vote.
+    /// Returns a watch that has already seen all tasks as voters.
     fn watch() -> Watch {
         Watch {
             voting: (1..=3).collect(),
@@ -285,10 +287,10 @@ mod tests {
     }
 
     const A: &str = "Active";
-    const TAKEN: &str = "no action of ours takes a copy";
+    const TAKEN: &str = "the entrypoint never removes a needed replica";
 
     #[test]
-    fn a_dropped_copy_of_a_living_task_is_found_out() {
+    fn dropping_a_replica_of_a_live_task_is_a_violation() {
         let before = look(&[(1, A), (2, A), (3, A)], &[]);
         let after = look(&[(1, A), (2, A)], &[]);
         assert_eq!(judge(&[before.clone(), after.clone()], &[]), [TAKEN]);
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_too_many_may_go_and_no_other() {
+    fn only_a_surplus_replica_may_be_dropped() {
         let few = look(&[(1, A), (2, A)], &[]);
         let more = look(&[(1, A), (2, A), (3, A)], &[]);
         let other = look(&[(1, A), (3, A)], &[]);
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn one_copy_may_be_missing_and_no_second_one() {
+    fn at_most_one_replica_may_be_missing() {
         let mut watch = watch();
         let whole = look(&[(1, A), (2, A), (3, A)], &[]);
         watch.look(&whole, &BTreeSet::new());
@@ -332,15 +334,15 @@ mod tests {
         let mut one_gone = whole.clone();
         one_gone.holders.pop();
         assert_eq!(watch.fewer(&one_gone, 2, &nobody), None);
-        // Its successor has no copy yet, and a second task is stopped.
+        // The replacement has no Active replica yet, and a second task is stopped.
         let mut two_gone = look(&[(1, A), (2, A), (3, A), (4, "Recovery")], &[]);
         two_gone.holders.truncate(1);
         let failure = watch.fewer(&two_gone, 2, &nobody).unwrap();
-        assert_eq!(failure.invariant, "at most one copy is missing");
+        assert_eq!(failure.invariant, "at most one replica is missing");
         assert!(failure.detail.contains("t3 Active, gone"), "{failure}");
-        // The scenario took one of them itself.
+        // The scenario itself killed one of the two tasks.
         assert_eq!(watch.fewer(&two_gone, 2, &[3].into()), None);
-        // A task that is slow to answer still holds what it held.
+        // A task that is slow to respond still holds its replicas.
         let mut slow = whole;
         slow.holders[1].raft = None;
         slow.holders[2].raft = None;
@@ -348,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_missed_a_write_is_counted_and_no_failure() {
+    fn a_replica_that_missed_a_write_is_counted_but_is_not_a_violation() {
         let mut watch = watch();
         for state in [A, "Dead", "Recovery", A] {
             let look = look(&[(1, A), (2, state)], &[]);
@@ -358,14 +360,14 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_copy_is_none_the_fewer() {
+    fn a_moved_replica_is_not_a_lost_one() {
         let before = look(&[(1, A), (2, A)], &[]);
         let moving = look(&[(1, A), (2, A), (3, "Recovery")], &[(2, 3, false)]);
         let after = look(&[(1, A), (3, A)], &[]);
         let slow = [before.clone(), moving.clone(), after.clone()];
         assert_eq!(judge(&slow, &[]), [""; 0]);
         assert_eq!(judge(&[before, after.clone()], &[]), [""; 0]);
-        // The source went, and the target is not whole for longer than it takes to say so.
+        // The source is gone, and the target may take only `APPLYING` seconds to become Active.
         let mut early = look(&[(1, A), (3, "Recovery")], &[]);
         let mut late = early.clone();
         (early.at, late.at) = (1.0, 7.0);
@@ -375,12 +377,12 @@ mod tests {
             judge(&[moving.clone(), early.clone(), late.clone()], &[]),
             [TAKEN]
         );
-        // Or its task was killed.
+        // That limit does not apply if the target's task was killed.
         assert_eq!(judge(&[moving, early, late], &[3]), [""; 0]);
     }
 
     #[test]
-    fn the_target_of_a_move_may_show_its_own_copy_a_moment_late() {
+    fn the_target_of_a_move_may_report_its_own_replica_late() {
         let before = look(&[(2, A), (3, A)], &[]);
         let after = look(&[(1, A), (3, A)], &[]);
         for (own, failures) in [("Partial", &[][..]), ("Recovery", &[]), ("Dead", &[TAKEN])] {
@@ -397,21 +399,21 @@ mod tests {
     }
 
     #[test]
-    fn two_transfers_of_one_shard_are_one_too_many() {
+    fn concurrent_transfers_of_one_shard_are_a_violation() {
         let before = look(&[(1, A)], &[]);
         let copies = [(1, A), (2, "Recovery"), (3, "Recovery")];
         let both = look(&copies, &[(1, 2, true), (1, 3, true)]);
         let all = [before.clone(), both.clone(), both.clone()];
         assert_eq!(judge(&all, &[]), ["one transfer of a shard at a time"]);
-        // Seen once only, one may have begun when the other was over.
+        // One observation is not enough: the second transfer may have started after the first ended.
         assert_eq!(judge(&[before, both.clone()], &[]), [""; 0]);
-        // Qdrant's own recoveries are not ours.
+        // Qdrant's own recoveries are ignored.
         let dead = look(&[(1, A), (2, "Dead"), (3, "Dead")], &[]);
         assert_eq!(judge(&[dead, both.clone(), both], &[]), [""; 0]);
     }
 
     #[test]
-    fn what_a_newcomer_replays_is_history() {
+    fn states_replayed_by_a_joining_task_are_ignored() {
         let mut then = look(&[(1, A), (2, A), (3, A)], &[]);
         for holder in &mut then.holders {
             holder.raft.as_mut().unwrap().is_voter = false;
@@ -424,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn harm_is_forgiven_when_it_is_healed() {
+    fn a_faulted_task_is_exempt_only_until_it_is_repaired() {
         let whole = look(&[(1, A), (2, A), (3, A)], &[]);
         let mut watch = watch();
         let fewer = look(&[(1, A), (2, A)], &[]);

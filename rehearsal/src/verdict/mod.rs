@@ -1,5 +1,4 @@
-//! The invariants, checked on every sample and at rest.
-//! Owns: what counts as broken. Must not: ask, wait or print anything but violations.
+//! The invariants that are checked on every sample, on log lines, and once the cluster is stable.
 
 pub(crate) mod contents;
 pub(crate) mod copies;
@@ -20,18 +19,17 @@ use crate::observe::logs::Line;
 use crate::observe::sample::Sample;
 use crate::timeline::{Kind, Timeline};
 
-/// A broken invariant, or a rehearsal that could not go on.
+/// A violated invariant, or an error in the harness itself.
 #[derive(Debug, Clone, PartialEq, Serialize, thiserror::Error)]
 #[error("{invariant}: {detail}")]
 pub(crate) struct Failure {
-    /// Short stable name.
+    /// A short, stable statement of what should have been true.
     pub invariant: String,
-    /// What was seen.
+    /// What was observed instead.
     pub detail: String,
 }
 
 impl Failure {
-    /// Makes one.
     pub(crate) fn new(invariant: &str, detail: impl Into<String>) -> Self {
         Self {
             invariant: invariant.into(),
@@ -40,16 +38,16 @@ impl Failure {
     }
 }
 
-/// The invariant's name when a scenario came too late for the moment it wanted to hit.
-const MISSED: &str = "the moment was hit";
+/// The invariant name used when a scenario misses the window in which it must inject a fault.
+const MISSED: &str = "the fault is injected in time";
 
 impl Failure {
-    /// The scenario came too late; the case is tried again.
+    /// Reports that the scenario missed the window for its fault. The case is then retried.
     pub(crate) fn missed(moment: &str) -> Self {
-        Self::new(MISSED, format!("{moment} had passed"))
+        Self::new(MISSED, format!("missed {moment}"))
     }
 
-    /// Whether the case deserves another try.
+    /// Whether the case missed its fault window and should be retried.
     pub(crate) fn is_missed(&self) -> bool {
         self.invariant == MISSED
     }
@@ -57,49 +55,47 @@ impl Failure {
 
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
-        Self::new("the rehearsal itself could not go on", format!("{error:#}"))
+        Self::new("harness error", format!("{error:#}"))
     }
 }
 
-/// What a scenario permits beyond the ordinary.
+/// Exceptions to the default invariants that a scenario allows.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Allowed {
-    /// Parts of reasons for which a task may be `blocked`.
+    /// A task may be `blocked` if its reason contains one of these strings.
     pub blocked: Vec<&'static str>,
-    /// Events that may be logged at WARN or ERROR; a trailing `*` stands for any ending.
+    /// Events that may be logged at WARN or ERROR. A trailing `*` matches any suffix.
     pub events: Vec<&'static str>,
     /// Critical alarms that may be raised, where `events` does not allow all of them.
     pub alarms: Vec<AlarmName>,
-    /// For so many seconds somebody who wakes may still call itself a member of a generation that
-    /// has ended.
+    /// Seconds for which a resumed task may still report itself as a member of a generation that has ended.
     pub overlap: f64,
 }
 
-/// Events that any scenario may log at WARN: they report what every scenario does on purpose.
+/// Events that every scenario may log as warnings.
 const EVERYWHERE: &[&str] = &[
-    // Faster times than production's are what a rehearsal is.
+    // The harness uses shorter timeouts than are safe in production.
     "entrypoint.warning",
-    // A join that came too early ends Qdrant with 101 and is tried again.
+    // A premature join makes Qdrant exit with code 101, and is retried.
     "qdrant.exited",
     "join.failed",
 ];
 
-/// The alarm after three loss time-outs outside of a working cluster. These are far shorter here than
-/// in production, and how long a wait may last is judged by the bounds of each scenario.
+/// Matches the alarm for a task that has been outside a working cluster for three loss timeouts. It is always allowed,
+/// because the timeouts are much shorter than in production and each scenario has its own deadlines.
 const ADRIFT: &str = "has not belonged to a working cluster for";
 
-/// Keeps what was broken.
+/// Checks samples and log lines, and collects the violations.
 #[derive(Debug)]
 pub(crate) struct Judge {
     allowed: Allowed,
     broken: Mutex<Vec<Failure>>,
-    /// Since when two generations serve.
+    /// The time at which two generations were first seen serving at once.
     overlapping: Mutex<Option<f64>>,
     excused: Mutex<BTreeMap<String, usize>>,
 }
 
 impl Judge {
-    /// Judges by what the scenario permits.
     pub(crate) fn new(allowed: Allowed) -> Self {
         Self {
             allowed,
@@ -109,7 +105,7 @@ impl Judge {
         }
     }
 
-    /// Everything broken so far, first things first, each once.
+    /// Returns the first violation of each invariant, oldest first.
     pub(crate) fn broken(&self) -> Vec<Failure> {
         lock(&self.broken).clone()
     }
@@ -119,12 +115,12 @@ impl Judge {
         std::mem::take(&mut lock(&self.broken))
     }
 
-    /// Allowed WARN and ERROR lines and how often they came.
+    /// Returns how often each allowed WARN or ERROR event was logged.
     pub(crate) fn excused(&self) -> BTreeMap<String, usize> {
         lock(&self.excused).clone()
     }
 
-    /// Records a failure once.
+    /// Records a failure, unless its invariant has already failed.
     pub(crate) fn fail(&self, failure: Failure, tasks: &[usize], timeline: &Timeline) {
         let mut broken = lock(&self.broken);
         if broken
@@ -136,7 +132,7 @@ impl Judge {
         }
     }
 
-    /// What must hold in every sample.
+    /// Checks that at most one generation serves and that no task is unexpectedly blocked.
     pub(crate) fn sample(&self, sample: &Sample, timeline: &Timeline) {
         let mut since = lock(&self.overlapping);
         match one_generation(sample) {
@@ -164,7 +160,7 @@ impl Judge {
             {
                 let detail = format!("t{}: {}", view.task, status.reason);
                 self.fail(
-                    Failure::new("nobody is blocked", detail),
+                    Failure::new("no task is blocked", detail),
                     &[view.task],
                     timeline,
                 );
@@ -180,7 +176,7 @@ impl Judge {
         line.event == "alarm" && self.allowed.alarms.iter().any(named)
     }
 
-    /// What must hold for log lines.
+    /// Checks that every WARN or ERROR line is allowed.
     pub(crate) fn lines(&self, lines: &[Line], timeline: &Timeline) {
         for line in lines
             .iter()
@@ -210,8 +206,7 @@ impl Judge {
     }
 }
 
-/// At every moment at most one generation serves: among tasks that call themselves member or
-/// ready, and whose Qdrant answers as a member, there is one token.
+/// Detects split brain: all serving tasks whose Qdrant is a voter must have the same generation token.
 fn one_generation(sample: &Sample) -> Option<(Failure, Vec<usize>)> {
     let mut tokens: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for view in sample
@@ -238,18 +233,21 @@ fn one_generation(sample: &Sample) -> Option<(Failure, Vec<usize>)> {
     Some((failure, tokens.into_values().flatten().collect()))
 }
 
-/// Whether `members` tasks are at rest as one cluster; the reason when they are not.
+/// Checks that exactly `members` tasks are running and form one stable, ready cluster.
 ///
 /// # Errors
-/// The first thing that is missing, with the state of every task.
+/// Reports the first unmet condition, with the state of every task.
 pub(crate) fn at_rest(sample: &Sample, members: usize) -> Result<()> {
     let views: Vec<_> = sample.running().filter(|view| !view.paused).collect();
     let wrong = |what: String| Err(anyhow!("{what} [{}]", sample.describe()));
     if views.len() != members {
-        return wrong(format!("{} tasks run, {members} wanted", views.len()));
+        return wrong(format!(
+            "{} tasks are running, expected {members}",
+            views.len()
+        ));
     }
     let mut tokens = BTreeSet::new();
-    let mut books = BTreeSet::new();
+    let mut peer_lists = BTreeSet::new();
     let mut leaders = BTreeSet::new();
     let mut ids = BTreeSet::new();
     for view in &views {
@@ -257,16 +255,19 @@ pub(crate) fn at_rest(sample: &Sample, members: usize) -> Result<()> {
             return wrong(format!("t{} is {}", view.task, view.phase()));
         }
         if !view.votes() {
-            return wrong(format!("t{} is no voter of a formed generation", view.task));
+            return wrong(format!(
+                "t{} is not a voter in a formed generation",
+                view.task
+            ));
         }
         if !view.ready() {
             return wrong(format!("t{} is not ready", view.task));
         }
         let (Some(raft), Some(formed)) = (&view.raft, &view.formed) else {
-            return wrong(format!("the Qdrant of t{} does not answer", view.task));
+            return wrong(format!("the Qdrant of t{} does not respond", view.task));
         };
         let Some(leader) = raft.leader else {
-            return wrong(format!("t{} knows no leader", view.task));
+            return wrong(format!("t{} has no leader", view.task));
         };
         let own = format!("//{}:", view.address);
         if !raft
@@ -279,32 +280,32 @@ pub(crate) fn at_rest(sample: &Sample, members: usize) -> Result<()> {
                 view.task
             ));
         }
-        let said = view
+        let reported = view
             .status
             .as_ref()
             .and_then(|status| status.generation.as_ref());
-        if said != Some(formed) {
+        if reported != Some(formed) {
             return wrong(format!(
-                "t{} says another generation than its key map",
+                "t{} reports a different generation than its cluster metadata",
                 view.task
             ));
         }
         tokens.insert(formed);
-        books.insert(&raft.peers);
+        peer_lists.insert(&raft.peers);
         leaders.insert(leader);
         ids.insert(raft.peer_id);
     }
-    if tokens.len() > 1 || books.len() > 1 || leaders.len() > 1 || ids.len() != views.len() {
+    if tokens.len() > 1 || peer_lists.len() > 1 || leaders.len() > 1 || ids.len() != views.len() {
         return wrong(format!(
             "{} tokens, {} sets of peers, {} leaders, {} peer ids",
             tokens.len(),
-            books.len(),
+            peer_lists.len(),
             leaders.len(),
             ids.len()
         ));
     }
     if !leaders.iter().all(|leader| ids.contains(leader)) {
-        return wrong("the leader is no running task".into());
+        return wrong("the leader is not a running task".into());
     }
     Ok(())
 }
@@ -344,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn two_tokens_that_serve_are_a_violation_at_once() {
+    fn two_serving_generations_are_an_immediate_violation() {
         let timeline = Timeline::new(true);
         let judge = Judge::new(Allowed::default());
         let views = vec![member(1, "a"), member(2, "b")];
@@ -357,7 +358,7 @@ mod tests {
         );
         assert_eq!(judge.broken()[0].invariant, "one generation serves");
 
-        // A task that does not call itself member serves nobody.
+        // A task that is not in the `member` phase does not count as serving.
         let judge = Judge::new(Allowed::default());
         let mut fenced = views;
         fenced[1].status = Some(Status {
@@ -375,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn rest_needs_one_cluster() {
+    fn a_stable_cluster_needs_all_tasks_to_agree() {
         let good = vec![member(1, "a"), member(2, "a")];
         let views = good.clone();
         at_rest(&Sample { at: 0.0, views }, 2).unwrap();
@@ -386,19 +387,19 @@ mod tests {
                 .unwrap_err()
                 .to_string()
         };
-        assert!(spoil(|view| view.running = false).contains("1 tasks run, 2 wanted"));
-        assert!(spoil(|view| view.raft.as_mut().unwrap().is_voter = false).contains("no voter"));
+        assert!(spoil(|view| view.running = false).contains("1 tasks are running, expected 2"));
+        assert!(spoil(|view| view.raft.as_mut().unwrap().is_voter = false).contains("not a voter"));
         assert!(spoil(|view| view.raft.as_mut().unwrap().leader = Some(2)).contains("2 leaders"));
         let other = spoil(|view| {
             view.raft.as_mut().unwrap().peers.remove(&1);
         });
         assert!(other.contains("2 sets of peers"), "{other}");
         let key = spoil(|view| view.formed.as_mut().unwrap().token = "x".into());
-        assert!(key.contains("another generation"), "{key}");
+        assert!(key.contains("a different generation"), "{key}");
     }
 
     #[test]
-    fn an_allowed_alarm_excuses_no_other() {
+    fn allowing_one_alarm_does_not_allow_others() {
         for (name, failures) in [("backups_need_attention", 0), ("store_fails", 1)] {
             let judge = Judge::new(Allowed {
                 alarms: vec![AlarmName::BackupsNeedAttention],

@@ -1,5 +1,4 @@
-//! When a cluster is repaired: voters, copies, zones and load as they should be at rest.
-//! Owns: that judgement, as a function of one look. Must not: ask or wait.
+//! Decides from one observation whether a cluster is repaired: its voters, replicas and their placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,30 +6,29 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::observe::copies::{Collection, Holder, Look};
 
-/// What a scenario asked for when it created a collection.
+/// The shard and replica counts that a scenario expects of a collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wanted {
-    /// Number of shards.
     pub shards: usize,
-    /// Copies of each shard.
+    /// Replicas per shard.
     pub copies: usize,
 }
 
-/// Whether the voters are exactly the live tasks: no dead one is left, and none is missing.
+/// Checks that the Raft voters are exactly the live tasks.
 ///
 /// # Errors
-/// The first difference.
+/// Reports the first difference.
 pub(crate) fn voters(look: &Look) -> Result<()> {
     let live = live_peers(look)?;
     for holder in look.live() {
         let Some(raft) = &holder.raft else {
-            bail!("t{} does not answer", holder.task);
+            bail!("t{} does not respond", holder.task);
         };
-        ensure!(raft.is_voter, "t{} does not vote", holder.task);
+        ensure!(raft.is_voter, "t{} is not a voter", holder.task);
         let listed: BTreeSet<u64> = raft.peers.keys().copied().collect();
         if let Some(dead) = listed.difference(&live).next() {
             let task = holder.task;
-            bail!("t{task} lists peer {dead}, which is no live task");
+            bail!("t{task} lists peer {dead}, which is not a live task");
         }
         if let Some(missing) = live.difference(&listed).next() {
             bail!("t{} does not list peer {missing}", holder.task);
@@ -39,19 +37,18 @@ pub(crate) fn voters(look: &Look) -> Result<()> {
     Ok(())
 }
 
-/// Whether every shard of every wanted collection has all of its copies, Active, on live tasks,
-/// with nothing on its way, and all tasks say the same.
+/// Checks that every task reports all expected replicas as Active on live tasks, with no transfer running.
 ///
 /// # Errors
-/// The first thing that is missing.
+/// Reports the first unmet condition.
 pub(crate) fn whole(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     whole_with(look, wanted, 0)
 }
 
-/// The same with up to so many copies more of a shard than wanted.
+/// Like [`whole`], but allows up to `extra` surplus replicas per shard.
 ///
 /// # Errors
-/// The first thing that is missing.
+/// Reports the first unmet condition.
 pub(crate) fn whole_with(
     look: &Look,
     wanted: &BTreeMap<String, Wanted>,
@@ -65,7 +62,7 @@ pub(crate) fn whole_with(
             let task = holder.task;
             if let Some(transfer) = there.transfers.first() {
                 let (shard, from, to) = (transfer.shard, transfer.from, transfer.to);
-                bail!("{name}/{shard} is on its way from {from} to {to}");
+                bail!("{name}/{shard} is being transferred from {from} to {to}");
             }
             if there.shards.len() != wanted.shards {
                 let (seen, all) = (there.shards.len(), wanted.shards);
@@ -75,17 +72,18 @@ pub(crate) fn whole_with(
                 for (peer, copy) in holders {
                     ensure!(
                         live.contains(peer),
-                        "{name}/{shard} has a copy on dead peer {peer}"
+                        "{name}/{shard} has a replica on dead peer {peer}"
                     );
                     if !copy.active() {
                         let state = &copy.state;
-                        let what = format!("the copy of {name}/{shard} on peer {peer} is {state}");
-                        bail!("{what} for t{task}");
+                        let what =
+                            format!("the replica of {name}/{shard} on peer {peer} is {state}");
+                        bail!("{what} according to t{task}");
                     }
                 }
                 if !(copies..=copies + extra).contains(&holders.len()) {
                     let seen = holders.len();
-                    bail!("{name}/{shard} has {seen} of {copies} copies");
+                    bail!("{name}/{shard} has {seen} of {copies} replicas");
                 }
             }
         }
@@ -93,14 +91,13 @@ pub(crate) fn whole_with(
     Ok(())
 }
 
-/// Whether every shard of every wanted collection has so many Active copies on live tasks, whoever else is listed
-/// with one.
+/// Checks that every shard has the expected number of Active replicas on live tasks, ignoring any other replicas.
 ///
 /// # Errors
-/// The first thing that is missing.
+/// Reports the first unmet condition.
 pub(crate) fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     let live = live_peers(look)?;
-    let newest = look.newest().context("no task answers about collections")?;
+    let newest = look.newest().context("no task reports its collections")?;
     for (name, wanted) in wanted {
         let there = collection(newest, name)?;
         ensure!(
@@ -115,27 +112,27 @@ pub(crate) fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Resul
             let (active, copies) = (active.count(), wanted.copies.min(live.len()));
             ensure!(
                 active >= copies,
-                "{name}/{shard} has {active} of {copies} copies on live tasks"
+                "{name}/{shard} has {active} of {copies} replicas on live tasks"
             );
         }
     }
     Ok(())
 }
 
-/// Whether the copies of every shard are as even over the zones as they can be, and the copies of
-/// each collection and of all of them as even over the tasks of each zone.
+/// Checks that each shard's replicas are balanced over the zones, and that replicas are balanced over the tasks of each
+/// zone, both per collection and in total.
 ///
-/// With at least as many zones as copies, even means that no two copies of a shard share a zone.
+/// With at least as many zones as replicas, balanced means that no two replicas of a shard share a zone.
 ///
 /// # Errors
-/// The first crowd.
+/// Reports the first imbalance.
 pub(crate) fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<()> {
     let mut zones: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for holder in look.live() {
         let peer = answering(holder)?;
         zones.entry(&holder.zone).or_default().insert(peer);
     }
-    let newest = look.newest().context("no task answers about collections")?;
+    let newest = look.newest().context("no task reports its collections")?;
     let mut all: BTreeMap<u64, usize> = BTreeMap::new();
     for name in wanted.keys() {
         let mut loads: BTreeMap<u64, usize> = BTreeMap::new();
@@ -151,7 +148,7 @@ pub(crate) fn spread(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Result<(
     over_tasks(&zones, &all).context("all collections")
 }
 
-/// No zone has two copies more than another that could take one.
+/// Checks that no zone has two more replicas than another zone that has a free task.
 fn over_zones<'a>(
     zones: &BTreeMap<&str, BTreeSet<u64>>,
     holders: impl Iterator<Item = &'a u64>,
@@ -164,13 +161,13 @@ fn over_zones<'a>(
         };
         if let Some((zone, peers)) = zones.iter().find(roomy) {
             let (many, few) = (of(there), of(peers));
-            bail!("{many} copies in zone {crowded}, {few} in {zone}");
+            bail!("{many} replicas in zone {crowded}, {few} in {zone}");
         }
     }
     Ok(())
 }
 
-/// No task has two copies more than another one in its zone.
+/// Checks that no task has two more replicas than another task in its zone.
 fn over_tasks(zones: &BTreeMap<&str, BTreeSet<u64>>, loads: &BTreeMap<u64, usize>) -> Result<()> {
     for (zone, peers) in zones {
         let here = peers
@@ -180,7 +177,7 @@ fn over_tasks(zones: &BTreeMap<&str, BTreeSet<u64>>, loads: &BTreeMap<u64, usize
         if let (Some(few), Some(many)) = (few, many)
             && few + 2 <= many
         {
-            bail!("in zone {zone} one task has {many} copies, one {few}");
+            bail!("in zone {zone} one task has {many} replicas and another has {few}");
         }
     }
     Ok(())
@@ -188,19 +185,19 @@ fn over_tasks(zones: &BTreeMap<&str, BTreeSet<u64>>, loads: &BTreeMap<u64, usize
 
 fn live_peers(look: &Look) -> Result<BTreeSet<u64>> {
     let peers: BTreeSet<u64> = look.live().map(answering).collect::<Result<_>>()?;
-    ensure!(!peers.is_empty(), "no task runs");
+    ensure!(!peers.is_empty(), "no task is running");
     Ok(peers)
 }
 
 fn answering(holder: &Holder) -> Result<u64> {
-    let silent = || format!("the Qdrant of t{} does not answer", holder.task);
-    holder.peer().with_context(silent)
+    let no_response = || format!("the Qdrant of t{} does not respond", holder.task);
+    holder.peer().with_context(no_response)
 }
 
 fn collection<'a>(holder: &'a Holder, name: &str) -> Result<&'a Collection> {
     let task = holder.task;
     let all = holder.collections.as_ref();
-    let all = all.with_context(|| format!("t{task} does not answer about collections"))?;
+    let all = all.with_context(|| format!("t{task} does not report its collections"))?;
     let there = all.get(name);
     there.with_context(|| format!("t{task} has no collection {name}"))
 }

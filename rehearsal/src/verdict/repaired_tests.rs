@@ -1,4 +1,4 @@
-//! Tests of [`super::repaired`]: a repaired cluster of six, and everything that can be wrong with it.
+//! Tests of [`super::repaired`] on a six-task cluster.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ fn wanted(shards: usize, copies: usize) -> BTreeMap<String, Wanted> {
     [("c".to_owned(), Wanted { shards, copies })].into()
 }
 
-/// Tasks 1, 2, … in these zones, each its own peer, and collection `c` laid out like this.
+/// Builds an observation with one task per letter of `zones`, and collection `c` placed as in `layout`. Task and peer
+/// ids start at 1.
 fn look(zones: &str, layout: Layout<'_>) -> Look {
     let count = zones.len() as u64;
     let peers: BTreeMap<u64, String> = (1..=count).map(|peer| (peer, String::new())).collect();
@@ -60,7 +61,7 @@ fn collection(look: &mut Look, at: usize) -> &mut Collection {
 }
 
 #[test]
-fn six_tasks_in_three_zones_with_one_copy_each_are_healed() {
+fn six_tasks_in_three_zones_with_one_replica_each_are_repaired() {
     let (six, wanted) = (look("abcabc", SIX), wanted(2, 3));
     voters(&six).unwrap();
     whole(&six, &wanted).unwrap();
@@ -68,7 +69,7 @@ fn six_tasks_in_three_zones_with_one_copy_each_are_healed() {
 }
 
 #[test]
-fn a_dead_a_silent_or_a_missing_voter_is_seen() {
+fn a_dead_unresponsive_or_missing_voter_is_detected() {
     let mut six = look("abcabc", SIX);
     let books = |six: &mut Look, change: fn(&mut BTreeMap<u64, String>)| {
         for holder in &mut six.holders {
@@ -82,29 +83,29 @@ fn a_dead_a_silent_or_a_missing_voter_is_seen() {
     books(&mut six, |peers| drop(peers.insert(2, String::new())));
     voters(&six).unwrap();
     six.holders[3].raft.as_mut().unwrap().is_voter = false;
-    assert!(complaint(voters(&six)).contains("t4 does not vote"));
+    assert!(complaint(voters(&six)).contains("t4 is not a voter"));
     six.holders[3].raft = None;
-    assert!(complaint(voters(&six)).contains("t4 does not answer"));
+    assert!(complaint(voters(&six)).contains("t4 does not respond"));
 }
 
 #[test]
-fn copies_are_counted_on_live_tasks_and_only_when_active() {
+fn only_active_replicas_on_live_tasks_count() {
     let wanted = wanted(2, 3);
     let short = look("abcabc", &[(0, &[1, 2]), (1, &[4, 5, 6])]);
     let why = complaint(whole(&short, &wanted));
-    assert_eq!(why, "c/0 has 2 of 3 copies");
+    assert_eq!(why, "c/0 has 2 of 3 replicas");
     let dead = look("abcabc", &[(0, &[1, 2, 9]), (1, &[4, 5, 6])]);
     assert!(complaint(whole(&dead, &wanted)).contains("dead peer 9"));
     let many = look("abcabc", &[(0, &[1, 2, 3, 4]), (1, &[4, 5, 6])]);
-    assert!(complaint(whole(&many, &wanted)).contains("4 of 3 copies"));
+    assert!(complaint(whole(&many, &wanted)).contains("4 of 3 replicas"));
     let lost = look("abcabc", &[(0, &[1, 2, 3])]);
     assert!(complaint(whole(&lost, &wanted)).contains("1 of 2 shards"));
-    // One task that has not heard of it yet is enough.
+    // A single task with a stale view fails the check.
     let mut late = look("abcabc", SIX);
     let copy = collection(&mut late, 5).shards.get_mut(&0).unwrap();
     copy.get_mut(&1).unwrap().state = "Recovery".into();
     let why = complaint(whole(&late, &wanted));
-    assert!(why.contains("peer 1 is Recovery for t6"), "{why}");
+    assert!(why.contains("peer 1 is Recovery according to t6"), "{why}");
     let mut moving = look("abcabc", SIX);
     let (shard, from, to) = (0, 1, 4);
     collection(&mut moving, 0).transfers.insert(Transfer {
@@ -114,11 +115,11 @@ fn copies_are_counted_on_live_tasks_and_only_when_active() {
         keeps: true,
         revives: false,
     });
-    assert!(complaint(whole(&moving, &wanted)).contains("on its way"));
+    assert!(complaint(whole(&moving, &wanted)).contains("is being transferred"));
 }
 
 #[test]
-fn fewer_tasks_than_copies_need_fewer_copies() {
+fn the_expected_replica_count_is_capped_by_the_task_count() {
     let two = look("ab", &[(0, &[1, 2])]);
     whole(&two, &wanted(1, 3)).unwrap();
     let one = look("ab", &[(0, &[1])]);
@@ -126,20 +127,23 @@ fn fewer_tasks_than_copies_need_fewer_copies() {
 }
 
 #[test]
-fn two_copies_in_one_zone_are_a_crowd_where_another_zone_has_room() {
+fn two_replicas_in_one_zone_are_unbalanced_if_another_zone_has_room() {
     let crowded = look("abcabc", &[(0, &[1, 4, 2]), (1, &[3, 5, 6])]);
     let why = complaint(spread(&crowded, &wanted(2, 3)));
-    assert!(why.contains("2 copies in zone a, 0 in c"), "{why}");
-    // Two zones, three copies: two and one is as even as can be, three and none is not.
+    assert!(why.contains("2 replicas in zone a, 0 in c"), "{why}");
+    // With two zones and three replicas, 2 + 1 is balanced and 3 + 0 is not.
     spread(&look("aaabbb", &[(0, &[1, 2, 4])]), &wanted(1, 3)).unwrap();
     assert!(spread(&look("aaabbb", &[(0, &[1, 2, 3])]), &wanted(1, 3)).is_err());
-    // A zone whose only task has a copy already can take no more.
+    // A zone whose only task already has a replica cannot take another.
     spread(&look("aaab", &[(0, &[1, 2, 3, 4])]), &wanted(1, 4)).unwrap();
 }
 
 #[test]
-fn two_copies_on_one_task_are_too_many_where_its_neighbour_has_none() {
+fn two_replicas_on_one_task_are_unbalanced_if_another_in_its_zone_has_none() {
     let uneven = look("abcabc", &[(0, &[1, 2, 3]), (1, &[1, 5, 6])]);
     let why = complaint(spread(&uneven, &wanted(2, 3)));
-    assert_eq!(why, "c: in zone a one task has 2 copies, one 0");
+    assert_eq!(
+        why,
+        "c: in zone a one task has 2 replicas and another has 0"
+    );
 }

@@ -1,5 +1,4 @@
-//! A fault shows in the metrics of some task within 30 seconds.
-//! Owns: which figure tells of which fault. Must not: make faults.
+//! Checks that a fault shows in the metrics of some task within 30 seconds.
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::world::World;
 const WITHIN: f64 = 30.0;
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Figures that are zero or absent while all is well, each with the scenarios or cases whose first fault raises it.
+/// Metrics that are zero or absent on a healthy cluster, each with the scenarios or cases whose first fault raises it.
 const SIGNS: &[(&str, &[&str])] = &[
     (
         "entrypoint_nodes_silent",
@@ -91,20 +90,20 @@ const SIGNS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The figure that tells of the fault of this case.
+/// Returns the metric that the fault of this case must raise.
 pub(crate) fn sign_of(scenario: &str, case: &str) -> Option<&'static str> {
     let both = format!("{scenario}/{case}");
     let found = SIGNS
         .iter()
         .find(|(_, of)| of.contains(&scenario) || of.contains(&both.as_str()));
-    found.map(|(figure, _)| *figure)
+    found.map(|(metric, _)| *metric)
 }
 
-/// Waits for the first fault, and scrapes until a task tells of it.
+/// Waits for the first fault, then scrapes the tasks until one reports `metric` above zero.
 ///
 /// # Errors
-/// None does in time.
-pub(crate) async fn shows(world: &World, figure: &str) -> Result<(), Failure> {
+/// Fails if no task does so in time.
+pub(crate) async fn shows(world: &World, metric: &str) -> Result<(), Failure> {
     let client = ask::client().map_err(anyhow::Error::from)?;
     let fault = loop {
         match world
@@ -120,16 +119,16 @@ pub(crate) async fn shows(world: &World, figure: &str) -> Result<(), Failure> {
     let since = || world.timeline.now() - fault.at;
     while since() < WITHIN {
         let tasks = world.ecs.running();
-        let told = join_all(tasks.iter().map(|task| ask::figure(&client, task, figure))).await;
-        if told.into_iter().flatten().any(|value| value > 0.0) {
-            world.step(format!("{figure} tells of it after {:.1} s", since()));
+        let values = join_all(tasks.iter().map(|task| ask::figure(&client, task, metric))).await;
+        if values.into_iter().flatten().any(|value| value > 0.0) {
+            world.step(format!("{metric} shows the fault after {:.1} s", since()));
             return Ok(());
         }
         tokio::time::sleep(PAUSE).await;
     }
     Err(Failure::new(
-        "the metrics tell of it",
-        format!("no {figure} after \"{}\"", fault.text),
+        "the metrics show the fault",
+        format!("{metric} did not rise after \"{}\"", fault.text),
     ))
 }
 

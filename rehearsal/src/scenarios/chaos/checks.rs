@@ -1,5 +1,5 @@
-//! The checks of a repaired cluster whose clients are paused: no node hangs, the layouts agree, and
-//! objects and points are what the histories permit.
+//! Checks a repaired cluster while its clients are paused: no node hangs, all nodes report the same layout, and objects
+//! and points are consistent with the write history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -39,7 +39,7 @@ pub(super) struct Findings {
     objects: Vec<String>,
 }
 
-/// A point with its newest write: it is reported again only after another write.
+/// A point and its newest write. The point is reported again only after another write.
 type ReportedPoint = (Target, u64, Option<Stamp>);
 
 #[derive(Debug, Default)]
@@ -167,7 +167,7 @@ async fn read(
     })
 }
 
-/// The next check verifies these writes like all others.
+/// Writes a new point through every node. The next check verifies these writes.
 async fn write_through_every_node(clients: &Clients<'_>, writers: &Writers<'_>) -> Vec<Failure> {
     let mut writes = Vec::new();
     for task in clients.world.ecs.running() {

@@ -11,12 +11,12 @@ use serde_json::Value;
 use crate::ecs::task::Task;
 use crate::world::World;
 
-/// A node that leaves a request unanswered for this long in a healthy cluster hangs.
+/// In a healthy cluster, a node that takes longer than this to respond counts as hung.
 pub(super) const HANG: Duration = Duration::from_secs(10);
-/// Qdrant closes an idle connection after five seconds, even with a request on its way.
+/// Qdrant closes an idle connection after five seconds, even if a request is in flight.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
 
-/// Why a request failed. It may have taken effect all the same.
+/// A request failure. The request may still have taken effect.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Error {
     #[error("{0}: timeout")]
@@ -53,7 +53,7 @@ impl Client {
     }
 }
 
-/// The `result` of a successful answer; null if the request was only accepted.
+/// Sends a request and returns the `result` field of the response, or null if Qdrant only accepted the request.
 pub(super) async fn result(request: RequestBuilder) -> Result<Value, Error> {
     let mut answer: Value = serde_json::from_slice(&body(request).await?)
         .map_err(|error| Error::Failed("invalid JSON".into(), error.to_string()))?;
@@ -63,7 +63,7 @@ pub(super) async fn result(request: RequestBuilder) -> Result<Value, Error> {
         .unwrap_or_default())
 }
 
-/// The body of a successful answer.
+/// Sends a request and returns the body of a successful response.
 pub(super) async fn body(request: RequestBuilder) -> Result<Vec<u8>, Error> {
     let (http, request) = request.build_split();
     let request =
@@ -86,7 +86,7 @@ pub(super) async fn body(request: RequestBuilder) -> Result<Vec<u8>, Error> {
     Ok(bytes.into())
 }
 
-/// The nodes behind the load balancer, shuffled. It has not noticed that some are frozen or cut off.
+/// Returns the nodes that a load balancer would use, shuffled. Frozen and partitioned nodes are still included.
 pub(super) fn nodes(world: &World) -> Vec<Arc<Task>> {
     let sample = world.observer.latest();
     let listed = sample.running().filter(|view| view.ready() || view.paused);

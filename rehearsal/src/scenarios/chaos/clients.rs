@@ -1,4 +1,4 @@
-//! What all clients share: the permanent collections, and requests that are recorded in a history.
+//! State shared by all clients: the permanent collections, and the history of requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,13 +17,13 @@ use crate::lock;
 use crate::world::World;
 use crate::world::points::rest::Target;
 
-/// The collection with automatic sharding. Indexes, named vectors and aliases come and go on it.
+/// The collection with automatic sharding. Clients create and delete its indexes, named vectors and aliases.
 pub(super) const POINTS: &str = "points";
-/// The collection with custom sharding. Shard keys come and go in it.
+/// The collection with custom sharding. Clients create and delete its shard keys.
 pub(super) const TENANTS: &str = "tenants";
-/// The shard key of [`TENANTS`] that stays.
+/// The shard key of [`TENANTS`] that is never deleted.
 const PERMANENT_KEY: &str = "permanent";
-/// A client tries this many nodes.
+/// Maximum number of nodes that a client tries for one write.
 const ATTEMPTS: usize = 3;
 
 /// The targets that exist throughout a run.
@@ -60,13 +60,13 @@ impl PointWrite {
         }
     }
 
-    /// The same with the timeout for a healthy cluster.
+    /// Raises the timeout to [`HANG`], for a write that must succeed in a healthy cluster.
     pub(super) fn patient(mut self) -> Self {
         self.timeout = HANG;
         self
     }
 
-    /// Method, path and body. The request names no ordering.
+    /// Returns the method, path and body. The request leaves `ordering` unset.
     pub(super) fn request(&self, stamp: Stamp) -> (Method, String, Value) {
         let ids: Vec<u64> = self.ids.clone().collect();
         let point = |id: &u64| {
@@ -100,7 +100,7 @@ fn vector(stamp: Stamp) -> Value {
     json!([stamp as f64, 1.0, 1.0, 1.0])
 }
 
-/// The writes that a stored point names; `None` unless its vector and payload are of one upsert.
+/// Returns the writes that produced a stored point, or `None` if its vector and payload come from different upserts.
 pub(super) fn version(point: &Value) -> Option<Version> {
     let stamp = |field| usize::try_from(point.get("payload")?.get(field)?.as_u64()?).ok();
     let upsert = stamp("upsert")?;
@@ -117,7 +117,7 @@ pub(super) struct Clients<'w> {
     pub(super) points: Mutex<BTreeMap<Target, History<u64>>>,
     /// Creations and deletions of collections, aliases, indexes, named vectors and shard keys, by name.
     pub(super) objects: Mutex<History<String>>,
-    /// The objects that clients take to exist, and will delete.
+    /// The objects that clients assume to exist and will delete.
     pub(super) existing: Mutex<BTreeSet<String>>,
     next_number: AtomicU64,
 }
@@ -134,7 +134,7 @@ impl<'w> Clients<'w> {
         })
     }
 
-    /// A name that no object has had.
+    /// Returns an object name that has not been used before.
     pub(super) fn new_name(&self, prefix: &str) -> String {
         format!(
             "{prefix}{}",
@@ -216,7 +216,7 @@ impl<'w> Clients<'w> {
     }
 }
 
-/// Paces a client. Returns false when the clients are to pause.
+/// Sleeps for `interval`. Returns false if the clients must pause.
 pub(super) async fn pace(pause: &CancellationToken, interval: Duration) -> bool {
     let slept = pause.run_until_cancelled(tokio::time::sleep(interval));
     slept.await.is_some()

@@ -32,7 +32,7 @@ pub(super) struct Replica {
 #[derive(Debug, Clone)]
 pub(super) struct BadPoint {
     pub(super) id: u64,
-    /// Whether replicas disagree about it.
+    /// Whether the replicas hold different values.
     pub(super) differs: bool,
     /// How the value on a replica contradicts the history.
     pub(super) wrong: Option<Wrong>,
@@ -51,7 +51,7 @@ impl BadPoint {
     }
 }
 
-/// Reads every Active replica from its own node. `layouts` are those of `tasks`, in order.
+/// Reads every Active replica from its own node. `layouts` and `tasks` are in the same order.
 pub(super) async fn read(
     client: &Client,
     tasks: &[Arc<Task>],
@@ -115,7 +115,7 @@ async fn scroll(
     }
 }
 
-/// Judges every point of one target that a replica holds or a client wrote.
+/// Checks every point of one target that a replica holds or a client wrote.
 pub(super) fn judge(replicas: &[&Replica], history: &History<u64>) -> Vec<BadPoint> {
     let stored = replicas.iter().flat_map(|replica| replica.points.keys());
     let ids: BTreeSet<u64> = stored.chain(history.keys()).copied().collect();
@@ -125,7 +125,7 @@ pub(super) fn judge(replicas: &[&Replica], history: &History<u64>) -> Vec<BadPoi
 }
 
 fn judge_point(replicas: &[&Replica], history: &History<u64>, id: u64) -> Option<BadPoint> {
-    // A point belongs to the shard of which any replica has it.
+    // A point belongs to a shard if any replica of that shard holds it.
     let holding = replicas
         .iter()
         .filter(|replica| replica.points.contains_key(&id));
@@ -165,7 +165,7 @@ mod tests {
     use super::super::history::tests::history;
     use super::*;
 
-    /// Judges point 1 on replicas of shard 0 that have these upserts, beside an empty shard 1.
+    /// Checks point 1 on replicas of shard 0 that hold these upserts. Shard 1 is empty.
     fn failures(stamps: &[Option<usize>]) -> Vec<Failure> {
         let target = Target::from("c");
         let point =

@@ -15,7 +15,7 @@ pub(super) struct ReplicaId {
     pub(super) peer: u64,
 }
 
-/// Follows each node's view separately: one view never goes back, but two may be far apart.
+/// Tracks each node's view separately: a single view only moves forward, but two views may be far apart.
 #[derive(Debug, Default)]
 pub(super) struct Deactivations {
     tasks: BTreeMap<u64, usize>,
@@ -24,8 +24,8 @@ pub(super) struct Deactivations {
 }
 
 impl Deactivations {
-    /// The replicas that left the state Active since the last call, each with a description. One that
-    /// is already recovering was Dead in between.
+    /// Returns the replicas that left the Active state since the last call, each with a description. A replica that is
+    /// already recovering must have been Dead in between.
     pub(super) fn observe(
         &mut self,
         look: &Look,
@@ -62,7 +62,7 @@ impl Deactivations {
                         if replica.active() {
                             active.insert(id);
                         } else if replica.state == "Initializing" {
-                            // Only a new replica is: a request that had timed out has created its key again.
+                            // Only new replicas are Initializing: a timed-out request has recreated the shard key.
                         } else if let Some(host) = host.filter(|_| before.contains(&id)) {
                             let detail = format!(
                                 "{name}/{shard} on t{host} (peer {peer}) went from Active to {} at {:.2}, \
@@ -87,7 +87,7 @@ mod tests {
     use crate::observe::copies::Holder;
     use crate::observe::sample::Raft;
 
-    /// Reports for successive states of the replica on t2.
+    /// Returns the reports produced when the replica on t2 goes through these states.
     fn reports(states: &[&str], touched: &[usize], is_voter: bool) -> Vec<String> {
         let (mut deactivations, mut found) = (Deactivations::default(), Vec::new());
         for state in states {

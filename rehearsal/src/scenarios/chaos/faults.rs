@@ -1,6 +1,6 @@
-//! The faults: which there are, how they are drawn, and how they begin and end.
+//! The faults of the chaos scenario: how they are chosen, injected and ended.
 //!
-//! What would lose data by its nature is not drawn: at most two tasks are hit between two repairs.
+//! At most two tasks are hit between two repairs, because hitting more could make data loss unavoidable.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -19,9 +19,9 @@ pub(super) enum Fault {
     Kill(Who),
     /// ECS stops the tasks.
     Stop(Who),
-    /// SIGKILL to Qdrant alone; its entrypoint and its disk stay.
+    /// SIGKILL to Qdrant only; the entrypoint and the disk survive.
     Crash(Who),
-    /// The tasks are frozen or cut off, and return.
+    /// The tasks are frozen or partitioned, and later return.
     Away(Who, Away),
     Deploy,
     RollBack,
@@ -32,7 +32,7 @@ pub(super) enum Fault {
     DnsStale,
 }
 
-/// Every fault with its weight. A rolling update takes as long as many other faults.
+/// Every fault with its weight. Rolling updates are rare because they take much longer than other faults.
 const ALL: [(Fault, usize); 22] = [
     (Fault::Kill(Who::Follower), 6),
     (Fault::Kill(Who::Leader), 6),
@@ -58,12 +58,12 @@ const ALL: [(Fault, usize); 22] = [
     (Fault::DnsStale, 3),
 ];
 
-/// How long a lasting fault lasts, in milliseconds: around the write timeouts, an election and the
-/// dead timeout, and sometimes until the replicas are rebuilt elsewhere.
+/// Durations of lasting faults, in milliseconds. Most are near the write timeouts, the election timeout or the dead
+/// timeout; the longest lets the replicas be rebuilt elsewhere.
 const DURATIONS_MS: [u64; 8] = [500, 1000, 1500, 2500, 3000, 4000, 5000, 12_000];
 
 impl Fault {
-    /// Whether this machine can cause it.
+    /// Whether this machine supports injecting the fault.
     fn possible(self, setup: &Setup) -> bool {
         match self {
             Self::Away(_, Away::CutOff) => setup.breakable_network,
@@ -75,7 +75,7 @@ impl Fault {
         }
     }
 
-    /// Whether it goes on until it is ended.
+    /// Whether the fault persists until it is explicitly ended.
     fn lasts(self) -> bool {
         !matches!(
             self,
@@ -105,7 +105,7 @@ impl Fault {
     }
 }
 
-/// One fault, or two at once, by the seed.
+/// Picks one fault, or two simultaneous ones, from the seed.
 pub(super) fn draw(world: &World) -> Result<Vec<Fault>, Failure> {
     let filter = world.fault_filter.as_deref().unwrap_or_default();
     let deck: Vec<Fault> = ALL
@@ -122,8 +122,8 @@ pub(super) fn draw(world: &World) -> Result<Vec<Fault>, Failure> {
     Ok([first].into_iter().chain(second).collect())
 }
 
-/// Causes the faults and ends those that last. Adds each victim to `touched` before it is harmed, and
-/// returns the tasks that came back.
+/// Injects the faults and ends the lasting ones. Adds each victim to `touched` before hitting it, and returns the tasks
+/// that came back.
 pub(super) async fn cause(
     world: &World,
     faults: &[Fault],
@@ -174,7 +174,7 @@ pub(super) async fn cause(
 
 fn crash(world: &World, task: &Arc<Task>) {
     world.repairing.harm(task);
-    world.fault(&[task], "kill -9 of its Qdrant alone");
+    world.fault(&[task], "kill -9 of its Qdrant only");
     task.crash();
 }
 

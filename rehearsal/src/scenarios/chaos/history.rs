@@ -12,7 +12,7 @@ use crate::world::points::ledger::Wrong;
 /// Identifies one attempt of a write. A retry has its own.
 pub(super) type Stamp = usize;
 
-/// A report shows this many of the newest writes of a key.
+/// Maximum number of writes that a report shows for one key.
 const SHOWN: usize = 24;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ struct Write {
     outcome: Outcome,
 }
 
-/// The writes that a stored point comes from.
+/// The writes that produced a stored point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Version {
     pub(super) upsert: Stamp,
@@ -76,7 +76,7 @@ impl<K: Ord> History<K> {
         stamp
     }
 
-    /// Records the answer to a write.
+    /// Records the response to a write.
     pub(super) fn end(&mut self, stamp: Stamp, at: f64, answer: anyhow::Result<()>) {
         if let Some(write) = self.writes.get_mut(stamp) {
             write.outcome = match answer {
@@ -106,7 +106,7 @@ impl<K: Ord> History<K> {
         times.filter(move |at| *at > since)
     }
 
-    /// The history as a backup that began at `time` must reflect it: later writes are optional.
+    /// Returns the history that a backup started at `time` must reflect: later writes are optional.
     pub(super) fn cut_off_at(mut self, time: f64) -> Self {
         for write in &mut self.writes {
             if write.acknowledged().is_some_and(|at| at >= time) {
@@ -116,7 +116,7 @@ impl<K: Ord> History<K> {
         self
     }
 
-    /// What is wrong with the final value of a point.
+    /// Checks the final value of a point against its history.
     pub(super) fn judge(&self, key: &K, found: Option<Version>) -> Option<Wrong> {
         let Some(found) = found else {
             return (!self.may_be_absent(key)).then_some(Wrong::Lost);
@@ -142,7 +142,7 @@ impl<K: Ord> History<K> {
         stale.then_some(Wrong::Stale)
     }
 
-    /// What is wrong with the presence or absence of an object, which stores no stamp.
+    /// Checks whether an object may be present or absent. Unlike a point, an object stores no stamp.
     pub(super) fn judge_existence(&self, key: &K, exists: bool) -> Option<Wrong> {
         match exists {
             true => (!self.may_be_last(key, Op::Upsert, Op::Delete)).then_some(Wrong::Resurrected),
@@ -150,7 +150,7 @@ impl<K: Ord> History<K> {
         }
     }
 
-    /// The newest writes of a key, one a line.
+    /// Formats the newest writes of a key, one per line.
     pub(super) fn describe(&self, key: &K) -> String {
         let omitted = self.of(key).count().saturating_sub(SHOWN);
         let mut text = String::new();

@@ -160,7 +160,7 @@ fn describe(collection: &Collection, shard: u32, nodes: &BTreeMap<u64, &str>) ->
     parts.join(", ")
 }
 
-/// Judges the layouts of all nodes of a repaired cluster.
+/// Checks that all nodes of a repaired cluster report the same healthy layout.
 pub(super) fn judge(layouts: &[Layout]) -> Result<(), Failure> {
     let nodes: BTreeMap<u64, &str> = layouts
         .iter()
@@ -287,7 +287,7 @@ pub(super) mod tests {
 
     #[test]
     fn agreement_on_a_degraded_shard_is_a_violation() {
-        // The fourth peer is no running node.
+        // The fourth peer is not a running node.
         for states in [
             &["Active"; 2][..],
             &["Active", "Active", "Partial"],

@@ -23,7 +23,7 @@ const CONTINUE: &str = "backups continue";
 pub(super) const PREFIX: &str = "restored_";
 /// `ENTRYPOINT_BACKUP_INTERVAL`.
 pub(super) const INTERVAL: Duration = Duration::from_secs(30);
-/// A fault may cost some backups. After a longer gap the check waits for the next one.
+/// A fault may cause some backups to be missed. If the newest is older than this, the check waits for the next one.
 const MAX_AGE: Duration = Duration::from_secs(90);
 
 /// A restore takes longer than most faults, so each backup is restored once, and the permanent

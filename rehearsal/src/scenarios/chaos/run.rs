@@ -1,4 +1,4 @@
-//! One run: for each fault the clients work until the cluster is repaired, and pause for the checks.
+//! The main loop: clients run during each fault and its repair, then pause while the cluster is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -66,7 +66,7 @@ struct Run<'c> {
     restores: Restores,
     /// The victims of the current fault.
     touched: Mutex<BTreeSet<usize>>,
-    /// Healthy replicas that were deactivated during it.
+    /// Healthy replicas that were deactivated during the current fault.
     deactivated: Mutex<BTreeMap<ReplicaId, String>>,
 }
 
@@ -81,7 +81,7 @@ impl Run<'_> {
         {
             number += 1;
             let result = self.one_fault(number, &mut checks).await;
-            // In a cluster that was not repaired, the next fault could lose data by its nature.
+            // Stop if the cluster was not repaired: another fault could make data loss unavoidable.
             let repaired = result.is_ok();
             let mut failures = result.unwrap_or_else(|failure| vec![failure]);
             let deactivated = std::mem::take(&mut *lock(&self.deactivated)).into_values();
@@ -156,7 +156,7 @@ impl Run<'_> {
         pause: &CancellationToken,
     ) -> Result<f64, Failure> {
         let (world, _pauses_clients) = (self.world, pause.clone().drop_guard());
-        // The fault meets requests that are under way.
+        // Let the clients start, so that the fault hits requests in flight.
         tokio::time::sleep(Duration::from_millis(300 + world.draw(500) as u64)).await;
         let returned = faults::cause(world, faults, &self.touched).await?;
         let (ended, begun) = (world.timeline.now(), world.rolls(name)?);
@@ -211,7 +211,7 @@ impl Run<'_> {
         }
     }
 
-    /// The last line about a replica in the log of every running node.
+    /// Returns the last log line about a replica from every running node.
     fn logged_reasons(&self, replica: &ReplicaId) -> String {
         let ReplicaId {
             collection,

@@ -91,7 +91,7 @@ fn alias(action: Value) -> (Method, String, Value) {
     (Method::POST, "/collections/aliases".into(), body)
 }
 
-/// Changes one object after the other until `pause`.
+/// Creates or deletes one object at a time until `pause` is cancelled.
 pub(super) async fn run(clients: &Clients<'_>, writers: &Writers<'_>, pause: &CancellationToken) {
     while pace(pause, INTERVAL).await {
         let kind = KINDS

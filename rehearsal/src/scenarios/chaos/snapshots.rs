@@ -1,8 +1,8 @@
 //! The client that takes, downloads and uploads Qdrant's own collection snapshots.
 //!
-//! During one fault it uploads a snapshot as a new collection, with the command of `deploy/README.md`.
-//! During the next it takes a snapshot of that collection and deletes it. Uploads alternate between
-//! such a snapshot and one of a single node.
+//! During one fault it uploads a snapshot as a new collection, using the documented upload request. During the next it
+//! takes a snapshot of that collection and deletes the collection. An upload uses either such a snapshot or one from a
+//! standalone Qdrant.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -26,7 +26,7 @@ use crate::world::World;
 pub(super) const PREFIX: &str = "upload_";
 /// The points in every uploaded snapshot.
 const IDS: Range<u64> = 0..200;
-/// They are the first write in the history of their collection.
+/// The uploaded points count as the first write in the history of their collection.
 const STAMP: Stamp = 0;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const BOUNDARY: &str = "chaos-snapshot-boundary-5f1c0a7e";
@@ -164,7 +164,7 @@ impl<'c> Snapshots<'c> {
     }
 }
 
-/// A node whose replica of an uploaded collection is complete: a snapshot holds only local replicas.
+/// Finds a node with a complete replica of an uploaded collection, because a snapshot holds only local replicas.
 fn holder(world: &World, collection: &str) -> Option<Arc<Task>> {
     let look = world.watcher().ok()?.latest();
     let holder = look.live().find(|holder| {
@@ -187,8 +187,8 @@ fn form(name: &str, snapshot: &[u8]) -> Vec<u8> {
     [head.as_bytes(), snapshot, tail.as_bytes()].concat()
 }
 
-/// The snapshot of a Qdrant without an entrypoint: one replica, and payload indexes, each of which
-/// prolongs the recovery by a Raft entry.
+/// Takes a snapshot on a standalone Qdrant. It has one replica and several payload indexes, each of which adds a Raft
+/// entry to the recovery.
 async fn single_node_snapshot(world: &World) -> Result<Vec<u8>> {
     let mut single = Bench::new(&world.qdrant, 1)?;
     let (host, direct) = (single.form(1).await?.to_string(), Direct::new()?);
@@ -212,7 +212,7 @@ async fn single_node_snapshot(world: &World) -> Result<Vec<u8>> {
     let name = taken.get("name").and_then(Value::as_str);
     let path = format!(
         "/collections/old/snapshots/{}",
-        name.context("it has no name")?
+        name.context("the snapshot has no name")?
     );
     let snapshot = direct.download(&host, &path).await?;
     single.end().await;

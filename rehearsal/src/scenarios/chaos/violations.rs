@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use crate::timeline::{Kind, Timeline};
 use crate::verdict::Failure;
 
-/// Of each kind, one fault prints this many in full.
+/// Maximum number of violations printed per kind and fault.
 const PRINTED: usize = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Violations {
-    /// By invariant and number of the fault.
+    /// Keyed by invariant, then by fault number.
     found: BTreeMap<String, BTreeMap<usize, Vec<String>>>,
 }
 

@@ -1,7 +1,7 @@
 //! The clients that write points.
 //!
-//! A later write repairs a point that an earlier one left different on two replicas. So contention
-//! moves on to new points all the time, and every moment of a fault leaves final values to check.
+//! A later write hides a difference that an earlier one left between replicas. The contended writes therefore keep
+//! moving to new points, so that every moment of a fault leaves final values to check.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -20,7 +20,7 @@ use crate::ecs::task::Task;
 use crate::timing;
 use crate::world::points::rest::Target;
 
-/// Points of a large batch.
+/// Number of points in a large batch.
 const BATCH: u64 = 400;
 /// Batches overwrite this many ranges of ids in turn.
 const BATCH_RANGES: u64 = 4;
@@ -28,7 +28,7 @@ const BATCH_RANGES: u64 = 4;
 const FIRST_ID: u64 = BATCH * BATCH_RANGES;
 /// Older single points are deleted, so that a check costs the same throughout a run.
 const KEPT_POINTS: u64 = 300;
-/// Clients that each send bursts.
+/// Number of clients that send bursts.
 const CONTENDERS: usize = 3;
 /// Simultaneous writes of one point, through different nodes.
 const BURST: usize = 3;
@@ -43,7 +43,7 @@ const OPS: [Op; 6] = [
 ];
 /// The shortest expires under ordinary load, the longest outlasts a failover.
 const TIMEOUTS_MS: [u64; 4] = [40, 250, 1000, 3000];
-/// How long a node that returns is written to directly.
+/// How long clients write directly to a node after it returns.
 const RETURNED: Duration = Duration::from_millis(1500);
 
 pub(super) struct Writers<'c> {

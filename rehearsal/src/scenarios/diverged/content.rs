@@ -1,8 +1,8 @@
 //! Replicas with the same clocks but different points are repaired from the majority while a client writes,
 //! and an alarm names the points that have no majority.
 //!
-//! A difference is made as a late write makes it: an old value is written to one replica through Qdrant's
-//! internal port, while the controller is paused.
+//! The cases simulate a late write: they write an old value to one replica through Qdrant's internal port while the
+//! controller is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,9 +24,9 @@ use crate::world::points::rest::Rest;
 
 /// The points that are written once at the start, with version 1.
 const POINTS: Range<u64> = 0..100;
-/// The points that the client overwrites all the time. They share pages with the others.
+/// The points that the client overwrites continuously. They share scroll pages with the other points.
 const BUSY: Range<u64> = 40..60;
-/// The pause between two of its writes.
+/// Delay between two client writes.
 const WRITE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The version of each point.
@@ -59,7 +59,7 @@ pub(super) async fn outvoted(world: &World) -> Result<(), Failure> {
     shard.repaired_under_writes(expected).await
 }
 
-/// No replica can be the source of a transfer. Strict mode allows clients only small pages.
+/// Every replica has a stale point, so none can be a transfer source. Strict mode limits clients to small pages.
 pub(super) async fn each_outvoted(world: &World) -> Result<(), Failure> {
     let shard = Shard::create(world).await?;
     let [first, second, third] = &shard.holders;
@@ -81,7 +81,7 @@ pub(super) async fn each_outvoted(world: &World) -> Result<(), Failure> {
     shard.repaired_under_writes(expected).await
 }
 
-/// Point 7 has three values, which all stay until a client writes it. Point 8 has a majority.
+/// Point 7 has three different values, which must stay until a client overwrites it. Point 8 has a majority.
 pub(super) async fn no_majority(world: &World) -> Result<(), Failure> {
     let shard = Shard::create(world).await?;
     let [first, second, _] = &shard.holders;
@@ -134,7 +134,7 @@ pub(super) async fn contended(world: &World) -> Result<(), Failure> {
     if differing == 0 {
         return Err(Failure::new(
             "weak ordering makes replicas differ",
-            "no point does",
+            "no point differs",
         ));
     }
     shard.expect_repairs(&format!("{differing} points differ after contended writes"));
@@ -156,8 +156,12 @@ impl<'w> Shard<'w> {
             .repaired("the collection was created", since, world.size())
             .await?;
         let holders = holder_tasks(world, world.ecs.running())?.try_into();
-        let holders =
-            holders.map_err(|_| Failure::new("three tasks hold replicas", "they do not"))?;
+        let holders = holders.map_err(|_| {
+            Failure::new(
+                "three tasks hold replicas",
+                "a different number of tasks do",
+            )
+        })?;
         let shard = Self {
             world,
             holders,
@@ -225,7 +229,7 @@ impl<'w> Shard<'w> {
             .map(drop)
     }
 
-    /// The alarm is raised and ends while a client writes, and no write is lost.
+    /// Checks that the alarm is raised and then clears while a client writes, and that no write is lost.
     async fn repaired_under_writes(&self, mut expected: Versions) -> Result<(), Failure> {
         let mut idle = expected.clone();
         idle.retain(|id, _| !BUSY.contains(id));
@@ -296,7 +300,7 @@ impl<'w> Shard<'w> {
             json!({"strict_mode_config": {"enabled": false}}),
         );
         for task in &self.holders {
-            // Through each task, because only the one that is asked has applied the change when it answers.
+            // Send it to every task: only the node that responds is known to have applied the change.
             self.direct
                 .change(&host(task), COLLECTION, &unlimited)
                 .await?;

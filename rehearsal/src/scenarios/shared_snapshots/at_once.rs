@@ -1,6 +1,6 @@
-//! Six tasks make collection, full and shard snapshots in one directory, each one after the other and all in the
-//! same seconds, while one of them after the other is killed and replaced. Whatever was announced is looked at in
-//! the end: its hash, and whether a copy that is restored from it has all points.
+//! Six tasks repeatedly take collection, full and shard snapshots in one directory at the same time, while tasks are
+//! killed and replaced one by one. At the end, every reported snapshot must match its checksum and restore all of its
+//! points.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -23,24 +23,24 @@ const WEIGHT: Weight = Weight {
     dimensions: 4,
     payload: 2_000,
 };
-/// So many tasks are replaced, one after the other.
+/// Number of tasks that are replaced.
 const REPLACED: usize = 4;
-/// No name tells two snapshots of one task in one second from each other, patched or not; and a full one makes
-/// one of each collection under such a name, and deletes it again.
+/// Delay between two snapshots of one task. Snapshots that one task takes in the same second get the same name, even
+/// when patched, and a full snapshot creates and deletes a collection snapshot under such a name.
 const BETWEEN: Duration = Duration::from_millis(1100);
 
-/// What was announced.
+/// A snapshot that Qdrant reported as created.
 struct Announced {
     kind: Kind,
     host: String,
-    /// The shards of which that task had a whole copy all the time: one that was being filled is as it was.
+    /// The shards that were Active on the task both before and after the snapshot. Others may be incomplete in it.
     whole: BTreeSet<u64>,
     folder: PathBuf,
     name: String,
     sha256: String,
 }
 
-/// The points of each shard.
+/// The point count of each shard.
 type Expected = BTreeMap<u64, u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
     made.context("create a collection")?;
     let hosts = addresses(&world.ecs.running());
     let filled = direct.fill(&hosts, COLLECTION, 0..POINTS, WEIGHT).await;
-    filled.context("fill it")?;
+    filled.context("fill the collection")?;
     let shared = world.folder().join("shared-snapshots");
     let announced = Mutex::new(Vec::new());
     for _ in 0..REPLACED {
@@ -78,7 +78,7 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
         let replace = async {
             let done = async {
                 world
-                    .kill(&victim, "one is replaced while the others are at work")
+                    .kill(&victim, "it is replaced while the others take snapshots")
                     .await?;
                 world.rest(world.size()).await.map(drop)
             };
@@ -95,7 +95,7 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
     judge(world, &direct, &announced).await
 }
 
-/// One task makes one of each kind again and again, until it is told to end.
+/// Takes snapshots of each kind on one task, in a loop, until `end` is cancelled.
 async fn make(
     direct: &Direct,
     host: String,
@@ -107,12 +107,12 @@ async fn make(
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !end.is_cancelled() {
         let mut kinds = vec![Kind::Collection, Kind::Full];
-        // One that does not say now makes none now.
+        // If the task does not list its shards, skip shard snapshots in this iteration.
         let shards = direct.local_shards(&host, COLLECTION).await;
         kinds.extend(shards.unwrap_or_default().into_iter().map(Kind::Shard));
         for kind in kinds {
             tick.tick().await;
-            // What is refused is not announced.
+            // Refused requests are not recorded.
             if let Ok(made) = one(direct, &host, shared, kind).await
                 && let Ok(mut all) = announced.lock()
             {
@@ -153,7 +153,7 @@ async fn one(direct: &Direct, host: &str, shared: &Path, kind: Kind) -> Result<A
     })
 }
 
-/// The shards of which this task has an Active copy.
+/// Returns the shards that have an Active replica on this task.
 async fn whole(direct: &Direct, host: &str) -> Result<BTreeSet<u64>> {
     let path = format!("/collections/{COLLECTION}/cluster");
     let answer = direct.get(host, &path).await?;
@@ -165,17 +165,17 @@ async fn whole(direct: &Direct, host: &str) -> Result<BTreeSet<u64>> {
         .collect())
 }
 
-/// A task that has this shard now: nobody else gives its snapshots.
+/// Finds a task that holds this shard, because only such a task serves its snapshots.
 async fn giver(world: &World, direct: &Direct, shard: u64) -> Result<String> {
     for host in addresses(&world.ecs.running()) {
         if whole(direct, &host).await?.contains(&shard) {
             return Ok(host);
         }
     }
-    bail!("nobody has shard {shard}")
+    bail!("no task holds shard {shard}")
 }
 
-/// Everything is looked at, and counted by kind; a patched Qdrant must have announced nothing wrong.
+/// Verifies every reported snapshot and counts the results by kind. On a patched Qdrant all must be intact.
 async fn judge(world: &World, direct: &Direct, announced: &[Announced]) -> Result<(), Failure> {
     let host = world.leader()?.address.to_string();
     let mut expected = Expected::new();
@@ -205,24 +205,24 @@ async fn judge(world: &World, direct: &Direct, announced: &[Announced]) -> Resul
     for (kind, (all, good, first)) in &counted {
         let first = first.as_deref().unwrap_or("-");
         world.step(format!(
-            "{kind} snapshots: {all} were announced, {good} of them are there and restore; first that is not: {first}"
+            "{kind} snapshots: {all} reported, {good} intact and restorable; first failure: {first}"
         ));
     }
     if counted.len() < 3 {
         let detail = format!("{:?}, through {host}", counted.keys());
-        return Err(Failure::new("snapshots of each kind are announced", detail));
+        return Err(Failure::new("snapshots of each kind are created", detail));
     }
     let wrong = counted.values().find_map(|(_, _, first)| first.clone());
     match wrong {
         Some(why) if world.qdrant.has_patch(PATCH) => Err(Failure::new(
-            "a patched Qdrant announces what is there",
+            "a patched Qdrant reports only intact snapshots",
             why,
         )),
         _ => Ok(()),
     }
 }
 
-/// The file is what was announced, and can be restored.
+/// Checks that a snapshot matches its reported checksum and can be restored.
 async fn right(
     world: &World,
     direct: &Direct,
@@ -233,12 +233,15 @@ async fn right(
     proven(&one.folder, &one.name, &one.sha256)?;
     let held = entries(&one.folder.join(&one.name))?;
     if one.kind == Kind::Full {
-        // One is restored by a start with an empty disk only; it is read to its end.
+        // Qdrant restores a full snapshot only at startup on an empty disk, so only its entries are checked.
         let inner = |entry: &&String| entry.starts_with(COLLECTION) && entry.ends_with(".snapshot");
-        ensure!(held.iter().filter(inner).count() == 1, "it holds {held:?}");
+        ensure!(
+            held.iter().filter(inner).count() == 1,
+            "the archive holds {held:?}"
+        );
         return Ok(());
     }
-    // Every task has every shard, so that any of them can take any file.
+    // Put every shard on every task, so that any task can restore any file.
     direct.create(host, RESTORED, WEIGHT, SHARDS, 6).await?;
     let restored = restore(world, direct, host, one, expected).await;
     direct
@@ -247,14 +250,14 @@ async fn right(
     restored
 }
 
-/// What stands in an archive, read to its end.
+/// Reads a tar archive to the end and returns its entry names.
 fn entries(file: &Path) -> Result<Vec<String>> {
-    let mut archive = tar::Archive::new(std::fs::File::open(file).context("open it")?);
+    let mut archive = tar::Archive::new(std::fs::File::open(file).context("open the archive")?);
     let mut names = Vec::new();
-    for entry in archive.entries().context("read it")? {
-        let mut entry = entry.context("read it")?;
+    for entry in archive.entries().context("read the archive")? {
+        let mut entry = entry.context("read an archive entry")?;
         let name = entry.path().context("read a name")?.display().to_string();
-        std::io::copy(&mut entry, &mut std::io::sink()).context("read it")?;
+        std::io::copy(&mut entry, &mut std::io::sink()).context("read an archive entry")?;
         names.push(name.trim_start_matches("./").to_owned());
     }
     Ok(names)
@@ -287,7 +290,9 @@ async fn restore(
         }
     }
     for shard in held {
-        let wanted = expected.get(&shard).context("nobody counts that shard")?;
+        let wanted = expected
+            .get(&shard)
+            .context("the shard has no expected point count")?;
         let count = direct.count_copy(host, RESTORED, shard).await?;
         ensure!(
             count == *wanted,
