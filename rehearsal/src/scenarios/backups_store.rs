@@ -10,7 +10,7 @@ use planner::records::backup::layout;
 
 use super::prelude::*;
 use super::repairing::{begin, end, end_unnoticed};
-use super::scheduled_backups::{PATIENCE, made, often_and_broken};
+use super::scheduled_backups::{BACKUP_TIMEOUT, frequent_backups_with_faults, made};
 use crate::efs::Fault;
 use crate::observe::sample::{Sample, View};
 use crate::world::backups::{self, Backup};
@@ -52,7 +52,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "left-over",
-            setup: often_and_broken,
+            setup: frequent_backups_with_faults,
             run: |world| Box::pin(left_over(world)),
         },
     ],
@@ -61,10 +61,10 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 /// Spans several backup intervals and exceeds the store timeout.
 const OUTAGE: Duration = Duration::from_secs(15);
 /// Orphaned partial files are deleted by the first backup after they are four backup intervals old.
-const TIDY: Duration = Duration::from_secs(90);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn setup(setup: &mut Setup) {
-    often_and_broken(setup);
+    frequent_backups_with_faults(setup);
     setup.breakable_store = true;
     let events = ["store.*", "action.failed", "set.kept", "set.incomplete"];
     setup.allowed.events.extend(events);
@@ -107,7 +107,9 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
         let partial_files = backups::hidden(world).ok()?;
         partial_files.iter().find_map(|file| writer(world, file))
     };
-    let source = world.aim("a shard upload", PATIENCE, streaming).await?;
+    let source = world
+        .aim("a shard upload", BACKUP_TIMEOUT, streaming)
+        .await?;
     let open = backups::all(world)?;
     let open = open
         .last()
@@ -118,16 +120,16 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
     world.kill(&source, "it is uploading a shard").await?;
     world.efs.set(Fault::None);
     world.fault(&[], "the store recovers");
-    let over = |_: &Sample| {
+    let ended = |_: &Sample| {
         let all = backups::all(world)?;
-        let over = |backup: &Backup| backup.manifest.is_some() || backup.tombstone;
+        let ended = |backup: &Backup| backup.manifest.is_some() || backup.tombstone;
         match all.iter().find(|backup| backup.id == open) {
-            Some(backup) if !over(backup) => bail!("backup {open} is still in progress"),
+            Some(backup) if !ended(backup) => bail!("backup {open} is still in progress"),
             _ => Ok(()),
         }
     };
     world
-        .until("the backup finishes or is cancelled", PATIENCE, over)
+        .until("the backup finishes or is cancelled", BACKUP_TIMEOUT, ended)
         .await?;
     world
         .repaired("a backup source died", since, world.size())
@@ -189,7 +191,9 @@ async fn begun(world: &World, after: &Backup) -> Result<(), Failure> {
             .any(|backup| backup.plan.is_some() && backup.manifest.is_none())
             .then_some(())
     };
-    world.aim("a backup in progress", PATIENCE, begun).await
+    world
+        .aim("a backup in progress", BACKUP_TIMEOUT, begun)
+        .await
 }
 
 /// Finds the task that is writing a partial shard file, from the peer id in the file name.
@@ -199,8 +203,8 @@ fn writer(world: &World, partial: &Path) -> Option<Arc<Task>> {
     let peer: u64 = rest.split_once(".shard.")?.0.parse().ok()?;
     let sample = world.observer.latest();
     let mut views = sample.running();
-    let is_it = |view: &&View| view.raft.as_ref().is_some_and(|raft| raft.peer_id == peer);
-    world.ecs.task(&views.find(is_it)?.id)
+    let is_writer = |view: &&View| view.raft.as_ref().is_some_and(|raft| raft.peer_id == peer);
+    world.ecs.task(&views.find(is_writer)?.id)
 }
 
 /// Checks that two more backups finish, that complete backups are intact, and that interrupted ones leave no files.
@@ -212,7 +216,7 @@ async fn resumed(world: &World) -> Result<(), Failure> {
             .with_context(|| format!("backup {}", next.id))?;
         last = Some(next);
     }
-    let tidy = |_: &Sample| {
+    let cleaned_up = |_: &Sample| {
         let left = backups::left_over(world)?;
         // Skip the newest backup: it may be in progress and have partial files.
         let newest = backups::all(world)?.pop();
@@ -227,7 +231,7 @@ async fn resumed(world: &World) -> Result<(), Failure> {
         })
     };
     world
-        .until("partial files are cleaned up", TIDY, tidy)
+        .until("partial files are cleaned up", CLEANUP_TIMEOUT, cleaned_up)
         .await?;
     for backup in backups::all(world)? {
         if backup.manifest.is_some() && !backup.tombstone {
@@ -239,18 +243,18 @@ async fn resumed(world: &World) -> Result<(), Failure> {
 
 /// Verifies the files of a complete backup. A failure is ignored if the backup has since been deleted.
 fn verify(world: &World, backup: &Backup) -> Result<(), Failure> {
-    let whole = |backup: &Backup| {
-        let all = backup.manifest.iter().flat_map(|there| &there.collections);
-        all.clone().all(|there| there.complete)
+    let is_complete = |backup: &Backup| {
+        let all = backup.manifest.iter().flat_map(|entry| &entry.collections);
+        all.clone().all(|entry| entry.complete)
     };
-    if !whole(backup) {
+    if !is_complete(backup) {
         return Ok(());
     }
     let Err(error) = backup.verify() else {
         return Ok(());
     };
-    let still = backups::all(world)?;
-    match still
+    let current = backups::all(world)?;
+    match current
         .iter()
         .any(|other| other.id == backup.id && !other.tombstone)
     {

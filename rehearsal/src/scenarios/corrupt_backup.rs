@@ -22,7 +22,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 /// Timeout for an on-demand backup, and for each verification result.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Number of attempts to take a complete backup, or to corrupt one before it is verified.
 const TRIES: usize = 5;
 
@@ -70,7 +70,7 @@ async fn corrupted(world: &World) -> Result<(), Failure> {
         let bad = damaged(world, damage).await?;
         let found = found(world, &bad, |wrong, at| wrong && at == level).await?;
         world.step(format!("backup {}, {damage:?}: {found}", bad.id));
-        nothing_is_left(world)?;
+        scratch_is_cleaned_up(world)?;
     }
     let mut points = points;
     let since = lose(world, &mut points, then).await?;
@@ -93,9 +93,9 @@ async fn good(
     })
     .await?;
     let files = backup.manifest.iter().flat_map(|m| &m.collections);
-    let files = files.flat_map(|there| &there.files).count();
+    let files = files.flat_map(|entry| &entry.files).count();
     let all = || {
-        let backup = again(world, &backup)?;
+        let backup = reload(world, &backup)?;
         let verifications = backup.verifications().ok()?;
         let wrong = verifications
             .iter()
@@ -107,7 +107,7 @@ async fn good(
         (restored.count() >= files && wrong == 0).then_some(())
     };
     world
-        .aim("a test restore of every shard", PATIENCE, all)
+        .aim("a test restore of every shard", TIMEOUT, all)
         .await?;
     let took = world.timeline.now() - since;
     world.step(format!(
@@ -137,8 +137,8 @@ async fn found(
     backup: &Backup,
     is: impl Fn(bool, VerificationLevel) -> bool,
 ) -> Result<String, Failure> {
-    let look = || {
-        let verifications = again(world, backup)?.verifications().ok()?;
+    let find_result = || {
+        let verifications = reload(world, backup)?.verifications().ok()?;
         verifications.iter().find_map(|verification| {
             let mut all = verification.checked.iter();
             let found = all.find(|checked| is(checked.wrong.is_some(), verification.level))?;
@@ -149,10 +149,12 @@ async fn found(
             ))
         })
     };
-    world.aim("a verification result", PATIENCE, look).await
+    world
+        .aim("a verification result", TIMEOUT, find_result)
+        .await
 }
 
-fn again(world: &World, backup: &Backup) -> Option<Backup> {
+fn reload(world: &World, backup: &Backup) -> Option<Backup> {
     let all = backups::all(world).ok()?;
     all.into_iter().find(|now| now.id == backup.id)
 }
@@ -160,9 +162,9 @@ fn again(world: &World, backup: &Backup) -> Option<Backup> {
 /// Takes a complete on-demand backup, retrying if a slow disk leaves it incomplete.
 pub(super) async fn made(world: &World) -> Result<Backup, Failure> {
     for _ in 0..TRIES {
-        let backup = asked(world).await?;
+        let backup = request_backup(world).await?;
         let mut all = backup.manifest.iter().flat_map(|made| &made.collections);
-        if backup.manifest.is_some() && all.all(|there| there.complete) {
+        if backup.manifest.is_some() && all.all(|entry| entry.complete) {
             return Ok(backup);
         }
     }
@@ -170,7 +172,7 @@ pub(super) async fn made(world: &World) -> Result<Backup, Failure> {
     Err(Failure::new("an on-demand backup is complete", detail))
 }
 
-async fn asked(world: &World) -> Result<Backup, Failure> {
+async fn request_backup(world: &World) -> Result<Backup, Failure> {
     let leader = world.leader()?;
     let token = backups::ask(&leader, None).await?;
     let finished = || {
@@ -180,12 +182,12 @@ async fn asked(world: &World) -> Result<Backup, Failure> {
         })
     };
     // In scenarios with many collections, `--times` is their number.
-    let patience = PATIENCE + Duration::from_secs(3) * world.times.unwrap_or(0) as u32;
-    world.aim("an on-demand backup", patience, finished).await
+    let timeout = TIMEOUT + Duration::from_secs(3) * world.times.unwrap_or(0) as u32;
+    world.aim("an on-demand backup", timeout, finished).await
 }
 
 /// Checks that scratch directories are cleaned up. Only the task that is running a test restore may have one.
-fn nothing_is_left(world: &World) -> Result<(), Failure> {
+fn scratch_is_cleaned_up(world: &World) -> Result<(), Failure> {
     let left = world.ecs.running();
     let left = left
         .iter()

@@ -4,7 +4,7 @@
 use anyhow::ensure;
 use planner::records::backup::BackupOrigin;
 
-use super::lose_everything::nobody_served_less;
+use super::lose_everything::end_without_stale_reads;
 use super::prelude::*;
 use super::repairing::{Points, Wanted, begin_with};
 use super::rolling;
@@ -72,12 +72,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// Number of shutdowns, unless `--times` is given.
 const DAYS: usize = 3;
-/// The loss timeout. It is much longer than [`BACK`], so a task that waits for it fails the test.
-const SILENCE: Duration = Duration::from_secs(40);
+/// The loss timeout. It is much longer than [`CLEAN_RESTORE_TIMEOUT`], so a task that waits for it fails the test.
+const LOSS_TIMEOUT: Duration = Duration::from_secs(40);
 /// Time limit from the launch of an empty task until it serves all data, after a clean shutdown.
-const BACK: Duration = Duration::from_secs(20);
+const CLEAN_RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same time limit after an unclean shutdown.
-const RESTORED: Duration = Duration::from_secs(60);
+const UNCLEAN_RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One shard with one replica, as in a single-task service.
 const ONE: Wanted = Wanted {
@@ -93,7 +93,10 @@ fn setup(setup: &mut Setup) {
         // No scheduled backup runs, so restored data must come from the final backup.
         ("ENTRYPOINT_BACKUP_INTERVAL", "24h".to_owned()),
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
-        ("ENTRYPOINT_LOSS_TIMEOUT", format!("{}s", SILENCE.as_secs())),
+        (
+            "ENTRYPOINT_LOSS_TIMEOUT",
+            format!("{}s", LOSS_TIMEOUT.as_secs()),
+        ),
     ];
     setup.allowed.events = vec![
         // Scaling to zero and losing the cluster both raise an alarm.
@@ -126,15 +129,15 @@ async fn days(world: &World) -> Result<(), Failure> {
     let points = begin_with(world, ONE).await?;
     for day in 1..=world.times.unwrap_or(DAYS) {
         stop(world, &points).await?;
-        let backup = last(world)?;
-        let took = start(world, BACK).await?;
+        let backup = final_backup(world)?;
+        let took = start(world, CLEAN_RESTORE_TIMEOUT).await?;
         world.step(format!(
             "day {day}: backup {} restored after {took:.1} s",
             backup.id
         ));
         points.more(world, 30).await?;
     }
-    nobody_served_less(world, points).await
+    end_without_stale_reads(world, points).await
 }
 
 async fn killed(world: &World) -> Result<(), Failure> {
@@ -154,7 +157,7 @@ async fn killed(world: &World) -> Result<(), Failure> {
     world.kill_all(&tasks, "no graceful shutdown").await?;
     let since = world.timeline.now();
     world
-        .repaired_within("the task was killed", since, 1, RESTORED)
+        .repaired_within("the task was killed", since, 1, UNCLEAN_RESTORE_TIMEOUT)
         .await?;
     if newest(world)?.is_some_and(|backup| is_final(&backup)) {
         return Err(Failure::new(
@@ -164,13 +167,13 @@ async fn killed(world: &World) -> Result<(), Failure> {
     }
     points.resume();
     points.more(world, 30).await?;
-    nobody_served_less(world, points).await
+    end_without_stale_reads(world, points).await
 }
 
 async fn start_first(world: &World) -> Result<(), Failure> {
     let points = begin_with(world, ONE).await?;
     rolling::roll_out(world, &points).await?;
-    nobody_served_less(world, points).await
+    end_without_stale_reads(world, points).await
 }
 
 /// A restarted container keeps its disk, which holds data of a generation that has ended.
@@ -187,14 +190,14 @@ async fn same_disk(world: &World) -> Result<(), Failure> {
             Ok(())
         })
         .await?;
-    last(world)?;
+    final_backup(world)?;
     let since = world.timeline.now();
     world.ecs.bring_up(&task).await?;
     world
-        .repaired_within("the task was restarted", since, 1, BACK)
+        .repaired_within("the task was restarted", since, 1, CLEAN_RESTORE_TIMEOUT)
         .await?;
     points.more(world, 30).await?;
-    nobody_served_less(world, points).await
+    end_without_stale_reads(world, points).await
 }
 
 async fn store_hangs(world: &World) -> Result<(), Failure> {
@@ -210,7 +213,7 @@ async fn store_hangs(world: &World) -> Result<(), Failure> {
     world.efs.set(Fault::Hang);
     world.fault(&[], "the store hangs");
     let task = world.leader()?;
-    down(world, &task).await?;
+    shut_down(world, &task).await?;
     let log = std::fs::read_to_string(&task.log).unwrap_or_default();
     if !log.contains("set.last_failed") {
         let detail = format!("{} did not log set.last_failed", task.name());
@@ -218,16 +221,16 @@ async fn store_hangs(world: &World) -> Result<(), Failure> {
     }
     world.efs.set(Fault::None);
     world.fault(&[], "the store recovers");
-    start(world, RESTORED).await?;
+    start(world, UNCLEAN_RESTORE_TIMEOUT).await?;
     points.resume();
     points.more(world, 30).await?;
-    nobody_served_less(world, points).await
+    end_without_stale_reads(world, points).await
 }
 
 /// Stops the only task while a client writes to it at full speed.
 async fn stop(world: &World, points: &Points) -> Result<(), Failure> {
     let task = world.leader()?;
-    let (taken, ended) = tokio::join!(points.to_the_end(&task), down(world, &task));
+    let (taken, ended) = tokio::join!(points.to_the_end(&task), shut_down(world, &task));
     ended?;
     world.step(format!(
         "the task acknowledged {taken} writes while shutting down"
@@ -236,7 +239,7 @@ async fn stop(world: &World, points: &Points) -> Result<(), Failure> {
 }
 
 /// Scales to zero and checks that the task exits with code 0 in time.
-async fn down(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
+async fn shut_down(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
     world.repairing.harm(task);
     world.watcher()?.lost();
     world.ecs.scale(0);
@@ -264,7 +267,7 @@ async fn start(world: &World, bound: Duration) -> Result<f64, Failure> {
 }
 
 /// Checks that the newest backup is a final backup and is intact, and returns it.
-fn last(world: &World) -> Result<Backup, Failure> {
+fn final_backup(world: &World) -> Result<Backup, Failure> {
     let backup = newest(world)?.filter(is_final);
     let backup = backup.ok_or_else(|| Failure::new("a final backup exists", "none was found"))?;
     let points = backup.verify()?;

@@ -64,7 +64,7 @@ const ONE_SHARD: Wanted = Wanted {
 };
 /// Timeout for detecting or repairing a divergence. Detection takes four comparisons of about a second each. Repair
 /// takes two transfers, the first of which may wait on a dead address (docs/qdrant.md).
-const FOUND: Duration = timing::REPAIRED;
+const DIVERGENCE_TIMEOUT: Duration = timing::REPAIRED;
 
 async fn run(world: &World) -> Result<(), Failure> {
     form(world).await?;
@@ -84,11 +84,11 @@ async fn run(world: &World) -> Result<(), Failure> {
             holders.len().to_string(),
         ));
     };
-    let copy = copy_of(older);
-    let quarantined = older.disk.join("older");
+    let copy = replica_dir(older);
+    let saved = older.disk.join("older");
     take_down(world, older, "it is stopped to save a copy of its replica").await;
-    copy_all(&copy, &quarantined)?;
-    back(world, older).await?;
+    copy_all(&copy, &saved)?;
+    restart(world, older).await?;
     let leader = world.leader()?;
     // The number of points stays the same. One missing write could be an interrupted one.
     write(&rest, &leader, 0..5, 2).await?;
@@ -102,14 +102,14 @@ async fn run(world: &World) -> Result<(), Failure> {
     )
     .await;
     std::fs::remove_dir_all(&copy).context("remove the replica")?;
-    std::fs::rename(&quarantined, &copy).context("put the older replica in place")?;
-    back(world, older).await?;
+    std::fs::rename(&saved, &copy).context("put the older replica in place")?;
+    restart(world, older).await?;
     let found = |sample: &Sample| match divergence(sample) {
         Some(alarm) if alarm.contains("writes are missing on peer") => Ok(()),
         other => bail!("{other:?}"),
     };
     let found = world
-        .until("the missing writes are detected", FOUND, found)
+        .until("the missing writes are detected", DIVERGENCE_TIMEOUT, found)
         .await?;
     let peer = found.views.iter().find(|view| view.task == older.number);
     let peer = peer.and_then(|view| view.raft.as_ref());
@@ -149,8 +149,8 @@ async fn run(world: &World) -> Result<(), Failure> {
     for task in self::holders(world)? {
         let points = rest.copy(&task, repairing::COLLECTION, 0).await;
         let points = points.context("read a replica")?;
-        let whole = (0..100).map(|id| (id, if id < 10 { 2 } else { 1 }));
-        if points != whole.collect::<BTreeMap<u64, u64>>() {
+        let expected = (0..100).map(|id| (id, if id < 10 { 2 } else { 1 }));
+        if points != expected.collect::<BTreeMap<u64, u64>>() {
             let detail = format!("{} holds {points:?}", task.name());
             return Err(Failure::new("every replica has every write", detail));
         }
@@ -193,7 +193,7 @@ fn holder_tasks(world: &World, mut tasks: Vec<Arc<Task>>) -> Result<Vec<Arc<Task
     Ok(tasks)
 }
 
-fn copy_of(task: &Task) -> std::path::PathBuf {
+fn replica_dir(task: &Task) -> std::path::PathBuf {
     let collection = Path::new("storage/collections").join(repairing::COLLECTION);
     task.disk.join(collection).join("0")
 }
@@ -220,7 +220,7 @@ async fn take_down(world: &World, task: &Arc<Task>, why: &str) {
     }
 }
 
-async fn back(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
+async fn restart(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
     let since = world.timeline.now();
     world.ecs.bring_up(task).await?;
     world
@@ -231,10 +231,14 @@ async fn back(world: &World, task: &Arc<Task>) -> Result<(), Failure> {
 /// Waits until the divergence alarm clears on all tasks, and checks that it stays clear.
 async fn nothing_differs(world: &World) -> Result<(), Failure> {
     world
-        .until("no divergence", FOUND, |sample| match divergence(sample) {
-            None => Ok(()),
-            Some(alarm) => bail!(alarm),
-        })
+        .until(
+            "no divergence",
+            DIVERGENCE_TIMEOUT,
+            |sample| match divergence(sample) {
+                None => Ok(()),
+                Some(alarm) => bail!(alarm),
+            },
+        )
         .await?;
     world
         .never(

@@ -55,10 +55,10 @@ async fn run(world: &World) -> Result<(), Failure> {
         replaced = replace_all(world) => replaced?,
         () = writes => {}
     }
-    let there = direct
+    let stored = direct
         .ids(&world.leader()?.address.to_string(), NAME)
         .await?;
-    let lost = acknowledged.difference(&there).count();
+    let lost = acknowledged.difference(&stored).count();
     let detail = format!(
         "{refused} writes were refused, {} acknowledged, {lost} of them lost",
         acknowledged.len()

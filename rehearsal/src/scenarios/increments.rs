@@ -34,7 +34,7 @@ const WEIGHT: Weight = Weight {
 };
 
 /// The documented procedure for restoring a collection with restic and curl.
-const BY_HAND: &str = r#"set -e -o pipefail
+const MANUAL_RESTORE: &str = r#"set -e -o pipefail
 restic --no-cache --no-lock check --read-data
 restic --no-cache --no-lock dump latest /collections/notes/create.json |
     curl --fail --header "api-key: $KEY" --request PUT --header 'content-type: application/json' --data @- "$COPY"
@@ -97,7 +97,9 @@ async fn changes(world: &World) -> Result<(), Failure> {
                 cost,
             ));
         }
-        same_by_hand(world, &direct, &host).await.context(what)?;
+        compare_manual_restore(world, &direct, &host)
+            .await
+            .context(what)?;
     }
     match made(world).await?.cost(world)? {
         (_, 0.0) => Ok(()),
@@ -131,13 +133,13 @@ async fn deleted_while_optimized(world: &World) -> Result<(), Failure> {
     if info.get("indexed_vectors_count") != Some(&json!(0)) {
         return Err(Failure::missed("a backup during an optimization"));
     }
-    Ok(same_by_hand(world, &direct, &host).await?)
+    Ok(compare_manual_restore(world, &direct, &host).await?)
 }
 
 /// Restores the newest backup under another name with restic and curl, and compares every point.
-async fn same_by_hand(world: &World, direct: &Direct, host: &str) -> Result<()> {
+async fn compare_manual_restore(world: &World, direct: &Direct, host: &str) -> Result<()> {
     let done = Command::new("bash")
-        .args(["-c", BY_HAND])
+        .args(["-c", MANUAL_RESTORE])
         .env("RESTIC_REPOSITORY", world.efs.records().join("restic"))
         .env("COPY", format!("http://{host}:6333/collections/copy"))
         .envs([
@@ -156,17 +158,20 @@ async fn same_by_hand(world: &World, direct: &Direct, host: &str) -> Result<()> 
     loop {
         let page =
             json!({"limit": 2000, "offset": offset, "with_payload": true, "with_vector": true});
-        let ours = direct
+        let original = direct
             .post(host, "/collections/notes/points/scroll", &page)
             .await?;
         let copy = direct
             .post(host, "/collections/copy/points/scroll", &page)
             .await?;
         ensure!(
-            ours == copy,
+            original == copy,
             "the restored points differ from offset {offset} on"
         );
-        offset = ours.get("next_page_offset").cloned().unwrap_or_default();
+        offset = original
+            .get("next_page_offset")
+            .cloned()
+            .unwrap_or_default();
         if offset.is_null() {
             return direct.delete(host, "/collections/copy").await.map(drop);
         }

@@ -51,7 +51,7 @@ const BALLAST: u64 = 1 << 40;
 const FLUSH: Duration = Duration::from_secs(1);
 /// Number of writes before a snapshot, and again after it.
 const AROUND: u64 = 300;
-const PATIENCE: Duration = Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
     setup.size = 1;
@@ -71,7 +71,7 @@ fn setup(setup: &mut Setup) {
 }
 
 /// A single Qdrant and the client that inserts into it.
-struct Under {
+struct Workload {
     task: Arc<Task>,
     host: String,
     direct: Direct,
@@ -82,7 +82,7 @@ struct Under {
     writer: AbortOnDropHandle<Result<()>>,
 }
 
-async fn begin(world: &World) -> Result<Under, Failure> {
+async fn begin(world: &World) -> Result<Workload, Failure> {
     form(world).await?;
     let task = world.leader()?;
     let (host, direct) = (task.address.to_string(), Direct::new()?);
@@ -116,7 +116,7 @@ async fn begin(world: &World) -> Result<Under, Failure> {
         }
         Ok(())
     });
-    let under = Under {
+    let workload = Workload {
         task,
         host,
         direct,
@@ -126,11 +126,11 @@ async fn begin(world: &World) -> Result<Under, Failure> {
         stop,
         writer: AbortOnDropHandle::new(writer),
     };
-    under.more(world).await?;
-    Ok(under)
+    workload.more(world).await?;
+    Ok(workload)
 }
 
-impl Under {
+impl Workload {
     fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Acquire)
     }
@@ -139,7 +139,9 @@ impl Under {
     async fn more(&self, world: &World) -> Result<(), Failure> {
         let enough = self.acknowledged() + AROUND;
         let done = || (self.acknowledged() >= enough || self.writer.is_finished()).then_some(());
-        world.aim("more acknowledged writes", PATIENCE, done).await
+        world
+            .aim("more acknowledged writes", SNAPSHOT_TIMEOUT, done)
+            .await
     }
 
     /// Stops the writer.
@@ -177,25 +179,25 @@ impl Under {
 }
 
 async fn backup_holds_a_prefix(world: &World, increment: bool) -> Result<(), Failure> {
-    let under = begin(world).await?;
+    let workload = begin(world).await?;
     if increment {
-        made(world, &backups::ask(&under.task, Some(COUNTED)).await?).await?;
-        under.more(world).await?;
+        made(world, &backups::ask(&workload.task, Some(COUNTED)).await?).await?;
+        workload.more(world).await?;
     }
-    let before = under.acknowledged();
+    let before = workload.acknowledged();
     let begun = Instant::now();
-    let token = backups::ask(&under.task, Some(COUNTED)).await?;
+    let token = backups::ask(&workload.task, Some(COUNTED)).await?;
     let backup = made(world, &token).await?;
-    let after = under.acknowledged();
+    let after = workload.acknowledged();
     let took = match increment {
         true => begun.elapsed().as_secs_f64(),
-        false => taking(world, &backup)?,
+        false => backup_seconds(world, &backup)?,
     };
-    under.more(world).await?;
-    let under = under.halt().await?;
-    let (host, direct) = (&under.host, &under.direct);
+    workload.more(world).await?;
+    let workload = workload.halt().await?;
+    let (host, direct) = (&workload.host, &workload.direct);
     direct
-        .create(host, RESTORED, under.weight, 1, 1)
+        .create(host, RESTORED, workload.weight, 1, 1)
         .await
         .context("create the collection to restore into")?;
     for (path, sha256) in backup.files()? {
@@ -203,20 +205,20 @@ async fn backup_holds_a_prefix(world: &World, increment: bool) -> Result<(), Fai
         let recovered = direct.recover(host, RESTORED, 0, &location, sha256.as_deref());
         recovered.await.context("restore the backup")?;
     }
-    let found = under.found(world).await?;
+    let found = workload.found(world).await?;
     let held = is_prefix(&found, before, after + 1);
     let held =
         held.map_err(|why| Failure::new("a backup holds an exact prefix", format!("{why:#}")))?;
     world.step(format!(
         "the backup took {took:.1} s; {before} writes were acknowledged before, {after} at its end, \
          {} until now; the restored collection holds exactly the first {held}",
-        under.acknowledged()
+        workload.acknowledged()
     ));
     Ok(())
 }
 
 /// Returns the backup's duration in seconds. On a real Qdrant it must span two flushes.
-fn taking(world: &World, backup: &Backup) -> Result<f64, Failure> {
+fn backup_seconds(world: &World, backup: &Backup) -> Result<f64, Failure> {
     let took = backup.lasted()?;
     if !world.standin && took < 2 * FLUSH {
         let detail = format!(
@@ -230,30 +232,35 @@ fn taking(world: &World, backup: &Backup) -> Result<f64, Failure> {
 }
 
 async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure> {
-    let under = begin(world).await?;
-    let before = under.acknowledged();
-    let (host, direct) = (under.host.clone(), under.direct.clone());
+    let workload = begin(world).await?;
+    let before = workload.acknowledged();
+    let (host, direct) = (workload.host.clone(), workload.direct.clone());
     let begun = Instant::now();
     let path = format!("/collections/{COUNTED}/snapshots?wait=true");
     let made = direct.post(&host, &path, &json!({})).await;
     let made = made.context("take a collection snapshot")?;
-    let (took, after) = (begun.elapsed().as_secs_f64(), under.acknowledged());
-    under.more(world).await?;
-    let under = under.halt().await?;
+    let (took, after) = (begun.elapsed().as_secs_f64(), workload.acknowledged());
+    workload.more(world).await?;
+    let workload = workload.halt().await?;
     let name = made.get("name").and_then(Value::as_str).context("a name")?;
-    let file = under.task.disk.join("snapshots").join(COUNTED).join(name);
+    let file = workload
+        .task
+        .disk
+        .join("snapshots")
+        .join(COUNTED)
+        .join(name);
     let body = json!({"location": format!("file://{}", file.display()), "priority": "snapshot"});
     let path = format!("/collections/{RESTORED}/snapshots/recover?wait=true");
     let recovered = direct.put(&host, &path, &body).await;
     recovered.context("restore the collection snapshot")?;
-    let found = under.found(world).await?;
-    let (last, missing) = hole(&found);
-    let said = format!(
+    let found = workload.found(world).await?;
+    let (last, missing) = gaps(&found);
+    let summary = format!(
         "the collection snapshot took {took:.1} s; {before} writes were acknowledged before, {after} at \
          its end; the restored ids go up to {last}, and {} of them are missing",
         missing.len()
     );
-    world.step(said.clone());
+    world.step(summary.clone());
     if world.qdrant.has_patch("whole-snapshots") {
         let held = is_prefix(&found, before, after + 1);
         let held =
@@ -268,7 +275,7 @@ async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure>
         return Ok(());
     }
     // If an unpatched Qdrant stops leaving a gap, the patch, this case and their documentation can be removed.
-    Err(Failure::new("an unpatched snapshot has a gap", said))
+    Err(Failure::new("an unpatched snapshot has a gap", summary))
 }
 
 /// Waits until the backup with this request token has finished.
@@ -279,11 +286,13 @@ async fn made(world: &World, token: &str) -> Result<Backup, Failure> {
         all.into_iter()
             .find(|backup| of(backup) && (backup.manifest.is_some() || backup.tombstone))
     };
-    world.aim("an on-demand backup", PATIENCE, finished).await
+    world
+        .aim("an on-demand backup", SNAPSHOT_TIMEOUT, finished)
+        .await
 }
 
 /// Returns the highest id, and the lower ids that are missing.
-fn hole(found: &BTreeSet<u64>) -> (u64, Vec<u64>) {
+fn gaps(found: &BTreeSet<u64>) -> (u64, Vec<u64>) {
     let last = found.last().copied().unwrap_or(0);
     let missing = (1..=last).filter(|number| !found.contains(number));
     (last, missing.collect())
@@ -291,7 +300,7 @@ fn hole(found: &BTreeSet<u64>) -> (u64, Vec<u64>) {
 
 /// Checks that `found` is exactly `1..=n` for some `n` in `least..=most`, and returns `n`.
 fn is_prefix(found: &BTreeSet<u64>, least: u64, most: u64) -> Result<u64> {
-    let (last, missing) = hole(found);
+    let (last, missing) = gaps(found);
     if let (Some(first), Some(end)) = (missing.first(), missing.last()) {
         bail!(
             "of {last} ids, {} are missing, from {first} to {end}",
@@ -318,7 +327,7 @@ mod tests {
         holed.remove(&3);
         let why = is_prefix(&holed, 5, 9).unwrap_err().to_string();
         assert!(why.contains("1 are missing, from 3 to 3"), "{why}");
-        assert_eq!(hole(&holed), (8, vec![3]));
+        assert_eq!(gaps(&holed), (8, vec![3]));
         assert_eq!(is_prefix(&BTreeSet::new(), 0, 9).unwrap(), 0);
     }
 }

@@ -31,14 +31,15 @@ async fn run(world: &World) -> Result<(), Failure> {
         })
         .await?;
     let key = newcomer.number;
-    nobody_founds(world, 1).await?;
+    no_task_bootstraps(world, 1).await?;
     let sample = world.observer.latest();
     let view = sample.running().last().filter(|view| view.task >= key);
     let words = view
         .and_then(|view| view.status.as_ref())
         .map(|status| format!("{} {}", status.reason, status.alarms.join(" ")).to_lowercase());
-    let says = words.is_some_and(|words| ["key", "401", "403"].iter().any(|w| words.contains(w)));
-    if !says {
+    let reports_cause =
+        words.is_some_and(|words| ["key", "401", "403"].iter().any(|w| words.contains(w)));
+    if !reports_cause {
         return Err(Failure::new(
             "a waiting task reports the cause",
             sample.describe(),

@@ -33,11 +33,11 @@ async fn address_reuse(world: &World) -> Result<(), Failure> {
     let dead = ordinary(world)?;
     world.kill(&dead, "its address will be reused").await?;
     let sample = world.rest(world.size()).await?;
-    let heirs = sample
+    let reusing = sample
         .running()
         .filter(|view| view.address == dead.address.to_string())
         .count();
-    match heirs {
+    match reusing {
         1 => Ok(()),
         _ => Err(Failure::new("the address is reused", sample.describe())),
     }
@@ -144,7 +144,7 @@ fn removing(look: &Look, dead: u64) -> bool {
         return false;
     };
     let collections = view.collections.iter().flatten();
-    let mut shards = collections.flat_map(|(_, there)| there.shards.values());
+    let mut shards = collections.flat_map(|(_, collection)| collection.shards.values());
     let out = view
         .raft
         .as_ref()

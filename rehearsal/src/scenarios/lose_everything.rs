@@ -44,7 +44,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 bad.archives();
                 bad.allowed.events.push("restore.*");
             },
-            run: |world| Box::pin(newest_is_bad(world, Backup::spoil)),
+            run: |world| Box::pin(newest_is_bad(world, Backup::corrupt)),
         },
         Case {
             name: "newest-packs-are-bad",
@@ -83,7 +83,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 setup(choice);
                 choice.allowed.events.push("restore.*");
             },
-            run: |world| Box::pin(a_person_chooses(world)),
+            run: |world| Box::pin(operator_chooses(world)),
         },
     ],
 };
@@ -91,9 +91,9 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 /// A second collection, in addition to [`COLLECTION`].
 const TENANTS: &str = "tenants";
 /// The backup interval.
-const EVERY: Duration = Duration::from_secs(6);
+const INTERVAL: Duration = Duration::from_secs(6);
 /// Spans several backup intervals, because a backup may be missed after a controller failover.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ALARM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for disaster recovery: the loss timeout, then the bootstrap, then the restore.
 pub(super) const RESTORED: Duration = Duration::from_secs(90);
 
@@ -103,7 +103,7 @@ pub(super) fn setup(setup: &mut Setup) {
     setup.env = vec![
         (
             "ENTRYPOINT_BACKUP_INTERVAL",
-            format!("{}s", EVERY.as_secs()),
+            format!("{}s", INTERVAL.as_secs()),
         ),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "60s".to_owned()),
         ("ENTRYPOINT_RESTORE", "auto".to_owned()),
@@ -215,14 +215,14 @@ async fn described(world: &World) -> Result<(), Failure> {
 
 async fn newest_is_bad(
     world: &World,
-    spoil: fn(&Backup) -> anyhow::Result<()>,
+    corrupt: fn(&Backup) -> anyhow::Result<()>,
 ) -> Result<(), Failure> {
     let (points, then) = one_more(world, begin(world).await?).await?;
     // Writes that only the newest backup holds may be lost.
     let (mut points, _) = one_more(world, points).await?;
     let since = lose(world, &mut points, then).await?;
     let bad = newest(world)?;
-    spoil(&bad).context("corrupt a backup")?;
+    corrupt(&bad).context("corrupt a backup")?;
     world.fault(&[], format!("one byte of backup {} is corrupted", bad.id));
     let mut older = finished(world)?;
     older.retain(|backup| backup.id < bad.id);
@@ -282,14 +282,14 @@ async fn one_is_refused(world: &World) -> Result<(), Failure> {
     world
         .aim(
             "an alarm that names the skipped collection",
-            PATIENCE,
+            ALARM_TIMEOUT,
             alarmed,
         )
         .await
 }
 
 /// When the newest manifest is unreadable, the restore must wait until an operator chooses an older backup.
-async fn a_person_chooses(world: &World) -> Result<(), Failure> {
+async fn operator_chooses(world: &World) -> Result<(), Failure> {
     let (points, then) = one_more(world, begin(world).await?).await?;
     let older = newest(world)?.id;
     let (mut points, _) = one_more(world, points).await?;
@@ -407,17 +407,17 @@ pub(super) async fn restored_within(
         let detail = format!("generations {formed:?} have formed");
         return Err(Failure::new("the cluster is restored exactly once", detail));
     }
-    let taken = taken(world).await?;
-    if taken != from {
-        let detail = format!("backup {taken:?} was restored, not {from}");
+    let restored_backup = restored_backup(world).await?;
+    if restored_backup != from {
+        let detail = format!("backup {restored_backup:?} was restored, not {from}");
         return Err(Failure::new("the right backup is restored", detail));
     }
-    nobody_served_less(world, points).await
+    end_without_stale_reads(world, points).await
 }
 
 /// Checks that no expected write is missing, and that no ready task ever returned stale data or a 404 for the
 /// collection.
-pub(super) async fn nobody_served_less(world: &World, points: Points) -> Result<(), Failure> {
+pub(super) async fn end_without_stale_reads(world: &World, points: Points) -> Result<(), Failure> {
     let tally = points.audit(world).await?;
     let absent = |complaint: &&String| complaint.contains("404");
     let absent = tally.complaints.iter().filter(absent).count();
@@ -437,7 +437,7 @@ pub(super) async fn nobody_served_less(world: &World, points: Points) -> Result<
 }
 
 /// Returns the id of the restored backup, from the cluster metadata.
-async fn taken(world: &World) -> Result<String, Failure> {
+async fn restored_backup(world: &World) -> Result<String, Failure> {
     let (client, leader) = (ask::client().context("build a client")?, world.leader()?);
     let path = format!("/cluster/metadata/keys/{RESTORE_KEY}");
     let host = leader.address.to_string();

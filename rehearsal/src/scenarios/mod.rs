@@ -119,7 +119,7 @@ mod prelude {
     }
 
     /// Checks for [`timing::WATCH`] that the store records no more than `known` generations.
-    pub(super) async fn nobody_founds(world: &World, known: usize) -> Result<(), Failure> {
+    pub(super) async fn no_task_bootstraps(world: &World, known: usize) -> Result<(), Failure> {
         let formed = |_: &_| {
             let formed = world.efs.all_formed();
             (formed.len() > known).then(|| format!("generations {formed:?} have formed"))

@@ -25,20 +25,20 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 /// How long a removed member may still accept writes after it resumes.
-const FENCED: Duration = Duration::from_secs(2);
+const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn setup(setup: &mut Setup) {
     setup_of_several(setup);
     setup.breakable_network = true;
     // The returning tasks log these when they learn that they were removed.
-    let woken = [
+    let after_return = [
         "alarm",
         "store.*",
         "qdrant.killed",
         "disk.set_aside",
         "peer.back",
     ];
-    setup.allowed.events.extend(woken);
+    setup.allowed.events.extend(after_return);
 }
 
 async fn run(world: &World, leader: bool) -> Result<(), Failure> {
@@ -74,7 +74,7 @@ async fn run(world: &World, leader: bool) -> Result<(), Failure> {
         world.repairing.harm(task);
         task.resume();
     }
-    points.until_deaf(world, &cut, FENCED).await?;
+    points.until_deaf(world, &cut, FENCING_TIMEOUT).await?;
     world
         .repaired("the partitioned tasks returned", since, world.size())
         .await?;

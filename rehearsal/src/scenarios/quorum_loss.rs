@@ -83,7 +83,7 @@ async fn half_lost(world: &World, replaced: bool) -> Result<(), Failure> {
         .repaired("half of the voters died", since, world.size())
         .await?;
     points.more(world, 30).await?;
-    one_more(world, points).await
+    end_with_one_new_generation(world, points).await
 }
 
 /// Checks that when two of three zones are lost at once, the third continues as the next generation with its one
@@ -105,7 +105,7 @@ async fn two_zone_loss(world: &World) -> Result<(), Failure> {
         .repaired("two zones were lost", since, world.size())
         .await?;
     points.more(world, 30).await?;
-    one_more(world, points).await
+    end_with_one_new_generation(world, points).await
 }
 
 /// Checks that a returning majority causes no split brain. It is frozen, partitioned and removed from DNS until the
@@ -118,14 +118,14 @@ pub(super) const MAJORITY_RETURNS: Scenario = Scenario {
 };
 
 /// How long a resumed task may still accept writes for the old generation.
-const FENCED: Duration = Duration::from_secs(2);
+const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn returns_setup(returns: &mut Setup) {
     setup(returns);
     returns.breakable_network = true;
-    returns.allowed.overlap = FENCED.as_secs_f64();
-    let woken = ["store.*", "peer.back", "disk.set_aside"];
-    returns.allowed.events.extend(woken);
+    returns.allowed.overlap = FENCING_TIMEOUT.as_secs_f64();
+    let after_return = ["store.*", "peer.back", "disk.set_aside"];
+    returns.allowed.events.extend(after_return);
 }
 
 async fn majority_returns(world: &World) -> Result<(), Failure> {
@@ -152,7 +152,7 @@ async fn majority_returns(world: &World) -> Result<(), Failure> {
         task.resume();
     }
     world.fault(&all, "reconnected and resumed");
-    points.until_deaf(world, &away, FENCED).await?;
+    points.until_deaf(world, &away, FENCING_TIMEOUT).await?;
     world
         .repaired("the majority came back", since, world.size())
         .await?;
@@ -160,7 +160,7 @@ async fn majority_returns(world: &World) -> Result<(), Failure> {
         let detail = format!("{} has exited", task.name());
         return Err(Failure::new("a returning task rejoins", detail));
     }
-    one_more(world, points).await
+    end_with_one_new_generation(world, points).await
 }
 
 /// Allows the second generation and the alarms that a quorum recovery causes.
@@ -186,10 +186,10 @@ fn of_zones(world: &World, zones: usize, more: usize) -> Vec<Arc<Task>> {
     letters.sort_unstable();
     letters.dedup();
     let within = |letters: &[&str]| {
-        let there = running
+        let in_zones = running
             .iter()
             .filter(|task| letters.contains(&task.zone.as_str()));
-        there.cloned().collect::<Vec<_>>()
+        in_zones.cloned().collect::<Vec<_>>()
     };
     let (whole, next) = letters.split_at(zones.min(letters.len()));
     let part = within(next.get(..1).unwrap_or_default());
@@ -213,7 +213,7 @@ fn no_replacements(world: &World, none: bool) {
 }
 
 /// Checks that exactly one new generation has formed and that no acknowledged write is lost.
-async fn one_more(world: &World, points: Points) -> Result<(), Failure> {
+async fn end_with_one_new_generation(world: &World, points: Points) -> Result<(), Failure> {
     let formed = world.efs.all_formed();
     if formed.len() != 2 {
         let detail = format!("generations {formed:?} have formed");

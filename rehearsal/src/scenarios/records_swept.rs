@@ -20,7 +20,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 /// A record is removed after four loss timeouts without a heartbeat, checked every half loss timeout.
-const SWEPT: Duration = timing::LOSS.saturating_mul(7);
+const CLEANUP_TIMEOUT: Duration = timing::LOSS.saturating_mul(7);
 
 async fn run(world: &World) -> Result<(), Failure> {
     form(world).await?;
@@ -38,13 +38,19 @@ async fn run(world: &World) -> Result<(), Failure> {
     let slow = ordinary(world)?;
     world.freeze(&slow, timing::CLAIM).await;
     let swept = || (!kept()).then_some(());
-    world.aim("the removal of the record", SWEPT, swept).await?;
+    world
+        .aim("the removal of the record", CLEANUP_TIMEOUT, swept)
+        .await?;
     let living: BTreeSet<String> = (world.ecs.running().iter())
         .map(|task| task.id.clone())
         .collect();
-    let there = || (world.efs.members() == living).then_some(());
+    let only_live_records = || (world.efs.members() == living).then_some(());
     world
-        .aim("a record for every live task", timing::REST, there)
+        .aim(
+            "a record for every live task",
+            timing::REST,
+            only_live_records,
+        )
         .await?;
     world.rest(world.size()).await.map(drop)
 }

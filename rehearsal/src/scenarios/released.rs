@@ -9,7 +9,7 @@ use super::prelude::*;
 use super::repairing::begin;
 use super::restore_beside::under;
 use super::rolling::{end, of_revision};
-use super::scheduled_backups::{self, PATIENCE};
+use super::scheduled_backups::{self, BACKUP_TIMEOUT};
 use super::two_versions::{EVENTS, restore};
 use crate::older;
 use crate::world::backups::{self, Backup};
@@ -27,7 +27,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         Case {
             name: "pruned",
             setup: |world| {
-                scheduled_backups::often_and_broken(world);
+                scheduled_backups::frequent_backups_with_faults(world);
                 let often = std::mem::take(&mut world.env);
                 setup(world);
                 (world.env, world.size, world.at_least) = (often, 3, 3);
@@ -106,7 +106,11 @@ async fn pruned(world: &World) -> Result<(), Failure> {
         old.eq([pinned.id]).then_some(())
     };
     world
-        .aim("the deletion of the old backups", PATIENCE, only_the_pinned)
+        .aim(
+            "the deletion of the old backups",
+            BACKUP_TIMEOUT,
+            only_the_pinned,
+        )
         .await?;
     pinned.verify().context("the pinned backup")?;
     end(world, points).await

@@ -8,7 +8,7 @@ use futures::future::LocalBoxFuture;
 
 use super::prelude::*;
 use super::repairing::{begin_under, end, setup_of_several};
-use super::victims::Who;
+use super::victims::Victims;
 use crate::observe::copies::Look;
 use crate::verdict::repaired::{voters, whole_with};
 use crate::world::absence::Away;
@@ -19,34 +19,34 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     about: "tasks are frozen or partitioned until their replicas are rebuilt, then return and accept writes",
     cases: &[
         case("frozen", setup, |world| {
-            Box::pin(run(world, Who::Follower, Away::Frozen, false))
+            Box::pin(run(world, Victims::Follower, Away::Frozen, false))
         }),
         case("frozen-and-kill", setup, |world| {
-            Box::pin(run(world, Who::Follower, Away::Frozen, true))
+            Box::pin(run(world, Victims::Follower, Away::Frozen, true))
         }),
         case("cut-off", setup, |world| {
-            Box::pin(run(world, Who::Follower, Away::CutOff, false))
+            Box::pin(run(world, Victims::Follower, Away::CutOff, false))
         }),
         case("cut-off-and-kill", setup, |world| {
-            Box::pin(run(world, Who::Follower, Away::CutOff, true))
+            Box::pin(run(world, Victims::Follower, Away::CutOff, true))
         }),
         case("cut-off-from-store", setup_store, |world| {
-            Box::pin(run(world, Who::Follower, Away::CutOffFromStore, false))
+            Box::pin(run(world, Victims::Follower, Away::CutOffFromStore, false))
         }),
         case("cut-off-from-store-and-kill", setup_store, |world| {
-            Box::pin(run(world, Who::Follower, Away::CutOffFromStore, true))
+            Box::pin(run(world, Victims::Follower, Away::CutOffFromStore, true))
         }),
         case("zone", setup, |world| {
-            Box::pin(run(world, Who::Zone, Away::CutOff, false))
+            Box::pin(run(world, Victims::Zone, Away::CutOff, false))
         }),
         case("zone-and-kill", setup, |world| {
-            Box::pin(run(world, Who::Zone, Away::CutOff, true))
+            Box::pin(run(world, Victims::Zone, Away::CutOff, true))
         }),
         case("leader", setup, |world| {
-            Box::pin(run(world, Who::Leader, Away::CutOff, false))
+            Box::pin(run(world, Victims::Leader, Away::CutOff, false))
         }),
         case("leader-and-kill", setup, |world| {
-            Box::pin(run(world, Who::Leader, Away::CutOff, true))
+            Box::pin(run(world, Victims::Leader, Away::CutOff, true))
         }),
     ],
 };
@@ -92,7 +92,7 @@ const REPLACED: Duration = Duration::from_secs(120);
 /// was removed and to rejoin.
 const RETURNED: Duration = Duration::from_secs(8);
 
-async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failure> {
+async fn run(world: &World, who: Victims, how: Away, kill: bool) -> Result<(), Failure> {
     let mut points = begin_under(world, TURNOVER).await?;
     let away = who.choose(world, &[])?;
 
@@ -103,7 +103,7 @@ async fn run(world: &World, who: Who, how: Away, kill: bool) -> Result<(), Failu
         .copied_elsewhere("the tasks became unreachable", since, REPLACED)
         .await?;
     if kill {
-        let victims = Who::Follower.choose(world, &[])?;
+        let victims = Victims::Follower.choose(world, &[])?;
         world
             .kill_all(&victims, "while other tasks are unreachable")
             .await?;

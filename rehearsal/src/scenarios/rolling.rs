@@ -28,7 +28,7 @@ pub(super) fn setup(setup: &mut Setup, minimum: usize, maximum: usize) {
 }
 
 /// Like [`setup`], but without the ECS agent endpoint and the ECS API.
-pub(super) fn setup_blind(blind: &mut Setup, minimum: usize, maximum: usize) {
+pub(super) fn setup_without_ecs_apis(blind: &mut Setup, minimum: usize, maximum: usize) {
     setup(blind, minimum, maximum);
     blind.policy.agent = agent::Mode::Absent;
     blind.policy.api = api::Mode::Absent;

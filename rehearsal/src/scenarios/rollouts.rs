@@ -5,7 +5,7 @@ use anyhow::Context;
 use super::prelude::*;
 use super::repairing::{self, Wanted};
 use super::rolling::{
-    Points, begin, end, good, of_revision, replaced, roll_out, setup, setup_blind,
+    Points, begin, end, good, of_revision, replaced, roll_out, setup, setup_without_ecs_apis,
 };
 use crate::direct::{Direct, Weight};
 use crate::ecs::Change;
@@ -33,9 +33,17 @@ pub(super) const ROLLOUT_WITHOUT_PROTECTION: Scenario = Scenario {
     name: "rollout-without-protection",
     about: "a rolling update paced by readiness alone, without the ECS agent endpoint or the ECS API",
     cases: &[
-        case!("100-117", |it| setup_blind(it, 100, 117), rollout),
-        case!("100-200", |it| setup_blind(it, 100, 200), rollout),
-        case!("83-100", |it| setup_blind(it, 83, 100), rollout),
+        case!(
+            "100-117",
+            |it| setup_without_ecs_apis(it, 100, 117),
+            rollout
+        ),
+        case!(
+            "100-200",
+            |it| setup_without_ecs_apis(it, 100, 200),
+            rollout
+        ),
+        case!("83-100", |it| setup_without_ecs_apis(it, 83, 100), rollout),
     ],
 };
 
@@ -188,7 +196,7 @@ pub(super) const ROLLBACK: Scenario = Scenario {
         case!("83-100", |it| setup(it, 83, 100), rollback),
         case!(
             "without-protection",
-            |it| setup_blind(it, 100, 117),
+            |it| setup_without_ecs_apis(it, 100, 117),
             rollback
         ),
     ],

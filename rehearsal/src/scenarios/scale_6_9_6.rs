@@ -3,7 +3,7 @@
 
 use super::prelude::*;
 use super::repairing::{Wanted, begin_with, end_unnoticed};
-use super::rolling::{setup, setup_blind};
+use super::rolling::{setup, setup_without_ecs_apis};
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "scale-6-9-6",
@@ -16,7 +16,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         },
         Case {
             name: "only-up-without-protection",
-            setup: |world| setup_blind(world, 100, 200),
+            setup: |world| setup_without_ecs_apis(world, 100, 200),
             run: |world| Box::pin(up(world)),
         },
     ],

@@ -3,7 +3,7 @@
 
 use planner::records::backup::BackupOrigin;
 
-use super::lose_everything::{newest, nobody_served_less};
+use super::lose_everything::{end_without_stale_reads, newest};
 use super::prelude::*;
 use super::rolling::{Points, begin, setup};
 use crate::ecs::cut::Cut;
@@ -59,14 +59,14 @@ const AT_ONCE: Duration = Duration::ZERO;
 const STAGGER: Duration = Duration::from_millis(700);
 
 /// Unrenewed task protection lasts a minute, and every task may use its whole stop timeout.
-const BOUND: Duration = timing::MINUTE
+const EXIT_TIMEOUT: Duration = timing::MINUTE
     .saturating_mul(2)
     .saturating_add(STOP.saturating_mul(2));
 /// The default stop timeout of ECS. It must cover two Raft elections, because a stopping task may win the first and
 /// then leave.
 const STOP: Duration = Duration::from_secs(30);
 /// Time limit for the restart: the loss timeout, then the bootstrap, then the restore.
-const BACK: Duration = Duration::from_secs(90);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn setup_back(back: &mut Setup) {
     setup(back, 100, 200);
@@ -135,7 +135,7 @@ async fn begin_to_end_all(world: &World) -> Result<Points, Failure> {
 }
 
 async fn end_with_a_final_backup(world: &World) -> Result<(), Failure> {
-    let took = world.all_end(BOUND).await?;
+    let took = world.all_end(EXIT_TIMEOUT).await?;
     for task in world.ecs.tasks() {
         let exit = task.ended();
         if exit.and_then(|exit| exit.code) != Some(0) {
@@ -161,11 +161,11 @@ async fn restore(world: &World, points: Points) -> Result<(), Failure> {
     world.ecs.scale(world.size());
     let what = "the service was scaled out again";
     world
-        .repaired_within(what, since, world.size(), BACK)
+        .repaired_within(what, since, world.size(), RESTORE_TIMEOUT)
         .await?;
     let took = world.timeline.now() - since;
     world.step(format!("all data was restored after {took:.1} s"));
     points.more(world, 30).await?;
     // A read may fail on a task whose replicas have just moved, but no read may return stale data.
-    nobody_served_less(world, points).await
+    end_without_stale_reads(world, points).await
 }

@@ -13,36 +13,36 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     cases: &[
         Case {
             name: "by-the-clock",
-            setup: often,
-            run: |world| Box::pin(by_the_clock(world)),
+            setup: frequent_backups,
+            run: |world| Box::pin(on_schedule(world)),
         },
         Case {
             name: "controller-dies",
-            setup: often_and_broken,
+            setup: frequent_backups_with_faults,
             run: |world| Box::pin(controller_dies(world)),
         },
         Case {
             name: "by-hand",
-            setup: seldom_and_broken,
-            run: |world| Box::pin(by_hand(world)),
+            setup: hourly_backups_with_faults,
+            run: |world| Box::pin(on_demand(world)),
         },
     ],
 };
 
 /// The backup interval.
-const EVERY: Duration = Duration::from_secs(6);
+const INTERVAL: Duration = Duration::from_secs(6);
 /// Number of intervals for which all backups are kept. The hourly, daily and monthly tiers keep one backup each.
 const KEPT: usize = 3;
 /// Timeout for the next backup. It spans several intervals, because one may be missed after a controller failover.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn often(setup: &mut Setup) {
+fn frequent_backups(setup: &mut Setup) {
     setup_of_several(setup);
-    let kept = EVERY * KEPT as u32;
+    let kept = INTERVAL * KEPT as u32;
     setup.env = vec![
         (
             "ENTRYPOINT_BACKUP_INTERVAL",
-            format!("{}s", EVERY.as_secs()),
+            format!("{}s", INTERVAL.as_secs()),
         ),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", format!("{}s", kept.as_secs())),
         ("ENTRYPOINT_BACKUP_KEEP_HOURLY", "1".to_owned()),
@@ -65,14 +65,14 @@ fn often(setup: &mut Setup) {
 }
 
 /// Frequent backups, for cases that may kill a backup source.
-pub(super) fn often_and_broken(setup: &mut Setup) {
-    often(setup);
+pub(super) fn frequent_backups_with_faults(setup: &mut Setup) {
+    frequent_backups(setup);
     setup.allowed.events.push("set.not_taken");
 }
 
 /// Hourly backups, for cases that may kill a backup source.
-fn seldom_and_broken(setup: &mut Setup) {
-    often_and_broken(setup);
+fn hourly_backups_with_faults(setup: &mut Setup) {
+    frequent_backups_with_faults(setup);
     for (name, value) in &mut setup.env {
         if let "ENTRYPOINT_BACKUP_INTERVAL" | "ENTRYPOINT_BACKUP_KEEP_ALL" = *name {
             *value = "1h".to_owned();
@@ -83,7 +83,7 @@ fn seldom_and_broken(setup: &mut Setup) {
 /// A second collection, in addition to the default one.
 const SECOND: &str = "second";
 
-async fn by_the_clock(world: &World) -> Result<(), Failure> {
+async fn on_schedule(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let mut last = None;
     let mut before = 0;
@@ -114,18 +114,18 @@ async fn by_the_clock(world: &World) -> Result<(), Failure> {
         return Err(Failure::new("backups hold points", "every backup is empty"));
     }
     // Expect the retained backups, plus at most one in progress and two that are waiting to be pruned.
-    let mut there = backups::all(world)?;
-    there.retain(|backup| backup.plan.is_some() && !backup.tombstone);
-    if there.len() > KEPT + 3 {
-        let detail = format!("{} backups exist; retention keeps {KEPT}", there.len());
+    let mut retained = backups::all(world)?;
+    retained.retain(|backup| backup.plan.is_some() && !backup.tombstone);
+    if retained.len() > KEPT + 3 {
+        let detail = format!("{} backups exist; retention keeps {KEPT}", retained.len());
         return Err(Failure::new("old backups are pruned", detail));
     }
-    there.retain(|backup| backup.manifest.is_some());
-    if there.len() < KEPT {
-        let detail = format!("{} backups exist; retention keeps {KEPT}", there.len());
+    retained.retain(|backup| backup.manifest.is_some());
+    if retained.len() < KEPT {
+        let detail = format!("{} backups exist; retention keeps {KEPT}", retained.len());
         return Err(Failure::new("recent backups are kept", detail));
     }
-    for backup in &there {
+    for backup in &retained {
         backup
             .verify()
             .with_context(|| format!("backup {}", backup.id))?;
@@ -145,7 +145,9 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
             .find(|backup| backup.id > since && backup.plan.is_some())?;
         newer.manifest.is_none().then_some(newer)
     };
-    let open = world.aim("a backup in progress", PATIENCE, begun).await?;
+    let open = world
+        .aim("a backup in progress", BACKUP_TIMEOUT, begun)
+        .await?;
     let since = world.timeline.now();
     let leader = world.leader()?;
     world
@@ -165,7 +167,7 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
     world
         .until(
             "the dead controller's backup finishes or is cancelled",
-            PATIENCE,
+            BACKUP_TIMEOUT,
             |_| {
                 let all = backups::all(world)?;
                 match all.iter().find(|backup| backup.id == open) {
@@ -180,7 +182,7 @@ async fn controller_dies(world: &World) -> Result<(), Failure> {
     end(world, points).await
 }
 
-async fn by_hand(world: &World) -> Result<(), Failure> {
+async fn on_demand(world: &World) -> Result<(), Failure> {
     let points = begin(world).await?;
     let since = world.timeline.now();
     world.create(&world.leader()?, SECOND, USUAL).await?;
@@ -189,10 +191,10 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
     // Request a backup of one collection through a follower.
     let through = follower(world)?;
     let token = backups::ask(&through, Some(SECOND)).await?;
-    let one = asked(world, &token).await?;
+    let one = requested_backup(world, &token).await?;
     let names: Vec<_> = one.manifest.iter().flat_map(|m| &m.collections).collect();
-    if names.len() != 1 || names.iter().any(|there| there.name.0 != SECOND) {
-        let names = names.iter().map(|there| there.name.0.as_str());
+    if names.len() != 1 || names.iter().any(|entry| entry.name.0 != SECOND) {
+        let names = names.iter().map(|entry| entry.name.0.as_str());
         let detail = format!("{} holds {:?}", one.id, names.collect::<Vec<_>>());
         return Err(Failure::new(
             "a backup of one collection holds only that collection",
@@ -209,12 +211,12 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
     world
         .kill(&leader, "its controller has a pending backup request")
         .await?;
-    let all = asked(world, &token).await?;
+    let all = requested_backup(world, &token).await?;
     let held = all.verify().with_context(|| format!("backup {}", all.id))?;
-    let there = all.manifest.iter().flat_map(|m| &m.collections).count();
-    if held == 0 || there != 2 || all.id <= one.id {
+    let collections = all.manifest.iter().flat_map(|m| &m.collections).count();
+    if held == 0 || collections != 2 || all.id <= one.id {
         let detail = format!(
-            "backup {} holds {there} collections and {held} points; the previous backup is {}",
+            "backup {} holds {collections} collections and {held} points; the previous backup is {}",
             all.id, one.id
         );
         return Err(Failure::new(
@@ -226,23 +228,23 @@ async fn by_hand(world: &World) -> Result<(), Failure> {
         .repaired("the controller died", since, world.size())
         .await?;
     // Check that no later leader has started a second backup for the same request.
-    let _ = asked(world, &token).await?;
+    let _ = requested_backup(world, &token).await?;
     end(world, points).await
 }
 
 /// Waits until the backup with this request token has finished, and checks that it is the only one.
-async fn asked(world: &World, token: &str) -> Result<Backup, Failure> {
+async fn requested_backup(world: &World, token: &str) -> Result<Backup, Failure> {
     let of = |backup: &Backup| backup.answers(token);
     let finished = || {
         let all = backups::all(world).ok()?;
-        let there: Vec<_> = all.into_iter().filter(of).collect();
+        let matching: Vec<_> = all.into_iter().filter(of).collect();
         let over = |backup: &Backup| backup.manifest.is_some() || backup.tombstone;
-        (!there.is_empty() && there.iter().all(over)).then_some(there)
+        (!matching.is_empty() && matching.iter().all(over)).then_some(matching)
     };
-    let mut there = world
-        .aim("an on-demand backup", 2 * PATIENCE, finished)
+    let mut matching = world
+        .aim("an on-demand backup", 2 * BACKUP_TIMEOUT, finished)
         .await?;
-    match (there.pop(), there.len()) {
+    match (matching.pop(), matching.len()) {
         (Some(backup), 0) if !backup.tombstone => Ok(backup),
         (last, more) => {
             let detail = format!("{last:?} and {more} more for request {token}");
@@ -256,7 +258,7 @@ async fn asked(world: &World, token: &str) -> Result<Backup, Failure> {
 
 /// Waits for a finished backup that is newer than `last`.
 pub(super) async fn made(world: &World, last: Option<Backup>) -> Result<Backup, Failure> {
-    made_within(world, last, PATIENCE).await
+    made_within(world, last, BACKUP_TIMEOUT).await
 }
 
 /// Waits for a backup that starts after this call, and verifies it.

@@ -54,7 +54,7 @@ const SHARED: &str = "../shared-snapshots";
 /// Number of bytes read from a stream before the reader pauses.
 const BEGINNING: u64 = 1 << 20;
 /// Timeout for the snapshots to start.
-const PATIENCE: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
     setup.real = true;
@@ -107,11 +107,11 @@ async fn others_start(
     shared: &Path,
 ) -> Result<BTreeMap<String, String>, Failure> {
     let victim = ordinary(world)?;
-    let mut at_work = world.ecs.running();
-    at_work.retain(|task| task.number != victim.number);
+    let mut busy = world.ecs.running();
+    busy.retain(|task| task.number != victim.number);
     let (gate, open) = watch::channel(false);
     let mut streams = Vec::new();
-    for task in &at_work {
+    for task in &busy {
         let host = task.address.to_string();
         let copies = direct.copies(&host, COLLECTION).await?;
         let me = direct.get(&host, "/cluster").await?;
@@ -126,19 +126,18 @@ async fn others_start(
         return Err(Failure::new("a task holds a replica", "none was found"));
     }
     let mut made = Vec::new();
-    for task in &at_work {
+    for task in &busy {
         let (direct, host) = (direct.clone(), task.address.to_string());
         let make = async move { collection_snapshot(&direct, &host).await };
         made.push(AbortOnDropHandle::new(tokio::spawn(make)));
     }
     let local = || {
-        at_work
-            .iter()
-            .any(|task| is_at_work(&task.disk.join("storage/tmp")))
+        busy.iter()
+            .any(|task| has_temporary_files(&task.disk.join("storage/tmp")))
             .then_some(())
     };
     world
-        .aim("temporary files on tasks' own disks", PATIENCE, local)
+        .aim("temporary files on tasks' own disks", START_TIMEOUT, local)
         .await?;
     world
         .kill(
@@ -175,7 +174,7 @@ async fn others_start(
         let made = snapshot.await.context("wait for a snapshot")?;
         let (name, sha256) =
             made.map_err(|why| Failure::new("a snapshot is created", format!("{why:#}")))?;
-        proven(&shared.join(COLLECTION), &name, &sha256)
+        verify_checksum(&shared.join(COLLECTION), &name, &sha256)
             .map_err(|why| Failure::new("a snapshot is intact", format!("{name}: {why:#}")))?;
         if named.insert(name.clone(), sha256).is_some() {
             return Err(Failure::new("no names collide", name));
@@ -185,7 +184,7 @@ async fn others_start(
 }
 
 /// Whether Qdrant's temporary directory contains anything other than `upload`.
-fn is_at_work(temporary: &Path) -> bool {
+fn has_temporary_files(temporary: &Path) -> bool {
     let inside = std::fs::read_dir(temporary.join("tmp"));
     inside.is_ok_and(|entries| {
         let upload = |name: &std::ffi::OsStr| name == "upload";
@@ -232,14 +231,14 @@ fn named(made: &Value) -> Result<(String, String)> {
 }
 
 /// Checks that a snapshot file and its checksum file both match the checksum that Qdrant reported.
-fn proven(folder: &Path, name: &str, sha256: &str) -> Result<()> {
+fn verify_checksum(folder: &Path, name: &str, sha256: &str) -> Result<()> {
     let bytes = std::fs::read(folder.join(name)).context("read the snapshot")?;
     let found = entrypoint::store::sha256(&bytes).to_string();
-    let beside = std::fs::read_to_string(folder.join(format!("{name}.checksum")));
-    let beside = beside.context("read the checksum file")?;
-    if found != sha256 || beside.trim() != sha256 {
+    let recorded = std::fs::read_to_string(folder.join(format!("{name}.checksum")));
+    let recorded = recorded.context("read the checksum file")?;
+    if found != sha256 || recorded.trim() != sha256 {
         bail!(
-            "the file's SHA-256 is {found}, Qdrant reported {sha256}, and the checksum file has {beside}"
+            "the file's SHA-256 is {found}, Qdrant reported {sha256}, and the checksum file has {recorded}"
         );
     }
     Ok(())
@@ -290,7 +289,7 @@ async fn collide(
     for made in answers.iter().flatten() {
         let (name, sha256) = named(made)?;
         good += 1;
-        whole += usize::from(proven(folder, &name, &sha256).is_ok());
+        whole += usize::from(verify_checksum(folder, &name, &sha256).is_ok());
     }
     let files = ending(folder, ".snapshot");
     let summary = format!(

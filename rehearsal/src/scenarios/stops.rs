@@ -25,7 +25,7 @@ async fn all_restart(world: &World) -> Result<(), Failure> {
         world.ecs.bring_up(task).await?;
     }
     let after = world.rest(world.size()).await?;
-    let who = |sample: &crate::observe::sample::Sample| {
+    let identities = |sample: &crate::observe::sample::Sample| {
         let pairs = sample.running().map(|view| {
             (
                 view.task,
@@ -35,10 +35,14 @@ async fn all_restart(world: &World) -> Result<(), Failure> {
         });
         pairs.collect::<Vec<_>>()
     };
-    if who(&before) == who(&after) {
+    if identities(&before) == identities(&after) {
         return Ok(());
     }
-    let detail = format!("before {:?}, after {:?}", who(&before), who(&after));
+    let detail = format!(
+        "before {:?}, after {:?}",
+        identities(&before),
+        identities(&after)
+    );
     Err(Failure::new("the same cluster comes back", detail))
 }
 

@@ -48,7 +48,7 @@ pub(super) const STORE_HANGS: Scenario = Scenario {
 async fn hangs_at_start(world: &World) -> Result<(), Failure> {
     set_store(world, Fault::Hang, "the store hangs");
     world.ecs.scale(world.size());
-    nobody_founds(world, 0).await?;
+    no_task_bootstraps(world, 0).await?;
     set_store(world, Fault::None, "the store recovers");
     settled(world).await
 }
@@ -79,7 +79,7 @@ fn read_only_setup(setup: &mut Setup) {
 async fn read_only_at_start(world: &World) -> Result<(), Failure> {
     set_store(world, Fault::ReadOnly, "the store is read-only");
     world.ecs.scale(world.size());
-    nobody_founds(world, 0).await?;
+    no_task_bootstraps(world, 0).await?;
     let sample = world.observer.latest();
     let mentions_cause = |reason: &str| reason.to_lowercase().contains("read-only");
     let named = sample
@@ -137,7 +137,7 @@ async fn emptied(world: &World) -> Result<(), Failure> {
             again,
         )
         .await?;
-    nobody_founds(world, 1).await
+    no_task_bootstraps(world, 1).await
 }
 
 /// Checks that tasks reject another service's store: none bootstraps on it, and a running cluster keeps working.
@@ -161,7 +161,7 @@ async fn foreign(world: &World) -> Result<(), Failure> {
     world
         .kill(&dead, "its replacement finds another service's store")
         .await?;
-    nobody_founds(world, 1).await?;
+    no_task_bootstraps(world, 1).await?;
     let members = world
         .observer
         .latest()

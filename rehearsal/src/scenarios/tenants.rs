@@ -86,7 +86,9 @@ async fn restored(world: &World) -> Result<(), Failure> {
     promote(&direct, &host).await?;
     made(world).await?;
     if !direct.copies(&host, NAME).await?.moving {
-        return Err(Failure::missed("the promotion was over before the backup"));
+        return Err(Failure::missed(
+            "the tenant promotion, which ended before the backup",
+        ));
     }
     replace_all(world).await?;
     Ok(is_as_before(&direct, &world.leader()?.address.to_string(), &quotas).await?)
@@ -120,7 +122,9 @@ async fn source_dies(world: &World) -> Result<(), Failure> {
         .and_then(|view| world.ecs.task(&view.id))
         .context("the transfer's source")?;
     if source.number == target.number {
-        return Err(Failure::missed("Qdrant chose the target as the source"));
+        return Err(Failure::missed(
+            "a transfer between two tasks: Qdrant chose the target as the source",
+        ));
     }
     world
         .kill(&source, "it is the source of the tenant promotion")

@@ -27,11 +27,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 /// Default number of replacements: about two minutes' worth.
 const TIMES: usize = 12;
 /// Every third victim is killed. The others are stopped gracefully, as ECS does.
-const SUDDEN: usize = 3;
+const KILL_EVERY: usize = 3;
 /// A killed task's record is removed after four loss timeouts, checked every half loss timeout.
-const SWEPT: Duration = timing::LOSS.saturating_mul(7);
+const CLEANUP_TIMEOUT: Duration = timing::LOSS.saturating_mul(7);
 /// Allowed memory growth of a task over any number of replacements, in KiB.
-const GROWTH: u64 = 24 * 1024;
+const MAX_GROWTH_KIB: u64 = 24 * 1024;
 
 async fn run(world: &World) -> Result<(), Failure> {
     let times = world.times.unwrap_or(TIMES);
@@ -69,7 +69,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     world
         .aim(
             "the store to shrink to its initial file count",
-            SWEPT * 2,
+            CLEANUP_TIMEOUT * 2,
             few,
         )
         .await?;
@@ -78,7 +78,7 @@ async fn run(world: &World) -> Result<(), Failure> {
             "t{}: {before} KiB, later {after} KiB",
             witness.number
         ));
-        if after > before + GROWTH {
+        if after > before + MAX_GROWTH_KIB {
             let detail = format!("t{}: from {before} to {after} KiB", witness.number);
             return Err(Failure::new("memory does not grow", detail));
         }
@@ -95,7 +95,7 @@ async fn replace(
 ) -> Result<(), Failure> {
     let why = format!("replacement {time} of {times}");
     let since = world.timeline.now();
-    match time.is_multiple_of(SUDDEN) {
+    match time.is_multiple_of(KILL_EVERY) {
         true => world.kill(victim, &why).await?,
         false => {
             world.stop(victim, &why);

@@ -147,7 +147,7 @@ async fn lost_after_a_rollback(world: &World) -> Result<(), Failure> {
     .await?;
     let release = older::release(&older)?;
     let all = backups::all(world)?;
-    let again = all.iter().find(|there| there.id == backup.id);
+    let again = all.iter().find(|stored| stored.id == backup.id);
     let verifications = again
         .context("the backup no longer exists")?
         .verifications()?;
@@ -202,16 +202,18 @@ async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Re
         true => None,
         false => Some(Deletions::start(world, COLLECTION)?),
     };
-    let before = over(world);
+    let before = exited(world);
     let half = before + world.size() / 2;
     let bound = timing::ROLL * u32::try_from(world.size()).unwrap_or(u32::MAX);
     world
-        .until("half of the old tasks have exited", bound, |_| {
-            match over(world) {
-                over if over >= half => Ok(()),
-                over => bail!("{over} have exited"),
-            }
-        })
+        .until(
+            "half of the old tasks have exited",
+            bound,
+            |_| match exited(world) {
+                exited if exited >= half => Ok(()),
+                exited => bail!("{exited} have exited"),
+            },
+        )
         .await?;
     world
         .kill(&ordinary(world)?, "halfway through the rolling update")
@@ -227,7 +229,7 @@ async fn rolled(world: &World, points: &Points, revision: u32, what: &str) -> Re
     points.more(world, 30).await
 }
 
-fn over(world: &World) -> usize {
+fn exited(world: &World) -> usize {
     let tasks = world.ecs.tasks();
     tasks.iter().filter(|task| task.ended().is_some()).count()
 }

@@ -4,7 +4,7 @@ use super::prelude::*;
 
 /// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Who {
+pub(super) enum Victims {
     /// One task other than the leader.
     Follower,
     Leader,
@@ -12,7 +12,7 @@ pub(super) enum Who {
     Zone,
 }
 
-impl Who {
+impl Victims {
     /// Chooses among the running tasks that are not frozen and not in `but`.
     pub(super) fn choose(
         self,

@@ -37,7 +37,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 /// Time limit for a fault to show in the metrics.
-const SHOWN: Duration = Duration::from_secs(15);
+const METRIC_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit for a canary on six nodes, in seconds.
 const CANARY: f64 = 2.0;
 /// A user's collection with a canary-like name. It must be repaired like any other.
@@ -100,7 +100,7 @@ async fn run(world: &World) -> Result<(), Failure> {
     world
         .kill(&dead, "the other tasks' metrics must show it")
         .await?;
-    shown(world, &others, "entrypoint_nodes_silent", |count| {
+    wait_for_metric(world, &others, "entrypoint_nodes_silent", |count| {
         count >= 1.0
     })
     .await?;
@@ -108,11 +108,11 @@ async fn run(world: &World) -> Result<(), Failure> {
         .repaired("a task was killed", since, world.size())
         .await?;
     let running = world.ecs.running();
-    shown(world, &running, "entrypoint_nodes_silent", |count| {
+    wait_for_metric(world, &running, "entrypoint_nodes_silent", |count| {
         count == 0.0
     })
     .await?;
-    shown(
+    wait_for_metric(
         world,
         &[world.leader()?],
         "entrypoint_shards_incomplete",
@@ -127,7 +127,7 @@ async fn run(world: &World) -> Result<(), Failure> {
         Signal::SIGSTOP,
         "its Qdrant hangs",
     );
-    shown(
+    wait_for_metric(
         world,
         &leader,
         "entrypoint_nodes{state=\"hung\"}",
@@ -155,11 +155,11 @@ async fn store(world: &World) -> Result<(), Failure> {
 
 /// Waits until each of these tasks has raised this alarm.
 async fn alarm(world: &World, tasks: &[Arc<Task>], alarm: &str) -> Result<(), Failure> {
-    shown(world, tasks, alarm, |on| on == 1.0).await
+    wait_for_metric(world, tasks, alarm, |on| on == 1.0).await
 }
 
 /// Waits until the metric satisfies `is_right` on each of these tasks.
-async fn shown(
+async fn wait_for_metric(
     world: &World,
     tasks: &[Arc<Task>],
     metric: &str,
@@ -170,9 +170,10 @@ async fn shown(
     let mut left = tasks.to_vec();
     let mut last = String::new();
     while !left.is_empty() {
-        if began.elapsed() > SHOWN {
-            let detail =
-                format!("{metric} does not have the expected value after {SHOWN:?}: {last}");
+        if began.elapsed() > METRIC_TIMEOUT {
+            let detail = format!(
+                "{metric} does not have the expected value after {METRIC_TIMEOUT:?}: {last}"
+            );
             return Err(Failure::new("the metrics show the fault", detail));
         }
         let mut wrong = Vec::new();
@@ -206,7 +207,7 @@ async fn canary(world: &World) -> Result<(), Failure> {
             .map_err(|error| wrong(error.to_string()))?;
         match serde_json::from_str::<Outcome>(&answer) {
             Ok(outcome) => break outcome,
-            Err(_) if began.elapsed() < SHOWN => tokio::time::sleep(timing::LOOK).await,
+            Err(_) if began.elapsed() < METRIC_TIMEOUT => tokio::time::sleep(timing::LOOK).await,
             Err(_) => return Err(wrong(answer)),
         }
     };

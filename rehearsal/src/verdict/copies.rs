@@ -6,7 +6,7 @@ use super::Failure;
 use crate::observe::copies::{Collection, Holder, Look, Transfer};
 
 /// One task's view of one shard: the reporting task, the collection and the shard id.
-type Place = (usize, String, u32);
+type ShardView = (usize, String, u32);
 
 /// Seconds for which the source of a move may be gone before its target is Active. A node applies the end of a move in
 /// several steps, and the intermediate states are visible.
@@ -27,16 +27,16 @@ pub(crate) struct Watch {
     /// Tasks that were voters in the last observation. A joining task replays the whole log and shows old states.
     voting: BTreeSet<usize>,
     /// The peers with an Active replica.
-    active: BTreeMap<Place, BTreeSet<u64>>,
+    active: BTreeMap<ShardView, BTreeSet<u64>>,
     /// The peers with a replica in any state.
-    listed: BTreeMap<Place, BTreeSet<u64>>,
+    listed: BTreeMap<ShardView, BTreeSet<u64>>,
     /// The replica count of each shard when it was first observed, which is the count it was created with.
     first: BTreeMap<(String, u32), usize>,
     /// Running or recently finished moves, and when each was last seen.
-    moves: BTreeMap<Place, BTreeMap<Transfer, f64>>,
+    moves: BTreeMap<ShardView, BTreeMap<Transfer, f64>>,
     /// Moves whose source replica is gone but whose target is not Active yet. Maps the shard and target peer to the
     /// source peer and the time it disappeared.
-    owed: BTreeMap<(Place, u64), (u64, f64)>,
+    owed: BTreeMap<(ShardView, u64), (u64, f64)>,
     /// The transfers that the entrypoint started, as each task last reported them.
     ours: BTreeMap<usize, BTreeSet<(String, Transfer)>>,
     /// Number of replicas on live tasks that Qdrant itself marked Dead after a failed write.
@@ -92,8 +92,8 @@ impl Watch {
         for (name, collection) in newest.collections.as_ref()? {
             for (shard, copies) in &collection.shards {
                 let active = copies.iter().filter(|(_, copy)| copy.active());
-                let there = active.filter(|(peer, _)| living.contains(*peer)).count();
-                if there + harmed.len() < least {
+                let available = active.filter(|(peer, _)| living.contains(*peer)).count();
+                if available + harmed.len() < least {
                     let states: Vec<String> = copies
                         .iter()
                         .map(|(peer, copy)| {
@@ -104,7 +104,7 @@ impl Watch {
                         })
                         .collect();
                     let detail = format!(
-                        "{name}/{shard} has {there} replicas on live tasks, but needs at least {least}: {}",
+                        "{name}/{shard} has {available} replicas on live tasks, but needs at least {least}: {}",
                         states.join(", ")
                     );
                     return Some(Failure::new("at most one replica is missing", detail));
@@ -154,7 +154,7 @@ impl Watch {
                     Some(state) => failures.push(taken(peer, state)),
                     // A move may finish between two observations. Another replica is Active then.
                     None if active.iter().any(|other| !before.contains(other)) => {}
-                    // It was made for one that is back.
+                    // A surplus replica was dropped after an absent peer returned.
                     None if before.len() > first && active.len() >= first => {}
                     None => {
                         let moved = moves.keys().find(|moved| moved.from == *peer);
@@ -171,9 +171,9 @@ impl Watch {
                     }
                 }
             }
-            self.owed.retain(|(there, to), (from, since)| {
-                let open = *there != place || !(active.contains(to) || self.harmed.contains(to));
-                if open && *there == place && at - *since > APPLYING {
+            self.owed.retain(|(view, to), (from, since)| {
+                let open = *view != place || !(active.contains(to) || self.harmed.contains(to));
+                if open && *view == place && at - *since > APPLYING {
                     failures.push(taken(
                         from,
                         "dropped, and the target of its move is not Active",
@@ -329,15 +329,15 @@ mod tests {
         let mut watch = watch();
         let whole = look(&[(1, A), (2, A), (3, A)], &[]);
         watch.look(&whole, &BTreeSet::new());
-        let nobody = BTreeSet::new();
-        assert_eq!(watch.fewer(&whole, 2, &nobody), None);
+        let no_faults = BTreeSet::new();
+        assert_eq!(watch.fewer(&whole, 2, &no_faults), None);
         let mut one_gone = whole.clone();
         one_gone.holders.pop();
-        assert_eq!(watch.fewer(&one_gone, 2, &nobody), None);
+        assert_eq!(watch.fewer(&one_gone, 2, &no_faults), None);
         // The replacement has no Active replica yet, and a second task is stopped.
         let mut two_gone = look(&[(1, A), (2, A), (3, A), (4, "Recovery")], &[]);
         two_gone.holders.truncate(1);
-        let failure = watch.fewer(&two_gone, 2, &nobody).unwrap();
+        let failure = watch.fewer(&two_gone, 2, &no_faults).unwrap();
         assert_eq!(failure.invariant, "at most one replica is missing");
         assert!(failure.detail.contains("t3 Active, gone"), "{failure}");
         // The scenario itself killed one of the two tasks.
@@ -346,7 +346,7 @@ mod tests {
         let mut slow = whole;
         slow.holders[1].raft = None;
         slow.holders[2].raft = None;
-        assert_eq!(watch.fewer(&slow, 2, &nobody), None);
+        assert_eq!(watch.fewer(&slow, 2, &no_faults), None);
     }
 
     #[test]

@@ -73,7 +73,7 @@ pub(crate) struct Allowed {
 }
 
 /// Events that every scenario may log as warnings.
-const EVERYWHERE: &[&str] = &[
+const ALWAYS_ALLOWED: &[&str] = &[
     // The harness uses shorter timeouts than are safe in production.
     "entrypoint.warning",
     // A premature join makes Qdrant exit with code 101, and is retried.
@@ -83,7 +83,7 @@ const EVERYWHERE: &[&str] = &[
 
 /// Matches the alarm for a task that has been outside a working cluster for three loss timeouts. It is always allowed,
 /// because the timeouts are much shorter than in production and each scenario has its own deadlines.
-const ADRIFT: &str = "has not belonged to a working cluster for";
+const NO_CLUSTER_ALARM: &str = "has not belonged to a working cluster for";
 
 /// Checks samples and log lines, and collects the violations.
 #[derive(Debug)]
@@ -182,14 +182,14 @@ impl Judge {
             .iter()
             .filter(|line| line.level == "WARN" || line.level == "ERROR")
         {
-            let listed = EVERYWHERE
+            let listed = ALWAYS_ALLOWED
                 .iter()
                 .chain(&self.allowed.events)
                 .any(|pattern| match pattern.strip_suffix('*') {
                     Some(start) => line.event.starts_with(start),
                     None => line.event == *pattern,
                 });
-            if listed || self.allows_alarm(line) || line.text.contains(ADRIFT) {
+            if listed || self.allows_alarm(line) || line.text.contains(NO_CLUSTER_ALARM) {
                 *lock(&self.excused).entry(line.event.clone()).or_default() += 1;
                 continue;
             }

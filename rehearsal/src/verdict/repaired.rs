@@ -58,17 +58,17 @@ pub(crate) fn whole_with(
     for (name, wanted) in wanted {
         let copies = wanted.copies.min(live.len());
         for holder in look.live() {
-            let there = collection(holder, name)?;
+            let placement = collection(holder, name)?;
             let task = holder.task;
-            if let Some(transfer) = there.transfers.first() {
+            if let Some(transfer) = placement.transfers.first() {
                 let (shard, from, to) = (transfer.shard, transfer.from, transfer.to);
                 bail!("{name}/{shard} is being transferred from {from} to {to}");
             }
-            if there.shards.len() != wanted.shards {
-                let (seen, all) = (there.shards.len(), wanted.shards);
+            if placement.shards.len() != wanted.shards {
+                let (seen, all) = (placement.shards.len(), wanted.shards);
                 bail!("t{task} sees {seen} of {all} shards of {name}");
             }
-            for (shard, holders) in &there.shards {
+            for (shard, holders) in &placement.shards {
                 for (peer, copy) in holders {
                     ensure!(
                         live.contains(peer),
@@ -99,13 +99,13 @@ pub(crate) fn elsewhere(look: &Look, wanted: &BTreeMap<String, Wanted>) -> Resul
     let live = live_peers(look)?;
     let newest = look.newest().context("no task reports its collections")?;
     for (name, wanted) in wanted {
-        let there = collection(newest, name)?;
+        let placement = collection(newest, name)?;
         ensure!(
-            there.shards.len() == wanted.shards,
+            placement.shards.len() == wanted.shards,
             "{name} has {} shards",
-            there.shards.len()
+            placement.shards.len()
         );
-        for (shard, holders) in &there.shards {
+        for (shard, holders) in &placement.shards {
             let active = holders
                 .iter()
                 .filter(|(peer, copy)| live.contains(peer) && copy.active());
@@ -155,12 +155,12 @@ fn over_zones<'a>(
 ) -> Result<()> {
     let holders: BTreeSet<u64> = holders.copied().collect();
     let of = |peers: &BTreeSet<u64>| peers.intersection(&holders).count();
-    for (crowded, there) in zones {
-        let roomy = |(_, peers): &(&&str, &BTreeSet<u64>)| {
-            of(peers) + 2 <= of(there) && of(peers) < peers.len()
+    for (crowded, crowded_peers) in zones {
+        let has_room = |(_, peers): &(&&str, &BTreeSet<u64>)| {
+            of(peers) + 2 <= of(crowded_peers) && of(peers) < peers.len()
         };
-        if let Some((zone, peers)) = zones.iter().find(roomy) {
-            let (many, few) = (of(there), of(peers));
+        if let Some((zone, peers)) = zones.iter().find(has_room) {
+            let (many, few) = (of(crowded_peers), of(peers));
             bail!("{many} replicas in zone {crowded}, {few} in {zone}");
         }
     }
@@ -198,6 +198,6 @@ fn collection<'a>(holder: &'a Holder, name: &str) -> Result<&'a Collection> {
     let task = holder.task;
     let all = holder.collections.as_ref();
     let all = all.with_context(|| format!("t{task} does not report its collections"))?;
-    let there = all.get(name);
-    there.with_context(|| format!("t{task} has no collection {name}"))
+    let placement = all.get(name);
+    placement.with_context(|| format!("t{task} has no collection {name}"))
 }

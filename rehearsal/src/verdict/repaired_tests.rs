@@ -49,7 +49,7 @@ fn look(zones: &str, layout: Layout<'_>) -> Look {
     Look { at: 0.0, holders }
 }
 
-fn complaint(verdict: anyhow::Result<()>) -> String {
+fn error_text(verdict: anyhow::Result<()>) -> String {
     format!("{:#}", verdict.unwrap_err())
 }
 
@@ -71,40 +71,40 @@ fn six_tasks_in_three_zones_with_one_replica_each_are_repaired() {
 #[test]
 fn a_dead_unresponsive_or_missing_voter_is_detected() {
     let mut six = look("abcabc", SIX);
-    let books = |six: &mut Look, change: fn(&mut BTreeMap<u64, String>)| {
+    let change_peers = |six: &mut Look, change: fn(&mut BTreeMap<u64, String>)| {
         for holder in &mut six.holders {
             change(&mut holder.raft.as_mut().unwrap().peers);
         }
     };
-    books(&mut six, |peers| drop(peers.insert(9, String::new())));
-    assert!(complaint(voters(&six)).contains("lists peer 9"));
-    books(&mut six, |peers| drop((peers.remove(&9), peers.remove(&2))));
-    assert!(complaint(voters(&six)).contains("does not list peer 2"));
-    books(&mut six, |peers| drop(peers.insert(2, String::new())));
+    change_peers(&mut six, |peers| drop(peers.insert(9, String::new())));
+    assert!(error_text(voters(&six)).contains("lists peer 9"));
+    change_peers(&mut six, |peers| drop((peers.remove(&9), peers.remove(&2))));
+    assert!(error_text(voters(&six)).contains("does not list peer 2"));
+    change_peers(&mut six, |peers| drop(peers.insert(2, String::new())));
     voters(&six).unwrap();
     six.holders[3].raft.as_mut().unwrap().is_voter = false;
-    assert!(complaint(voters(&six)).contains("t4 is not a voter"));
+    assert!(error_text(voters(&six)).contains("t4 is not a voter"));
     six.holders[3].raft = None;
-    assert!(complaint(voters(&six)).contains("t4 does not respond"));
+    assert!(error_text(voters(&six)).contains("t4 does not respond"));
 }
 
 #[test]
 fn only_active_replicas_on_live_tasks_count() {
     let wanted = wanted(2, 3);
     let short = look("abcabc", &[(0, &[1, 2]), (1, &[4, 5, 6])]);
-    let why = complaint(whole(&short, &wanted));
+    let why = error_text(whole(&short, &wanted));
     assert_eq!(why, "c/0 has 2 of 3 replicas");
     let dead = look("abcabc", &[(0, &[1, 2, 9]), (1, &[4, 5, 6])]);
-    assert!(complaint(whole(&dead, &wanted)).contains("dead peer 9"));
+    assert!(error_text(whole(&dead, &wanted)).contains("dead peer 9"));
     let many = look("abcabc", &[(0, &[1, 2, 3, 4]), (1, &[4, 5, 6])]);
-    assert!(complaint(whole(&many, &wanted)).contains("4 of 3 replicas"));
+    assert!(error_text(whole(&many, &wanted)).contains("4 of 3 replicas"));
     let lost = look("abcabc", &[(0, &[1, 2, 3])]);
-    assert!(complaint(whole(&lost, &wanted)).contains("1 of 2 shards"));
+    assert!(error_text(whole(&lost, &wanted)).contains("1 of 2 shards"));
     // A single task with a stale view fails the check.
     let mut late = look("abcabc", SIX);
     let copy = collection(&mut late, 5).shards.get_mut(&0).unwrap();
     copy.get_mut(&1).unwrap().state = "Recovery".into();
-    let why = complaint(whole(&late, &wanted));
+    let why = error_text(whole(&late, &wanted));
     assert!(why.contains("peer 1 is Recovery according to t6"), "{why}");
     let mut moving = look("abcabc", SIX);
     let (shard, from, to) = (0, 1, 4);
@@ -115,7 +115,7 @@ fn only_active_replicas_on_live_tasks_count() {
         keeps: true,
         revives: false,
     });
-    assert!(complaint(whole(&moving, &wanted)).contains("is being transferred"));
+    assert!(error_text(whole(&moving, &wanted)).contains("is being transferred"));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn the_expected_replica_count_is_capped_by_the_task_count() {
 #[test]
 fn two_replicas_in_one_zone_are_unbalanced_if_another_zone_has_room() {
     let crowded = look("abcabc", &[(0, &[1, 4, 2]), (1, &[3, 5, 6])]);
-    let why = complaint(spread(&crowded, &wanted(2, 3)));
+    let why = error_text(spread(&crowded, &wanted(2, 3)));
     assert!(why.contains("2 replicas in zone a, 0 in c"), "{why}");
     // With two zones and three replicas, 2 + 1 is balanced and 3 + 0 is not.
     spread(&look("aaabbb", &[(0, &[1, 2, 4])]), &wanted(1, 3)).unwrap();
@@ -141,7 +141,7 @@ fn two_replicas_in_one_zone_are_unbalanced_if_another_zone_has_room() {
 #[test]
 fn two_replicas_on_one_task_are_unbalanced_if_another_in_its_zone_has_none() {
     let uneven = look("abcabc", &[(0, &[1, 2, 3]), (1, &[1, 5, 6])]);
-    let why = complaint(spread(&uneven, &wanted(2, 3)));
+    let why = error_text(spread(&uneven, &wanted(2, 3)));
     assert_eq!(
         why,
         "c: in zone a one task has 2 replicas and another has 0"

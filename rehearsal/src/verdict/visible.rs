@@ -13,7 +13,7 @@ const WITHIN: f64 = 30.0;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Metrics that are zero or absent on a healthy cluster, each with the scenarios or cases whose first fault raises it.
-const SIGNS: &[(&str, &[&str])] = &[
+const FAULT_METRICS: &[(&str, &[&str])] = &[
     (
         "entrypoint_nodes_silent",
         &[
@@ -93,7 +93,7 @@ const SIGNS: &[(&str, &[&str])] = &[
 /// Returns the metric that the fault of this case must raise.
 pub(crate) fn sign_of(scenario: &str, case: &str) -> Option<&'static str> {
     let both = format!("{scenario}/{case}");
-    let found = SIGNS
+    let found = FAULT_METRICS
         .iter()
         .find(|(_, of)| of.contains(&scenario) || of.contains(&both.as_str()));
     found.map(|(metric, _)| *metric)
@@ -136,7 +136,7 @@ pub(crate) async fn shows(world: &World, metric: &str) -> Result<(), Failure> {
 mod tests {
     #[test]
     fn every_name_is_that_of_a_scenario_or_a_case() {
-        for name in super::SIGNS.iter().flat_map(|(_, names)| *names) {
+        for name in super::FAULT_METRICS.iter().flat_map(|(_, names)| *names) {
             assert!(crate::cli::chosen(name).is_ok(), "{name}");
         }
     }

@@ -10,19 +10,19 @@ use crate::efs;
 use crate::lock;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rolling::good;
-use crate::scenarios::victims::Who;
+use crate::scenarios::victims::Victims;
 use crate::world::absence::Away;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     /// SIGKILL; the tasks lose their disks.
-    Kill(Who),
+    Kill(Victims),
     /// ECS stops the tasks.
-    Stop(Who),
+    Stop(Victims),
     /// SIGKILL to Qdrant only; the entrypoint and the disk survive.
-    Crash(Who),
+    Crash(Victims),
     /// The tasks are frozen or partitioned, and later return.
-    Away(Who, Away),
+    Away(Victims, Away),
     Deploy,
     RollBack,
     ScaleOut,
@@ -34,21 +34,21 @@ pub(super) enum Fault {
 
 /// Every fault with its weight. Rolling updates are rare because they take much longer than other faults.
 const ALL: [(Fault, usize); 22] = [
-    (Fault::Kill(Who::Follower), 6),
-    (Fault::Kill(Who::Leader), 6),
-    (Fault::Kill(Who::Zone), 4),
-    (Fault::Stop(Who::Follower), 6),
-    (Fault::Stop(Who::Leader), 6),
-    (Fault::Crash(Who::Follower), 8),
-    (Fault::Crash(Who::Leader), 8),
-    (Fault::Away(Who::Follower, Away::Frozen), 8),
-    (Fault::Away(Who::Leader, Away::Frozen), 8),
-    (Fault::Away(Who::Zone, Away::Frozen), 4),
-    (Fault::Away(Who::Follower, Away::CutOff), 6),
-    (Fault::Away(Who::Leader, Away::CutOff), 6),
-    (Fault::Away(Who::Zone, Away::CutOff), 4),
-    (Fault::Away(Who::Follower, Away::CutOffFromStore), 4),
-    (Fault::Away(Who::Zone, Away::CutOffFromStore), 2),
+    (Fault::Kill(Victims::Follower), 6),
+    (Fault::Kill(Victims::Leader), 6),
+    (Fault::Kill(Victims::Zone), 4),
+    (Fault::Stop(Victims::Follower), 6),
+    (Fault::Stop(Victims::Leader), 6),
+    (Fault::Crash(Victims::Follower), 8),
+    (Fault::Crash(Victims::Leader), 8),
+    (Fault::Away(Victims::Follower, Away::Frozen), 8),
+    (Fault::Away(Victims::Leader, Away::Frozen), 8),
+    (Fault::Away(Victims::Zone, Away::Frozen), 4),
+    (Fault::Away(Victims::Follower, Away::CutOff), 6),
+    (Fault::Away(Victims::Leader, Away::CutOff), 6),
+    (Fault::Away(Victims::Zone, Away::CutOff), 4),
+    (Fault::Away(Victims::Follower, Away::CutOffFromStore), 4),
+    (Fault::Away(Victims::Zone, Away::CutOffFromStore), 2),
     (Fault::Deploy, 1),
     (Fault::RollBack, 1),
     (Fault::ScaleOut, 3),
@@ -88,7 +88,7 @@ impl Fault {
         matches!(self, Self::Kill(_) | Self::Stop(_))
     }
 
-    fn victims(self) -> Option<Who> {
+    fn victims(self) -> Option<Victims> {
         match self {
             Self::Kill(who) | Self::Stop(who) | Self::Crash(who) | Self::Away(who, _) => Some(who),
             _ => None,
@@ -98,8 +98,8 @@ impl Fault {
     /// How many tasks it hits.
     fn hits(self) -> usize {
         match self.victims() {
-            Some(Who::Zone) => 2,
-            Some(Who::Follower | Who::Leader) => 1,
+            Some(Victims::Zone) => 2,
+            Some(Victims::Follower | Victims::Leader) => 1,
             None => 0,
         }
     }

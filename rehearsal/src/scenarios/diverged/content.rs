@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::super::prelude::*;
 use super::super::repairing::COLLECTION;
-use super::{FOUND, ONE_SHARD, divergence, holder_tasks, nothing_differs};
+use super::{DIVERGENCE_TIMEOUT, ONE_SHARD, divergence, holder_tasks, nothing_differs};
 use crate::direct::Direct;
 use crate::observe::ask;
 use crate::observe::sample::Sample;
@@ -224,7 +224,7 @@ impl<'w> Shard<'w> {
             other => bail!("{other:?}"),
         };
         self.world
-            .until("the alarm names the points", FOUND, raised)
+            .until("the alarm names the points", DIVERGENCE_TIMEOUT, raised)
             .await
             .map(drop)
     }
@@ -264,7 +264,7 @@ impl<'w> Shard<'w> {
         let path = format!("/collections/{COLLECTION}/shards/0/points");
         let (request, deadline) = (
             json!({"ids": ids, "with_payload": true}),
-            Instant::now() + FOUND,
+            Instant::now() + DIVERGENCE_TIMEOUT,
         );
         for task in &self.holders {
             loop {

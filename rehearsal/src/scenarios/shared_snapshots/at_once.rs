@@ -13,7 +13,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::super::prelude::*;
-use super::{COLLECTION, PATCH, addresses, named, proven};
+use super::{COLLECTION, PATCH, addresses, named, verify_checksum};
 use crate::direct::{Direct, Weight};
 
 const RESTORED: &str = "restored";
@@ -63,10 +63,10 @@ pub(super) async fn run(world: &World) -> Result<(), Failure> {
     let announced = Mutex::new(Vec::new());
     for _ in 0..REPLACED {
         let victim = ordinary(world)?;
-        let mut at_work = world.ecs.running();
-        at_work.retain(|task| task.number != victim.number);
+        let mut busy = world.ecs.running();
+        busy.retain(|task| task.number != victim.number);
         let replaced = CancellationToken::new();
-        let makers = at_work.iter().map(|task| {
+        let makers = busy.iter().map(|task| {
             make(
                 &direct,
                 task.address.to_string(),
@@ -166,7 +166,7 @@ async fn whole(direct: &Direct, host: &str) -> Result<BTreeSet<u64>> {
 }
 
 /// Finds a task that holds this shard, because only such a task serves its snapshots.
-async fn giver(world: &World, direct: &Direct, shard: u64) -> Result<String> {
+async fn holder_of(world: &World, direct: &Direct, shard: u64) -> Result<String> {
     for host in addresses(&world.ecs.running()) {
         if whole(direct, &host).await?.contains(&shard) {
             return Ok(host);
@@ -179,8 +179,8 @@ async fn giver(world: &World, direct: &Direct, shard: u64) -> Result<String> {
 async fn judge(world: &World, direct: &Direct, announced: &[Announced]) -> Result<(), Failure> {
     let host = world.leader()?.address.to_string();
     let mut expected = Expected::new();
-    for there in world.ecs.running() {
-        let at = there.address.to_string();
+    for node in world.ecs.running() {
+        let at = node.address.to_string();
         for shard in direct.local_shards(&at, COLLECTION).await? {
             let count = direct.count_copy(&at, COLLECTION, shard).await?;
             expected.insert(shard, count);
@@ -195,7 +195,7 @@ async fn judge(world: &World, direct: &Direct, announced: &[Announced]) -> Resul
         };
         let (all, good, first) = counted.entry(kind).or_default();
         *all += 1;
-        match right(world, direct, &host, one, &expected).await {
+        match verify_snapshot(world, direct, &host, one, &expected).await {
             Ok(()) => *good += 1,
             Err(why) => {
                 first.get_or_insert(format!("{} of {}: {why:#}", one.name, one.host));
@@ -223,14 +223,14 @@ async fn judge(world: &World, direct: &Direct, announced: &[Announced]) -> Resul
 }
 
 /// Checks that a snapshot matches its reported checksum and can be restored.
-async fn right(
+async fn verify_snapshot(
     world: &World,
     direct: &Direct,
     host: &str,
     one: &Announced,
     expected: &Expected,
 ) -> Result<()> {
-    proven(&one.folder, &one.name, &one.sha256)?;
+    verify_checksum(&one.folder, &one.name, &one.sha256)?;
     let held = entries(&one.folder.join(&one.name))?;
     if one.kind == Kind::Full {
         // Qdrant restores a full snapshot only at startup on an empty disk, so only its entries are checked.
@@ -275,9 +275,9 @@ async fn restore(
     match one.kind {
         Kind::Shard(shard) => {
             held.retain(|of| *of == shard);
-            let giver = giver(world, direct, shard).await?;
+            let holder = holder_of(world, direct, shard).await?;
             let at =
-                format!("http://{giver}:6333/collections/{COLLECTION}/shards/{shard}/snapshots");
+                format!("http://{holder}:6333/collections/{COLLECTION}/shards/{shard}/snapshots");
             let location = format!("{at}/{name}");
             let recovered = direct.recover(host, RESTORED, shard, &location, Some(&one.sha256));
             recovered.await?;
