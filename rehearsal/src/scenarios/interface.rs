@@ -1,4 +1,4 @@
-//! Proves that the fields of routes and stored records, and the names of metrics and alarms, are still those in
+//! Checks that the fields of routes and stored records, and the names of metrics and alarms, are still those in
 //! `interface.txt` (docs/compatibility.md). More may be added. `UPDATE_DOCS=1` records the file again.
 
 use std::collections::BTreeSet;

@@ -10,7 +10,7 @@ use crate::ecs::Names;
 use crate::ecs::cut::Cut;
 use crate::ecs::task::Pause;
 
-/// Proves that tasks which keep their disks and restart at other addresses, as containers do after a
+/// Checks that tasks which keep their disks and restart at other addresses, as containers do after a
 /// reboot, recover their quorum with all data.
 pub(super) const ADDRESSES_CHANGE: Scenario = Scenario {
     name: "addresses-change",

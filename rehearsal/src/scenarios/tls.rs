@@ -110,7 +110,8 @@ async fn on_and_off(world: &World) -> Result<(), Failure> {
         let mut tasks = world.ecs.running().into_iter();
         let log =
             std::fs::read_to_string(&tasks.find(|task| task.revision == too_early)?.log).ok()?;
-        log.contains("roll that out first").then_some(())
+        log.contains("deploy ENTRYPOINT_MIXED_TLS=true first")
+            .then_some(())
     };
     world
         .aim(

@@ -1,4 +1,4 @@
-//! Proves that a Qdrant which restarts on a damaged disk, or in recovery mode, is repaired without an
+//! Checks that a Qdrant which restarts on a damaged disk, or in recovery mode, is repaired without an
 //! operator: afterwards every replica has every point, and no task was replaced.
 
 use std::path::Path;
@@ -30,7 +30,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
         "raft-state-empty", setup, |disk| empty(disk, "raft_state.json"), "raft_state.json is corrupt";
         "raft-state-missing", setup, lose_raft_state, "raft_state.json is missing";
         "shard-not-loaded", setup, leave_shards_uninitialized, "";
-        "layout", real, list_a_replica_as_dead, "other replica states";
+        "layout", real, list_a_replica_as_dead, "replica states differ from";
         "aliases", real, |disk| empty(disk, "aliases/data.json"), "";
         "collection-config", real, |disk| empty(disk, "collections/points/config.json"), "";
         "replica-state", real, |disk| empty(disk, "collections/points/0/replica_state.json"), "";

@@ -1,4 +1,4 @@
-//! Proves that a user's own operations on shards, shard keys and snapshots leave every node with the same,
+//! Checks that a user's own operations on shards, shard keys and snapshots leave every node with the same,
 //! complete layout. Two of them break an unpatched Qdrant, which the stand-in is here.
 
 use anyhow::Context;
@@ -161,7 +161,7 @@ async fn drop_in_transfer(world: &World) -> Result<(), Failure> {
     let same = |look: &Look| crate::verdict::repaired::whole(look, &wanted);
     let what = "the new task lists all replicas as Active";
     world.until_copies(what, timing::REPAIRED, same).await?;
-    noticed(world, &newcomer, "other replica states")
+    noticed(world, &newcomer, "replica states differ from")
 }
 
 async fn key_in_transfer(world: &World) -> Result<(), Failure> {

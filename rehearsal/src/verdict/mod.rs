@@ -83,7 +83,7 @@ const ALWAYS_ALLOWED: &[&str] = &[
 
 /// Matches the alarm for a task that has been outside a working cluster for three loss timeouts. It is always allowed,
 /// because the timeouts are much shorter than in production and each scenario has its own deadlines.
-const NO_CLUSTER_ALARM: &str = "has not belonged to a working cluster for";
+const NO_CLUSTER_ALARM: &str = "has not been a member of a working cluster for";
 
 /// Checks samples and log lines, and collects the violations.
 #[derive(Debug)]
