@@ -246,7 +246,7 @@ fn backup_without_a_complete_collection_gets_no_manifest() {
     assert!(matches!(&refused, NoManifest::NothingWhole(all) if all.len() == 2));
     let text = refused.to_string();
     assert!(
-        text.contains("articles: shard 0: peer 2 did not deliver it"),
+        text.contains("articles: shard 0: peer 2 did not deliver the snapshot"),
         "{text}"
     );
     let mut scene = Scene::new();

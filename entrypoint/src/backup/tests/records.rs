@@ -262,7 +262,7 @@ async fn other_calls_fail_fast_while_one_hangs() {
     let RecordRead::Unread(why) = plan_of(&bench.backup_store).await else {
         panic!("read");
     };
-    assert!(why.contains("no answer"), "{why}");
+    assert!(why.contains("timed out after"), "{why}");
     for _ in 0..50 {
         let error = bench.backup_store.backups().await.unwrap_err();
         let StoreError::Busy {

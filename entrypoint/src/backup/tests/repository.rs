@@ -129,7 +129,10 @@ async fn wrong_password_is_reported_and_changes_nothing() {
     let store = Arc::new(DirectoryStore::new(bench.dir.path()));
     let other = BackupStore::of(&Config::from_env(&env).unwrap(), store);
     let why = chain(&other.mend(LONG).await.unwrap_err());
-    assert!(why.contains("give the one that it was made with"), "{why}");
+    assert!(
+        why.contains("set the password that it is encrypted with"),
+        "{why}"
+    );
     assert!(take(&other, &small(10)).await.is_err());
     assert_eq!(bench.files(), before);
 }
