@@ -1,6 +1,5 @@
-//! Requests straight to a Qdrant by its address, whoever started it: big collections, snapshots of
-//! Qdrant's own, recoveries by hand.
-//! Owns: the HTTP of it, and bytes to fill a collection with. Must not: remember or judge anything.
+//! A stateless HTTP client that talks to any Qdrant directly, bypassing the entrypoint. It fills large collections with
+//! generated points, and takes and recovers Qdrant's own snapshots.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,37 +11,31 @@ use serde_json::{Value, json};
 
 use crate::world::API_KEY;
 
-/// Longer than anything here should take.
+/// Request timeout, longer than any operation here should take.
 const LIMIT: Duration = Duration::from_secs(600);
-/// Qdrant closes an unused connection after five seconds, also while a request is on its way to it.
+/// Below Qdrant's five-second keep-alive, so that it never closes a connection while a request is in flight.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
-/// About so many bytes of JSON in one request that fills.
+/// Approximate size in bytes of one bulk upsert request.
 const REQUEST: usize = 1 << 20;
-/// So many such requests at a time.
+/// Number of concurrent bulk upserts.
 const AT_ONCE: usize = 4;
-/// Ids of one page.
+/// Point ids per scroll page.
 const PAGE: usize = 20_000;
 
-/// What each point of a big collection holds.
+/// The size of each generated point.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Weight {
-    /// Numbers of its vector.
     pub dimensions: usize,
-    /// Characters of its payload; 0: it has none.
+    /// Payload length in characters; 0 means no payload.
     pub payload: usize,
 }
 
-/// A client.
 #[derive(Debug, Clone)]
 pub(crate) struct Direct {
     client: reqwest::Client,
 }
 
 impl Direct {
-    /// Makes one.
-    ///
-    /// # Errors
-    /// When the HTTP client cannot be built.
     pub(crate) fn new() -> Result<Self> {
         let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
         let client = client.pool_idle_timeout(KEEP_IDLE).build();
@@ -51,67 +44,51 @@ impl Direct {
         })
     }
 
-    /// The `result` of an answer.
+    /// Sends the request and returns the `result` field of the response.
     async fn ask(&self, request: reqwest::RequestBuilder) -> Result<Value> {
         let answer = request.header("api-key", API_KEY).send().await;
-        let answer = answer.context("ask")?;
-        let (status, text) = (answer.status(), answer.text().await.context("ask")?);
+        let answer = answer.context("send the request to Qdrant")?;
+        let (status, text) = (
+            answer.status(),
+            answer.text().await.context("read Qdrant's response")?,
+        );
         if !status.is_success() {
             let start: String = text.chars().take(300).collect();
             bail!("{status}: {start}");
         }
-        let mut answer: Value = serde_json::from_str(&text).context("read an answer")?;
+        let mut answer: Value = serde_json::from_str(&text).context("parse Qdrant's response")?;
         let result = answer.get_mut("result").map(Value::take);
-        result.with_context(|| format!("an answer without a result: {text}"))
+        result.with_context(|| format!("the response has no result: {text}"))
     }
 
-    /// What a GET at `host` gives.
-    ///
-    /// # Errors
-    /// When that is not a result.
+    /// Sends a GET to `host` and returns the response's `result`.
     pub(crate) async fn get(&self, host: &str, path: &str) -> Result<Value> {
         self.ask(self.client.get(url(host, path))).await
     }
 
-    /// The file at a path of `host`.
-    ///
-    /// # Errors
-    /// When it is refused.
+    /// Downloads the file at `path` from `host`.
     pub(crate) async fn download(&self, host: &str, path: &str) -> Result<Vec<u8>> {
         let request = self.client.get(url(host, path)).header("api-key", API_KEY);
         let answer = request.send().await?.error_for_status()?;
         Ok(answer.bytes().await?.into())
     }
 
-    /// What a POST at `host` gives.
-    ///
-    /// # Errors
-    /// When that is not a result.
+    /// Sends a POST to `host` and returns the response's `result`.
     pub(crate) async fn post(&self, host: &str, path: &str, body: &Value) -> Result<Value> {
         self.ask(self.client.post(url(host, path)).json(body)).await
     }
 
-    /// What a PUT at `host` gives.
-    ///
-    /// # Errors
-    /// When that is not a result.
+    /// Sends a PUT to `host` and returns the response's `result`.
     pub(crate) async fn put(&self, host: &str, path: &str, body: &Value) -> Result<Value> {
         self.ask(self.client.put(url(host, path)).json(body)).await
     }
 
-    /// What a DELETE at `host` gives.
-    ///
-    /// # Errors
-    /// When that is not a result.
+    /// Sends a DELETE to `host` and returns the response's `result`.
     pub(crate) async fn delete(&self, host: &str, path: &str) -> Result<Value> {
         self.ask(self.client.delete(url(host, path))).await
     }
 
-    /// Creates a collection. Its vectors are not indexed, which would take the machine for as long as
-    /// it is looked at.
-    ///
-    /// # Errors
-    /// When it is refused.
+    /// Creates a collection with indexing disabled, because indexing would saturate the CPU during the test.
     pub(crate) async fn create(
         &self,
         host: &str,
@@ -131,29 +108,19 @@ impl Direct {
         self.put(host, &path, &body).await.map(drop)
     }
 
-    /// Changes the settings of a collection.
-    ///
-    /// # Errors
-    /// When it is refused.
     pub(crate) async fn change(&self, host: &str, name: &str, body: &Value) -> Result<()> {
         let url = url(host, &format!("/collections/{name}?timeout=60"));
         self.ask(self.client.patch(url).json(body)).await.map(drop)
     }
 
-    /// Has full segments sealed from now on, as they are by default, but without the cost of a graph.
-    ///
-    /// # Errors
-    /// When it is refused.
+    /// Makes the optimizer seal full segments, as it does by default, but without building an HNSW graph.
     pub(crate) async fn seal(&self, host: &str, name: &str) -> Result<()> {
         let body =
             json!({"hnsw_config": {"m": 0}, "optimizers_config": {"indexing_threshold": 10_000}});
         self.change(host, name, &body).await
     }
 
-    /// Waits until a collection is `green`, at rest, or `yellow`, being optimized.
-    ///
-    /// # Errors
-    /// When it is not in time.
+    /// Waits up to [`LIMIT`] for a collection to reach `status`: `green` (idle) or `yellow` (optimizing).
     pub(crate) async fn until_status(&self, host: &str, name: &str, status: &str) -> Result<()> {
         let path = format!("/collections/{name}");
         let reached = async {
@@ -171,10 +138,7 @@ impl Direct {
         reached.with_context(|| format!("{name} is not {status}"))?
     }
 
-    /// Writes all of these points, through the hosts in turn.
-    ///
-    /// # Errors
-    /// The first refusal.
+    /// Upserts the points in batches, round-robin across `hosts`. Stops at the first error.
     pub(crate) async fn fill(
         &self,
         hosts: &[String],
@@ -193,7 +157,7 @@ impl Direct {
             let host = hosts.get(at % hosts.len().max(1)).cloned();
             let (this, path) = (self.clone(), path.clone());
             async move {
-                let host = host.context("nobody to write through")?;
+                let host = host.context("no host to write to")?;
                 let request = this.client.put(url(&host, &path));
                 let request = request.header("content-type", "application/json");
                 let body = points(from..to, weight);
@@ -206,10 +170,7 @@ impl Direct {
             .await
     }
 
-    /// Writes one point and waits until it is applied.
-    ///
-    /// # Errors
-    /// When that is not what the answer says.
+    /// Upserts one point and fails unless Qdrant reports the write as applied.
     pub(crate) async fn write(
         &self,
         host: &str,
@@ -221,10 +182,7 @@ impl Direct {
             .await
     }
 
-    /// Writes points in one request, whose query must include `wait=true`.
-    ///
-    /// # Errors
-    /// When the answer does not say that they are applied.
+    /// Upserts points in one request and fails unless they were applied. `query` must include `wait=true`.
     pub(crate) async fn upsert(
         &self,
         host: &str,
@@ -239,14 +197,11 @@ impl Direct {
         let result = self.ask(request.body(points(ids, weight))).await?;
         match result.get("status").and_then(Value::as_str) {
             Some("completed") => Ok(()),
-            _ => bail!("a write is not applied: {result}"),
+            _ => bail!("the write was not applied: {result}"),
         }
     }
 
-    /// The ids of all points, as this host gives them.
-    ///
-    /// # Errors
-    /// When a page is refused.
+    /// Scrolls through the collection on `host` and returns all point ids.
     pub(crate) async fn ids(&self, host: &str, name: &str) -> Result<BTreeSet<u64>> {
         let path = format!("/collections/{name}/points/scroll");
         let (mut found, mut offset) = (BTreeSet::new(), Value::Null);
@@ -256,7 +211,8 @@ impl Direct {
             });
             let page = self.post(host, &path, &body).await?;
             let points = page.get("points").and_then(Value::as_array);
-            let points = points.with_context(|| format!("a page without points: {page}"))?;
+            let points =
+                points.with_context(|| format!("the scroll response has no points: {page}"))?;
             found.extend(points.iter().filter_map(|point| point.get("id")?.as_u64()));
             offset = page.get("next_page_offset").cloned().unwrap_or_default();
             if offset.is_null() {
@@ -265,31 +221,22 @@ impl Direct {
         }
     }
 
-    /// How many points this host's own copy of a shard holds, exactly.
-    ///
-    /// # Errors
-    /// When it is not said.
+    /// The exact point count of this host's local replica of a shard.
     pub(crate) async fn count_copy(&self, host: &str, name: &str, shard: u64) -> Result<u64> {
         let path = format!("/collections/{name}/shards/{shard}/points/count");
         let count = self.post(host, &path, &json!({"exact": true})).await?;
         let number = count.get("count").and_then(Value::as_u64);
-        number.with_context(|| format!("a count without a number: {count}"))
+        number.with_context(|| format!("the response has no count: {count}"))
     }
 
-    /// Where the copies of a collection are, as this host knows.
-    ///
-    /// # Errors
-    /// When it does not say.
+    /// The collection's replica placement, as `host` reports it.
     pub(crate) async fn copies(&self, host: &str, name: &str) -> Result<Copies> {
         let path = format!("/collections/{name}/cluster");
         let answer = self.get(host, &path).await?;
-        Copies::read(&answer).with_context(|| format!("no copies in {answer}"))
+        Copies::read(&answer).with_context(|| format!("no replicas in {answer}"))
     }
 
-    /// The shards of which this host has a copy.
-    ///
-    /// # Errors
-    /// When it does not say.
+    /// The shards that have a replica on `host`.
     pub(crate) async fn local_shards(&self, host: &str, name: &str) -> Result<Vec<u64>> {
         let path = format!("/collections/{name}/cluster");
         let answer = self.get(host, &path).await?;
@@ -302,10 +249,7 @@ impl Direct {
             .with_context(|| format!("{answer}"))
     }
 
-    /// Has a Qdrant recover its copy of a shard from what is at `location`.
-    ///
-    /// # Errors
-    /// When it could not.
+    /// Recovers the replica of a shard on `host` from the snapshot at `location`.
     pub(crate) async fn recover(
         &self,
         host: &str,
@@ -321,10 +265,7 @@ impl Direct {
         self.put(host, &path, &body).await.map(drop)
     }
 
-    /// The stream of a shard's snapshot, not read yet.
-    ///
-    /// # Errors
-    /// When it is refused.
+    /// Opens a streamed shard snapshot and returns the response with its body unread.
     pub(crate) async fn stream(
         &self,
         host: &str,
@@ -333,17 +274,19 @@ impl Direct {
     ) -> Result<reqwest::Response> {
         let path = format!("/collections/{name}/shards/{shard}/snapshot");
         let request = self.client.get(url(host, &path)).header("api-key", API_KEY);
-        let answer = request.send().await.context("ask for a stream")?;
-        answer.error_for_status().context("ask for a stream")
+        let answer = request.send().await.context("request a snapshot stream")?;
+        answer
+            .error_for_status()
+            .context("request a snapshot stream")
     }
 }
 
-/// The copies of a collection.
+/// The replica placement of a collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Copies {
-    /// Shard, peer, and whether the copy is Active; sorted.
+    /// Shard id, peer id and whether the replica is Active; sorted.
     pub all: Vec<(u64, u64, bool)>,
-    /// Whether any copy is on its way.
+    /// Whether a shard transfer is in progress.
     pub moving: bool,
 }
 
@@ -363,7 +306,7 @@ impl Copies {
         Some(Self { all, moving })
     }
 
-    /// Whether so many of them are there, all Active, and none moves.
+    /// Whether there are exactly `wanted` replicas, all Active, and no transfer is running.
     #[must_use]
     pub(crate) fn settled(&self, wanted: usize) -> bool {
         let active = self.all.iter().all(|(.., active)| *active);
@@ -375,8 +318,8 @@ fn url(host: &str, path: &str) -> String {
     format!("http://{host}:6333{path}")
 }
 
-/// The body of a request that writes these points. No two hold the same: what a disk or a file system
-/// could make small would be no measure.
+/// Builds the upsert body for these points. The contents are pseudo-random, so that compression or deduplication cannot
+/// distort a measurement.
 fn points(ids: Range<u64>, weight: Weight) -> String {
     let mut text = String::with_capacity(REQUEST + REQUEST / 2);
     text.push_str("{\"points\":[");
@@ -405,7 +348,7 @@ fn points(ids: Range<u64>, weight: Weight) -> String {
 struct Random(u64);
 
 impl Random {
-    /// Adds so many digits.
+    /// Appends `left` random digits to `text`.
     fn digits(&mut self, text: &mut String, mut left: usize) {
         while left > 0 {
             self.0 ^= self.0 << 13;
@@ -441,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_settled_when_all_are_there_and_active() {
+    fn replicas_are_settled_when_all_exist_and_are_active() {
         let answer = json!({
             "peer_id": 4,
             "local_shards": [{"shard_id": 0, "state": "Active"}],

@@ -1,7 +1,7 @@
-//! ECS in a box: real entrypoints and Qdrants on loopback addresses, with faults and verdicts.
+//! A local ECS simulator that runs real entrypoints and Qdrants on loopback addresses and injects faults.
 //!
-//! `ecs` starts and replaces tasks, `dns` and `efs` are what they find around them, `observe`
-//! watches all of it, `scenarios` make it a bad day, `verdict` judges, `report` shows.
+//! `ecs` starts and replaces tasks, `dns` and `efs` simulate the services they depend on, `observe` samples their
+//! state, `scenarios` inject faults, `verdict` checks invariants, and `report` presents the results.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -25,7 +25,7 @@ mod tools;
 mod verdict;
 mod world;
 
-/// Locks, also after a panic elsewhere: what we guard is only bookkeeping.
+/// Locks the mutex even if it is poisoned: these mutexes only guard bookkeeping.
 pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,4 @@
-//! A second, older Qdrant or entrypoint beside the one under test.
-//! Owns: finding them. Must not: run a rehearsal.
+//! Locates the older Qdrant and entrypoint binaries that upgrade scenarios run alongside the ones under test.
 
 use std::path::{Path, PathBuf};
 
@@ -11,19 +10,19 @@ use crate::ecs::Change;
 use crate::standin::version_of;
 use crate::tools::{Qdrant, STANDIN_NAME};
 
-/// Names the older binary.
+/// Environment variable with the path of the older Qdrant.
 const VARIABLE: &str = "QDRANT_BIN_OLD";
-/// Names an entrypoint that was built from a released version.
+/// Environment variable with the path of a released entrypoint.
 const RELEASED: &str = "ENTRYPOINT_BIN_OLD";
-/// What the stand-in pretends to be.
+/// The version that the stand-in reports when it acts as the older Qdrant.
 const PRETENDED: &str = "1.18.3";
 
-/// Why there is none; the stand-in can be any.
+/// The reason why no older Qdrant is available, if any. The stand-in can report any version.
 pub(crate) fn missing(qdrant: &Qdrant) -> Option<String> {
     let named = std::env::var_os(VARIABLE).is_some_and(|path| !path.is_empty());
     let none = || {
         format!(
-            "it needs an older Qdrant beside {}: set {VARIABLE}",
+            "requires a Qdrant older than {}: set {VARIABLE}",
             qdrant.label
         )
     };
@@ -33,16 +32,16 @@ pub(crate) fn missing(qdrant: &Qdrant) -> Option<String> {
 /// The entrypoint of a released version.
 ///
 /// # Errors
-/// When none is named, or there is none.
+/// When the variable is unset or the file does not exist.
 pub(crate) fn entrypoint() -> Result<PathBuf> {
     let named = std::env::var_os(RELEASED).filter(|path| !path.is_empty());
-    let named = named.with_context(|| format!("it needs a released entrypoint: set {RELEASED}"))?;
+    let named = named.with_context(|| format!("requires a released entrypoint: set {RELEASED}"))?;
     Path::new(&named)
         .canonicalize()
         .with_context(|| format!("{RELEASED}={}", Path::new(&named).display()))
 }
 
-/// The released image: its entrypoint, and its Qdrant if one is named and the stand-in is not under test.
+/// The released image: its entrypoint and, if configured and a real Qdrant is under test, the older Qdrant.
 ///
 /// # Errors
 /// When either cannot be found.
@@ -65,7 +64,7 @@ fn named(folder: &Path) -> Result<Qdrant> {
     Qdrant::choose(Some(&path), folder)
 }
 
-/// The older one. A link to the stand-in is made in `folder`.
+/// Returns a Qdrant older than `qdrant`. For the stand-in, creates a symlink in `folder`.
 ///
 /// # Errors
 /// When it cannot be found, or is not older.
@@ -81,10 +80,7 @@ pub(crate) fn beside(qdrant: &Qdrant, folder: &Path) -> Result<Qdrant> {
     }
 }
 
-/// The release of a Qdrant, as its tasks say it.
-///
-/// # Errors
-/// When it says something else.
+/// The version of a Qdrant, in the form that its tasks report.
 pub(crate) fn release(qdrant: &Qdrant) -> Result<String> {
     if qdrant.standin {
         return Ok(version_of(&qdrant.program));
@@ -95,7 +91,7 @@ pub(crate) fn release(qdrant: &Qdrant) -> Result<String> {
 
 fn pretended(folder: &Path) -> Result<Qdrant> {
     let program = folder.join(format!("{STANDIN_NAME}-{PRETENDED}"));
-    let this = std::env::current_exe().context("find this program")?;
+    let this = std::env::current_exe().context("locate the current executable")?;
     std::os::unix::fs::symlink(this, &program).context("link the stand-in")?;
     Ok(Qdrant {
         program,

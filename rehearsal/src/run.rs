@@ -1,5 +1,4 @@
-//! Runs cases one after another, in worlds of their own, and gathers what reports show.
-//! Owns: the order of a command. Must not: know how reports look.
+//! Runs cases one after another, each in a fresh simulated environment, and collects the data for the report.
 
 use futures::FutureExt;
 use serde::Serialize;
@@ -16,44 +15,42 @@ use crate::verdict::{Failure, visible};
 use crate::world::balancer::Balancer;
 use crate::world::{Plan, World};
 
-/// How often a case is tried again whose moment was missed.
+/// Maximum attempts for a case whose fault missed its timing window.
 const TRIES: usize = 5;
 
 /// How a case ended.
 #[derive(Debug, Clone, Serialize, PartialEq)]
 #[serde(rename_all = "lowercase", tag = "verdict", content = "why")]
 pub(crate) enum Outcome {
-    /// Nothing was broken.
+    /// No invariant was violated.
     Pass,
-    /// These were.
+    /// The violated invariants.
     Fail(Vec<Failure>),
-    /// This machine or size cannot run it.
+    /// The case cannot run on this machine or at this cluster size.
     Skipped(String),
 }
 
-/// Everything about one case that was run.
+/// The result of one run of a case.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct CaseReport {
     /// Scenario and case: `founder-dies/after-claim`.
     pub name: String,
-    /// What it proves.
+    /// What the scenario tests.
     pub about: String,
     /// Which repetition, from 1.
     pub repetition: usize,
     /// Cluster size.
     pub size: usize,
-    /// How it ended.
     pub outcome: Outcome,
-    /// Figures.
     pub figures: Figures,
-    /// What was seen.
+    /// State changes that the observer recorded.
     pub story: Story,
-    /// What happened.
+    /// The timeline's events.
     pub events: Vec<Event>,
-    /// What the product's own page has shown, for the report's.
+    /// Captures of the entrypoint's status page, for replay in the report.
     #[serde(skip)]
     pub moments: Vec<serde_json::Value>,
-    /// Listed WARN and ERROR lines and how often they came.
+    /// Allowlisted WARN and ERROR log events, with their counts.
     pub excused: std::collections::BTreeMap<String, usize>,
 }
 
@@ -85,8 +82,8 @@ pub(crate) async fn scenario(
     reports
 }
 
-/// The case named `only`, or all; with a template the first one, if possible of those that deploy as it does. The others
-/// are about settings of their own, and the template brings its own.
+/// Selects the case named `only`, or all cases. With a template, selects just one, preferably one with the template's
+/// deployment settings: the other cases vary settings that the template overrides.
 fn chosen<'s>(
     plan: &Plan,
     scenario: &'s Scenario,
@@ -97,12 +94,12 @@ fn chosen<'s>(
     if let Some(only) = only {
         cases.retain(|case| case.name == only);
     } else if let Some(template) = &plan.template {
-        let as_it_does = |case: &&Case| {
+        let matches_template = |case: &&Case| {
             let mut setup = Setup::new(size);
             (case.setup)(&mut setup);
             template.deploys_as(&setup)
         };
-        let first = cases.iter().copied().find(as_it_does);
+        let first = cases.iter().copied().find(matches_template);
         cases = first.or(cases.first().copied()).into_iter().collect();
     }
     cases
@@ -153,7 +150,7 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
         excused: Default::default(),
     };
     if setup.size < setup.at_least {
-        let why = format!("it needs at least {} tasks", setup.at_least);
+        let why = format!("requires at least {} tasks", setup.at_least);
         report.outcome = Outcome::Skipped(why);
         return report;
     }
@@ -162,21 +159,21 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
     {
         let (its, ours) = (template.tasks, setup.size);
         report.outcome =
-            Outcome::Skipped(format!("it is about {ours} tasks, the template has {its}"));
+            Outcome::Skipped(format!("requires {ours} tasks, but the template has {its}"));
         return report;
     }
     if setup.real && plan.qdrant.standin {
-        report.outcome = Outcome::Skipped("it is about the real Qdrant: give --qdrant PATH".into());
+        report.outcome = Outcome::Skipped("requires a real Qdrant: pass --qdrant PATH".into());
         return report;
     }
     if setup.standin && !plan.qdrant.standin {
-        report.outcome = Outcome::Skipped("it needs the stand-in: give --qdrant standin".into());
+        report.outcome = Outcome::Skipped("requires the stand-in: pass --qdrant standin".into());
         return report;
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let installed = |name: &str| std::env::split_paths(&path).any(|at| at.join(name).exists());
     if let Some(name) = setup.programs.iter().find(|name| !installed(name)) {
-        report.outcome = Outcome::Skipped(format!("it needs {name}"));
+        report.outcome = Outcome::Skipped(format!("requires {name} on PATH"));
         return report;
     }
     if setup.older
@@ -194,13 +191,14 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
     if setup.breakable_store
         && let Some(why) = Efs::cannot_break()
     {
-        report.outcome = Outcome::Skipped(format!("the store cannot be made to fail here: {why}"));
+        report.outcome =
+            Outcome::Skipped(format!("cannot inject store faults on this machine: {why}"));
         return report;
     }
     if setup.bucket
         && let Some(why) = Efs::no_bucket()
     {
-        report.outcome = Outcome::Skipped(format!("there is no S3 server here: {why}"));
+        report.outcome = Outcome::Skipped(format!("no S3 server is available: {why}"));
         return report;
     }
     if setup.balancer
@@ -212,7 +210,9 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
     if setup.breakable_network
         && let Some(why) = Cut::cannot()
     {
-        report.outcome = Outcome::Skipped(format!("nobody can be cut off here: {why}"));
+        report.outcome = Outcome::Skipped(format!(
+            "cannot partition the network on this machine: {why}"
+        ));
         return report;
     }
     if !plan.quiet {
@@ -226,7 +226,7 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
                 return report;
             }
         };
-        // With the times of a template a total loss is proven only after minutes.
+        // With a template's production timeouts, detecting a total loss takes minutes, so skip the metric check.
         let sign = visible::sign_of(scenario.name, case.name).filter(|_| plan.template.is_none());
         let missed = play(&world, case, sign).await;
         if missed && try_number < TRIES {
@@ -253,7 +253,7 @@ async fn one(plan: &Plan, scenario: &Scenario, case: &Case, size: usize) -> Case
     report
 }
 
-/// Plays a case to its end and hands every failure to the judge; true when the moment was missed.
+/// Runs a case and reports any failure to the judge. Returns true if the fault missed its timing window.
 async fn play(world: &World, case: &Case, sign: Option<&str>) -> bool {
     let shown = async {
         match sign {
@@ -270,7 +270,7 @@ async fn play(world: &World, case: &Case, sign: Option<&str>) -> bool {
     let result = tokio::select! {
         result = tokio::time::timeout(longest, playing) => result,
         _ = tokio::signal::ctrl_c() => {
-            let failure = Failure::new("the rehearsal ran to its end", "interrupted");
+            let failure = Failure::new("the rehearsal runs to completion", "interrupted");
             world.judge.fail(failure, &[], &world.timeline);
             return false;
         }
@@ -278,20 +278,17 @@ async fn play(world: &World, case: &Case, sign: Option<&str>) -> bool {
     let failure = match result {
         Ok(Ok(Ok(_))) => None,
         Ok(Ok(Err(failure))) => Some(failure),
-        Ok(Err(_)) => Some(Failure::new(
-            "the rehearsal itself could not go on",
-            "it panicked",
-        )),
+        Ok(Err(_)) => Some(Failure::new("harness error", "the scenario panicked")),
         Err(_) => {
             let state = world.observer.latest().describe();
-            Some(Failure::new("bounded time to rest", state))
+            Some(Failure::new("the cluster stabilizes in time", state))
         }
     };
     if let Some(failure) = failure {
         if failure.is_missed() {
             world
                 .timeline
-                .push(Kind::Step, &[], format!("{failure}: tried again"));
+                .push(Kind::Step, &[], format!("{failure}: retrying"));
         }
         let missed = failure.is_missed();
         world.judge.fail(failure, &[], &world.timeline);

@@ -1,5 +1,4 @@
-//! What a scenario is.
-//! Owns: the types a scenario file fills in. Must not: run anything.
+//! The types that define a scenario.
 
 use std::time::Duration;
 
@@ -12,24 +11,23 @@ use crate::timing;
 use crate::verdict::{Allowed, Failure};
 use crate::world::World;
 
-/// A bad day, in one or several cases that each begin with an empty world.
+/// A failure scenario with one or more cases, each of which starts from an empty environment.
 #[derive(Debug)]
 pub(crate) struct Scenario {
     /// Its name on the command line.
     pub name: &'static str,
-    /// What it proves, in one line.
+    /// What it tests, in one line.
     pub about: &'static str,
-    /// Its cases; most have one, without a name.
+    /// Most scenarios have a single, unnamed case.
     pub cases: &'static [Case],
 }
 
-/// One case.
 pub(crate) struct Case {
-    /// Its name, or nothing.
+    /// Empty for an unnamed case.
     pub name: &'static str,
-    /// How its world differs from the usual one.
+    /// Adjusts the default setup.
     pub setup: fn(&mut Setup),
-    /// What happens in it. It ends well when nothing was broken.
+    /// The test body. The case passes if this succeeds and no invariant was violated.
     pub run: for<'w> fn(&'w World) -> LocalBoxFuture<'w, Result<(), Failure>>,
 }
 
@@ -41,54 +39,53 @@ impl std::fmt::Debug for Case {
     }
 }
 
-/// How the world of a case is made.
+/// The environment that a case requires.
 #[derive(Debug, Clone)]
 pub(crate) struct Setup {
-    /// Cluster size that every task is told.
+    /// The cluster size that every task is configured with.
     pub size: usize,
-    /// Fewest tasks with which the case makes sense.
+    /// The case is skipped at smaller cluster sizes.
     pub at_least: usize,
-    /// What may happen here that must not happen elsewhere.
+    /// Exceptions to the invariants that this case permits.
     pub allowed: Allowed,
-    /// How many generations may be formed in all.
+    /// Maximum number of generations that may be created.
     pub generations: usize,
-    /// Whether the store must be able to be slow, hang or refuse.
+    /// Whether the case injects store latency, hangs or errors.
     pub breakable_store: bool,
-    /// Whether the store is a bucket of an S3 server and not a directory.
+    /// Whether the store is an S3 bucket instead of a directory.
     pub bucket: bool,
-    /// Whether a load balancer of its own is needed.
+    /// Whether the case needs a real load balancer.
     pub balancer: bool,
-    /// Whether tasks must be able to vanish from the network.
+    /// Whether the case partitions the network.
     pub breakable_network: bool,
-    /// Whether Qdrant must be able to fail at every start.
+    /// Whether the case makes Qdrant fail on every start.
     pub breakable_qdrant: bool,
-    /// How many copies a write needs in new collections (`write_consistency_factor`).
+    /// The `write_consistency_factor` of new collections.
     pub least: usize,
-    /// Whether it says something about the real Qdrant alone.
+    /// Whether the case requires a real Qdrant.
     pub real: bool,
-    /// Whether it needs a behaviour that only the stand-in can be given.
+    /// Whether the case requires behaviour that only the stand-in can simulate.
     pub standin: bool,
-    /// Programs that it runs.
+    /// External programs that must be on `PATH`.
     pub programs: &'static [&'static str],
     /// Whether it needs a second, older Qdrant.
     pub older: bool,
     /// Whether it needs an entrypoint of a released version.
     pub released: bool,
-    /// Whether repair is what it is about: copies are watched, and the controller's times are
-    /// short.
+    /// Whether the case tests repair: replicas are monitored and the controller's timeouts are shortened.
     pub repairs: bool,
-    /// Whether waits go on after a violation, because the scenario reports all of them at its end.
+    /// Whether waits continue after a violation, so that the scenario can report all violations at the end.
     pub collects_violations: bool,
     /// How ECS runs the service.
     pub policy: Policy,
-    /// No case takes longer, whatever it waits for.
+    /// Overall timeout of the case.
     pub longest: Duration,
-    /// Environment of every task beside the usual.
+    /// Additional environment variables for every task.
     pub env: Vec<(&'static str, String)>,
 }
 
-/// What ECS does unless a scenario says otherwise: its own defaults, but for the zones, which it
-/// levels only where that is what a scenario is about.
+/// The default service configuration: ECS's own defaults, except that zone rebalancing is off unless a scenario tests
+/// it.
 const POLICY: Policy = Policy {
     percent: Percent {
         minimum: 100,
@@ -106,13 +103,13 @@ const POLICY: Policy = Policy {
 };
 
 impl Setup {
-    /// Backups are archives, as the first release makes them: each has files of its own to damage or to watch.
+    /// Uses the first release's archive format, in which each backup has its own files to corrupt or inspect.
     pub(crate) fn archives(&mut self) {
         self.env
             .push(("ENTRYPOINT_BACKUP_FORMAT", "archives".to_owned()));
     }
 
-    /// The usual world for so many tasks.
+    /// The default setup for a cluster of `size` tasks.
     pub(crate) fn new(size: usize) -> Self {
         Self {
             size,

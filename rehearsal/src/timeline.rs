@@ -1,5 +1,4 @@
-//! What happened, in order, and the live print of it.
-//! Owns: the list of events and how a line looks. Must not: decide anything.
+//! Records the events of a run in order and prints them as they occur.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;
@@ -13,11 +12,11 @@ use crate::lock;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
-    /// What the scenario is about to show.
+    /// The scenario announces its next step.
     Step,
     /// The scheduler started, replaced or scaled something.
     Ecs,
-    /// Something bad was done on purpose.
+    /// A fault was injected.
     Fault,
     /// A task changed its phase.
     Phase,
@@ -25,24 +24,21 @@ pub(crate) enum Kind {
     Cluster,
     /// A task wrote a warning or an error.
     Log,
-    /// An invariant was broken.
+    /// An invariant was violated.
     Violation,
 }
 
-/// One event.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Event {
     /// Seconds since the start of the run.
     pub at: f64,
-    /// Its kind.
     pub kind: Kind,
     /// Tasks that it concerns, by number.
     pub tasks: Vec<usize>,
-    /// One line.
     pub text: String,
 }
 
-/// The list of one run.
+/// The events of one run.
 #[derive(Debug)]
 pub(crate) struct Timeline {
     start: Instant,
@@ -52,7 +48,7 @@ pub(crate) struct Timeline {
 }
 
 impl Timeline {
-    /// Begins now. `quiet` prints nothing.
+    /// Starts the clock. With `quiet`, events are recorded but not printed.
     pub(crate) fn new(quiet: bool) -> Self {
         let colour = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         Self {
@@ -87,7 +83,6 @@ impl Timeline {
         lock(&self.events).push(event);
     }
 
-    /// Everything so far.
     pub(crate) fn events(&self) -> Vec<Event> {
         lock(&self.events).clone()
     }
@@ -111,7 +106,7 @@ impl Timeline {
         let who = names.join(" ");
         let line = format!("{:>8.2}s  {mark:<3} {who:<18} {}", event.at, event.text);
         let mut out = std::io::stdout().lock();
-        // A closed pipe must not end a rehearsal that has children to stop.
+        // Ignore a closed pipe: the run must survive to stop its child processes.
         let _ = if self.colour {
             writeln!(out, "\x1b[{colour}m{line}\x1b[0m")
         } else {

@@ -1,5 +1,4 @@
-//! The programs under rehearsal: our entrypoint, built when needed, and the Qdrant under it.
-//! Owns: finding and building. Must not: run a rehearsal.
+//! Locates the programs under test, the entrypoint and Qdrant, and builds the entrypoint when needed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,10 +7,10 @@ use anyhow::{Context, Result, bail};
 use entrypoint::qdrant::Build;
 use serde::Serialize;
 
-/// Name of the symbolic link under which this program is the stand-in.
+/// When invoked through a symlink with this name, this executable acts as the stand-in.
 pub(crate) const STANDIN_NAME: &str = "standin-qdrant";
 
-/// Whether a program of this name is the stand-in, also one that pretends to be another release.
+/// Whether this program name denotes the stand-in, with or without a version suffix.
 pub(crate) fn is_standin(program: &std::ffi::OsStr) -> bool {
     let name = program.to_str();
     name.is_some_and(|name| name.starts_with(STANDIN_NAME))
@@ -20,17 +19,16 @@ pub(crate) fn is_standin(program: &std::ffi::OsStr) -> bool {
 /// The Qdrant that entrypoints start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Qdrant {
-    /// What to execute.
     pub program: PathBuf,
     /// Whether it is the stand-in of this crate.
     pub standin: bool,
-    /// For people: its version, or `stand-in`.
+    /// Display name: its `--version` output, or `stand-in`.
     pub label: String,
 }
 
 impl Qdrant {
-    /// Chooses: `--qdrant PATH` or `--qdrant standin`, else `QDRANT_BIN`, else the stand-in. A link
-    /// to the stand-in is made in `folder`.
+    /// Selects Qdrant from `--qdrant PATH` or `--qdrant standin`, then `QDRANT_BIN`, and defaults to the stand-in, for
+    /// which it creates a symlink in `folder`.
     ///
     /// # Errors
     /// When the named program does not exist, or the link cannot be made.
@@ -47,7 +45,7 @@ impl Qdrant {
         };
         let program = path.canonicalize().with_context(|| {
             format!(
-                "find the Qdrant binary {}: give --qdrant PATH or --qdrant standin",
+                "find the Qdrant binary {}: pass --qdrant PATH or --qdrant standin",
                 path.display()
             )
         })?;
@@ -56,7 +54,7 @@ impl Qdrant {
         let label = String::from_utf8_lossy(&answer.stdout).trim().to_owned();
         if !answer.status.success() || label.is_empty() {
             bail!(
-                "{} --version: {}; is that a Qdrant?",
+                "{} --version: {}; is this a Qdrant binary?",
                 program.display(),
                 answer.status
             );
@@ -68,21 +66,21 @@ impl Qdrant {
         })
     }
 
-    /// Whether this patch of ours is in it, as it says itself.
+    /// Whether its `--version` output lists this patch.
     pub(crate) fn has_patch(&self, name: &str) -> bool {
         let build = Build::parse(&self.label);
         build.is_ok_and(|build| build.patches.contains(name))
     }
 
-    /// Whether no copy takes a write from who does not know of the newest one (`write-fence`): without it a
-    /// node that was away loses what it acknowledges on its return. The stand-in has it.
+    /// Whether replicas reject writes from a peer that is unaware of the newest replica (the `write-fence` patch).
+    /// Without it, writes that a node acknowledges just after an absence can be lost. The stand-in implements it.
     pub(crate) fn fences_writes(&self) -> bool {
         self.standin || self.has_patch("write-fence")
     }
 
     fn standin(folder: &Path) -> Result<Self> {
         let program = folder.join(STANDIN_NAME);
-        let this = std::env::current_exe().context("find this program")?;
+        let this = std::env::current_exe().context("locate the current executable")?;
         std::os::unix::fs::symlink(this, &program).context("link the stand-in")?;
         Ok(Self {
             program,
@@ -92,8 +90,8 @@ impl Qdrant {
     }
 }
 
-/// Finds the entrypoint: `--entrypoint PATH`, else it is built by the same cargo that runs us, in
-/// the release profile when `release` is asked or we are a release build, else the binary beside us.
+/// Locates the entrypoint. Uses `--entrypoint PATH` if given. Under `cargo run`, builds it with the same cargo, in the
+/// release profile if `release` is set or this is a release build. Otherwise uses the binary in the target directory.
 ///
 /// # Errors
 /// When it cannot be built or found.
@@ -103,10 +101,12 @@ pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf>
             .canonicalize()
             .with_context(|| format!("find {}", path.display()));
     }
-    let this = std::env::current_exe().context("find this program")?;
-    let profile_folder = this.parent().context("find this program's folder")?;
+    let this = std::env::current_exe().context("locate the current executable")?;
+    let profile_folder = this.parent().context("locate the executable's directory")?;
     let release = release || profile_folder.ends_with("release");
-    let target = profile_folder.parent().context("find the target folder")?;
+    let target = profile_folder
+        .parent()
+        .context("locate the target directory")?;
     let profile = if release { "release" } else { "debug" };
     let built = target.join(profile).join("entrypoint");
     // Both are set by `cargo run`, and only there.
@@ -126,14 +126,15 @@ pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf>
             .arg("--target-dir")
             .arg(target)
             .current_dir(crate_folder);
-        // With this crate's features its library is compiled already. Figures are of the image's.
+        // Debug builds reuse the library already compiled with this crate's features. Release builds are benchmarked,
+        // so they use the image's features.
         build.arg(if release {
             "--release"
         } else {
             "--package=rehearsal"
         });
-        // What `cargo run` says of this crate is not what a shell would say: build scripts that watch
-        // it (ring's does) would run again, and all above them be built anew, at every turn.
+        // Remove the variables that `cargo run` sets for this crate. Build scripts that watch them (ring's does) would
+        // otherwise rerun, and rebuild all their dependents, on every invocation.
         let of_this_crate =
             |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
         for (name, _) in std::env::vars_os() {
@@ -150,7 +151,7 @@ pub(crate) fn entrypoint(asked: Option<&Path>, release: bool) -> Result<PathBuf>
     }
     if !built.exists() {
         bail!(
-            "there is no {}: run `cargo build --package entrypoint` first",
+            "{} does not exist: run `cargo build --package entrypoint` first",
             built.display()
         );
     }

@@ -1,12 +1,11 @@
-//! What the entrypoint relies on in Qdrant's cluster behaviour, one test per behaviour, held
-//! against the stand-in always and against the real binary when `QDRANT_BIN` names one. Where the
-//! two differ, the real one is right.
+//! Tests each Qdrant cluster behaviour that the entrypoint relies on. They always run against the stand-in, and against
+//! the real binary when `QDRANT_BIN` is set. Where the two differ, the stand-in is wrong.
 //!
 //! Every test of `real::` prints `skipped:` on stderr when there is no real binary.
 //!
-//! A test must pass on a busy machine. It waits only for a state that lasts, and holds one that would pass
-//! (`Spec::without_recovery`, a stopped peer). It calls `Node::catch_up` before it asserts on a change that
-//! another node made, and checks a duration with `assert_took`.
+//! Tests must pass on a busy machine. They wait only for stable states, and pin transient ones (with
+//! `Spec::without_recovery` or a stopped peer). They call `Node::catch_up` before asserting on a change made by another
+//! node, and check durations with `assert_took`.
 
 #![allow(
     clippy::expect_used,
@@ -61,7 +60,7 @@ mod snapshots;
 #[path = "conformance/transfers.rs"]
 mod transfers;
 
-/// For each behaviour (an `async fn(Lab)` in this module): one test per subject.
+/// Generates a stand-in test and a real-binary test for each behaviour (an `async fn(Lab)`).
 macro_rules! behaviours {
     ($($name:ident),* $(,)?) => {
         mod standin {

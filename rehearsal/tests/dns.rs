@@ -1,4 +1,4 @@
-//! The entrypoint's resolver against the Cloud Map stand-in: real sockets, every outcome.
+//! Tests the entrypoint's resolver against the simulated Cloud Map over real sockets.
 #![allow(
     clippy::unwrap_used,
     reason = "helpers of an integration test are tests too; clippy.toml covers test functions only"
@@ -12,10 +12,10 @@ use rehearsal::dns::{Mode, Registry, Server, Unregistered};
 
 const SERVICE: &str = "qdrant.cluster.local";
 const FOREVER: Duration = Duration::from_secs(3600);
-/// Never waited for: an answer comes at once, even on a busy machine.
-const PATIENT: Duration = Duration::from_secs(10);
-/// Waited for in full where nothing comes.
-const IMPATIENT: Duration = Duration::from_millis(300);
+/// Timeout for queries that get an answer; long enough for a busy machine.
+const LONG_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for queries that are expected to go unanswered.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 struct Lab {
     registry: Registry,
@@ -37,7 +37,7 @@ impl Lab {
     }
 
     fn resolver(&self, name: &str, kind: RecordKind) -> Resolver {
-        resolver(name, kind, self.server.address(), PATIENT)
+        resolver(name, kind, self.server.address(), LONG_TIMEOUT)
     }
 
     async fn ask(&self, kind: RecordKind) -> Answer {
@@ -69,7 +69,7 @@ fn ip(last: u8) -> IpAddr {
 }
 
 #[tokio::test]
-async fn every_failure_is_its_own_answer_for_both_kinds() {
+async fn each_failure_is_distinguished_for_both_record_types() {
     let lab = Lab::new().await;
     lab.fill(2);
     for kind in [RecordKind::A, RecordKind::Srv] {
@@ -84,14 +84,14 @@ async fn every_failure_is_its_own_answer_for_both_kinds() {
             assert_eq!(lab.ask(kind).await, expected, "{kind:?} {mode:?}");
         }
         lab.registry.change(|b| b.mode = Mode::Silent);
-        let impatient = resolver(SERVICE, kind, lab.server.address(), IMPATIENT);
+        let impatient = resolver(SERVICE, kind, lab.server.address(), SHORT_TIMEOUT);
         assert_eq!(impatient.lookup().await, Answer::Timeout, "{kind:?}");
         assert!(lab.registry.counts().silent > 0, "nothing was asked");
     }
 }
 
 #[tokio::test]
-async fn an_empty_service_is_an_arrived_answer_either_way() {
+async fn an_empty_service_is_a_successful_lookup() {
     let lab = Lab::new().await;
     for kind in [RecordKind::A, RecordKind::Srv] {
         lab.registry
@@ -104,7 +104,7 @@ async fn an_empty_service_is_an_arrived_answer_either_way() {
 }
 
 #[tokio::test]
-async fn nothing_is_remembered_whatever_the_times_to_live() {
+async fn nothing_is_cached_regardless_of_ttl() {
     let lab = Lab::new().await;
     lab.registry.change(|b| {
         b.ttl = FOREVER;
@@ -177,7 +177,7 @@ async fn ipv6_only_tasks_are_found_and_dual_stack_means_ipv4() {
     assert_eq!(lab.ask(RecordKind::A).await, Answer::Addresses(vec![ip(2)]));
 }
 
-/// A client asked for a task's own name before it was registered; its resolver remembers that.
+/// A client queried a task's name before it was registered, and the resolver cached the negative answer.
 #[tokio::test]
 async fn a_target_in_the_negative_cache_makes_the_answer_incomplete() {
     let lab = Lab::new().await;
@@ -205,7 +205,7 @@ async fn single_labels_are_asked_for_as_given() {
 }
 
 #[tokio::test]
-async fn zones_may_differ_and_an_address_can_be_had_again() {
+async fn zones_may_differ_and_an_address_can_be_rebound() {
     let lab = Lab::new().await;
     lab.fill(1);
     let address = "127.0.0.2:0".parse().unwrap();
@@ -215,14 +215,14 @@ async fn zones_may_differ_and_an_address_can_be_had_again() {
     let address = other.address();
     lab.registry
         .change_view("zone-b", |b| b.mode = Mode::ServFail);
-    let in_b = resolver(SERVICE, RecordKind::A, address, PATIENT);
+    let in_b = resolver(SERVICE, RecordKind::A, address, LONG_TIMEOUT);
     assert_eq!(in_b.lookup().await, Answer::ServFail);
     assert_eq!(lab.ask(RecordKind::A).await.addresses(), [ip(1)]);
     assert_eq!(lab.registry.view_counts("zone-a").serv_fail, 0);
     assert!(lab.registry.view_counts("zone-b").serv_fail > 0);
 
     other.stop().await;
-    let impatient = resolver(SERVICE, RecordKind::A, address, IMPATIENT);
+    let impatient = resolver(SERVICE, RecordKind::A, address, SHORT_TIMEOUT);
     assert_eq!(impatient.lookup().await, Answer::Timeout);
     lab.registry.change(|b| b.mode = Mode::Normal);
     let _again = Server::bind(address, lab.registry.clone(), "zone-b")

@@ -1,4 +1,4 @@
-//! Tasks on a network with IPv6 and nothing else, which the test makes for itself.
+//! Runs tasks in an IPv6-only network namespace that the test creates.
 
 #![allow(
     clippy::expect_used,
@@ -18,15 +18,15 @@ use rehearsal::timing;
 use serde_json::Value;
 
 const TEST: &str = "three_tasks_are_one_cluster_where_there_is_only_ipv6";
-/// Says that this process is in the network already.
+/// Set when this process is already running inside the namespace.
 const INSIDE: &str = "IPV6_TEST_INSIDE";
-/// Without `nodad` an address cannot be bound for a moment.
+/// Without `nodad`, duplicate address detection briefly prevents binding a new address.
 const NETWORK: &str = "ip link set lo up; ip address delete 127.0.0.1/8 dev lo; \
     for n in 1 2 3 53; do ip address add fd00:77::$n/64 dev lo nodad; done";
 const NAME: &str = "qdrant.test";
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// This shell command, in a new network.
+/// Runs a shell command in a new network namespace.
 fn within(then: &str) -> Command {
     let mut command = Command::new("unshare");
     command.args(["--net", "sh", "-ec", &format!("{NETWORK}; {then}")]);
@@ -55,7 +55,7 @@ struct Task {
 
 impl Drop for Task {
     fn drop(&mut self) {
-        // It may have ended; its Qdrant ends with it.
+        // It may already have exited. Its Qdrant dies with it.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -83,7 +83,7 @@ impl Task {
             )
             .env("ENTRYPOINT_QDRANT_BIN", qdrant)
             .env("ENTRYPOINT_TASK_ID", format!("task-{n}"))
-            // Three tasks are on one machine here.
+            // The three tasks share one host, so each needs an explicit address.
             .env("ENTRYPOINT_ADDRESS", &host)
             .env("ENTRYPOINT_BIND", &host)
             .env("QDRANT__SERVICE__HOST", &host)

@@ -1,4 +1,4 @@
-//! `bench-failover`: how long a write takes that is sent just after the first replica of its shard has failed.
+//! `bench-failover`: the latency of a write sent just after the first replica of its shard has failed.
 
 use std::process::ExitCode;
 use std::time::Instant;

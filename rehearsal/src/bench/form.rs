@@ -1,6 +1,5 @@
-//! `bench-form`: how much longer our order takes than order by hand, in the same run, and what
-//! the entrypoint itself costs.
-//! Owns: these figures. Must not: judge what is fast enough.
+//! `bench-form`: compares cluster formation by the entrypoint with a scripted baseline in the same run, and measures
+//! the entrypoint's own resource use.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,12 +15,11 @@ use crate::scenario::Setup;
 use crate::timing;
 use crate::world::{Plan, World};
 
-/// How long the idle entrypoint is watched.
+/// How long the idle entrypoint is measured.
 const IDLE: Duration = Duration::from_secs(20);
 
-/// All figures.
 #[derive(Debug, Serialize)]
-struct Figured {
+struct Measurements {
     format: u32,
     qdrant: String,
     tasks: usize,
@@ -32,7 +30,7 @@ struct Figured {
     entrypoint: Cost,
 }
 
-/// What one entrypoint costs, the worst of all tasks.
+/// An entrypoint's resource use: the maximum across all tasks.
 #[derive(Debug, Serialize)]
 struct Cost {
     binary_bytes: u64,
@@ -42,7 +40,7 @@ struct Cost {
     start_to_child_ms: Option<Spread>,
 }
 
-/// Runs it, prints the figures and writes them to `json`.
+/// Runs the benchmark, prints the results and writes them to `json`.
 ///
 /// # Errors
 /// When one of the runs fails.
@@ -75,7 +73,7 @@ pub(crate) async fn main(
     let pick = |of: fn(&Figures) -> Option<f64>| ours.iter().filter_map(of).collect::<Vec<_>>();
     let replaced = |figures: &Figures| figures.replacements.first().map(|each| each.voter_s);
     let raw = |of: fn(&raw::Raw) -> f64| raws.iter().map(of).collect::<Vec<_>>();
-    let figured = Figured {
+    let measurements = Measurements {
         format: 1,
         qdrant: plan.qdrant.label.clone(),
         tasks,
@@ -85,7 +83,7 @@ pub(crate) async fn main(
         replacement_voter_s: Pair::of(pick(replaced), raw(|r| r.replacement_voter_s)),
         entrypoint: Cost {
             binary_bytes: std::fs::metadata(&plan.entrypoint)
-                .context("see the binary")?
+                .context("read the binary's size")?
                 .len(),
             resident_kib,
             idle_core_percent,
@@ -93,14 +91,14 @@ pub(crate) async fn main(
             start_to_child_ms: Spread::of(start_to_child(&quiet, runs).await?),
         },
     };
-    figured.all_voters_s.print("first launch → all voters");
-    figured.all_ready_s.print("first launch → all ready");
-    figured
+    measurements.all_voters_s.print("first launch → all voters");
+    measurements.all_ready_s.print("first launch → all ready");
+    measurements
         .replacement_voter_s
         .print("replacement launched → voter");
-    println!("entrypoint {:?}", figured.entrypoint);
+    println!("entrypoint {:?}", measurements.entrypoint);
     if let Some(path) = json {
-        let text = serde_json::to_string_pretty(&figured).context("write the figures")?;
+        let text = serde_json::to_string_pretty(&measurements).context("serialize the results")?;
         std::fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
     }
     Ok(ExitCode::SUCCESS)
@@ -108,7 +106,7 @@ pub(crate) async fn main(
 
 type Idle = (Option<u64>, Option<f64>);
 
-/// One formation and one replacement with ours.
+/// Measures one formation and one task replacement by the entrypoint.
 async fn formation(plan: &Plan, tasks: usize) -> Result<Figures> {
     let world = World::build(plan, Setup::new(tasks)).await?;
     world.ecs.scale(tasks);
@@ -121,7 +119,7 @@ async fn formation(plan: &Plan, tasks: usize) -> Result<Figures> {
         let mut others = others.filter(|task| !spared.contains(&task.number));
         let victim = others.next().context("no ordinary task")?;
         world
-            .kill(&victim, "to be replaced")
+            .kill(&victim, "to measure its replacement")
             .await
             .map_err(broken)?;
         world.rest(tasks).await.map_err(broken)?;
@@ -131,7 +129,7 @@ async fn formation(plan: &Plan, tasks: usize) -> Result<Figures> {
     Ok(figures)
 }
 
-/// What a cluster at rest costs each task, with the times of production.
+/// Each task's resource use in an idle cluster with production timeouts.
 async fn idle(plan: &Plan, tasks: usize) -> Result<Idle> {
     let mut setup = Setup::new(tasks);
     setup.env = timing::PRODUCTION
@@ -162,7 +160,7 @@ async fn idle(plan: &Plan, tasks: usize) -> Result<Idle> {
     Ok((resident, core))
 }
 
-/// From the start of an entrypoint that has its data to the first sight of its child.
+/// Time from starting an entrypoint with existing data until its child process appears.
 async fn start_to_child(plan: &Plan, times: usize) -> Result<Vec<f64>> {
     let world = World::build(plan, Setup::new(1)).await?;
     world.ecs.scale(1);
@@ -172,7 +170,7 @@ async fn start_to_child(plan: &Plan, times: usize) -> Result<Vec<f64>> {
         .running()
         .into_iter()
         .next()
-        .context("no task runs")?;
+        .context("no task is running")?;
     let mut taken = Vec::new();
     for _ in 0..times {
         world.ecs.take_down(&task);

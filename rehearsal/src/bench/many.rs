@@ -1,5 +1,5 @@
-//! `bench-many`: many small collections. What is asked of Qdrant at rest, and how long the copies of a killed
-//! follower take to come back, beside the same by hand.
+//! `bench-many`: with many small collections, measures the idle request load on Qdrant and the time to replace a killed
+//! follower's replicas, against a scripted baseline.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -25,12 +25,12 @@ const WEIGHT: Weight = Weight {
     payload: 0,
 };
 const LIMIT: Duration = Duration::from_secs(1800);
-/// So long Raft must stand still for a cluster to be at rest.
+/// How long Raft must be idle for the cluster to count as stable.
 const WINDOW: Duration = Duration::from_secs(10);
-/// So many collections are repaired by hand at a time, each tried once; the best goes on.
+/// Concurrency levels for the baseline repair. Each is tried once, and later runs use the fastest.
 const AT_ONCE: [usize; 3] = [4, 16, 64];
 
-/// Runs it and prints the figures.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// When one of the runs fails.
@@ -47,43 +47,46 @@ pub(crate) async fn main(
             .collect(),
     };
     let ours = many.by_ours(plan, tasks, runs).await?;
-    let by_hand = many.by_hand(plan, tasks, runs).await?;
-    Pair::of(ours, by_hand).print("all copies are back, after the silence that proves a death");
+    let baseline = many.baseline(plan, tasks, runs).await?;
+    Pair::of(ours, baseline).print("all replicas restored, excluding failure detection");
     Ok(ExitCode::SUCCESS)
 }
 
-/// What the controller's task asks and uses while nothing happens, and what watching it costs.
+/// The idle request rate and resource use of the controller's task, and the cost of monitoring it.
 async fn costs_at_rest(leader: &Task) -> Result<()> {
     const COUNTED: Duration = Duration::from_secs(30);
-    let pid = leader.process().context("the controller")?.pid;
+    let pid = leader
+        .process()
+        .context("the controller's task has no process")?
+        .pid;
     let used = || -> Result<(f64, f64)> {
         let requests = std::fs::read_to_string(&leader.log)?
             .matches(" HTTP/")
             .count();
         Ok((
             requests as f64,
-            process::cpu_seconds(pid).context("its time")?,
+            process::cpu_seconds(pid).context("read the controller's CPU time")?,
         ))
     };
     let before = used()?;
     tokio::time::sleep(COUNTED).await;
     let (after, seconds) = (used()?, COUNTED.as_secs_f64());
     println!(
-        "at rest: {:.1} requests a second to the leader's Qdrant; the controller takes {:.2} % of a core and {} KiB",
+        "idle: {:.1} requests/s to the leader's Qdrant; the controller uses {:.2} % of a core and {} KiB",
         (after.0 - before.0) / seconds,
         (after.1 - before.1) / seconds * 100.0,
-        process::resident_kib(pid).context("its memory")?
+        process::resident_kib(pid).context("read the controller's memory use")?
     );
     ask::canary(leader).await?;
     tokio::time::sleep(COUNTED).await;
     let by_canary = (used()?.0 - after.0) - (after.0 - before.0);
-    println!("a canary brings about {by_canary:.0} requests");
+    println!("a canary run causes about {by_canary:.0} requests");
     let (client, mut scrapes, mut canaries) = (ask::client()?, Vec::new(), Vec::new());
     for _ in 0..21 {
         let begun = Instant::now();
         ask::figure(&client, leader, "entrypoint_ready")
             .await
-            .context("a scrape")?;
+            .context("scrape the metrics")?;
         scrapes.push(begun.elapsed().as_secs_f64() * 1000.0);
     }
     for _ in 0..5 {
@@ -137,7 +140,7 @@ impl Many {
                 .running()
                 .into_iter()
                 .find(|task| task.number != leader.number);
-            let victim = victim.context("a follower")?;
+            let victim = victim.context("no follower found")?;
             let dead = self.number(&victim.address.to_string(), "/peer_id").await?;
             let begun = Instant::now();
             victim.destroy();
@@ -148,7 +151,7 @@ impl Many {
             let peak = leader.process().and_then(|it| process::peak_kib(it.pid));
             println!(
                 "ours: {times:.1?} s; the controller held {} KiB at most",
-                peak.context("its memory")?
+                peak.context("read the controller's memory use")?
             );
             self.at_rest(&host).await?;
         }
@@ -156,7 +159,7 @@ impl Many {
         Ok(times)
     }
 
-    async fn by_hand(&self, plan: &Plan, tasks: usize, runs: usize) -> Result<Vec<f64>> {
+    async fn baseline(&self, plan: &Plan, tasks: usize, runs: usize) -> Result<Vec<f64>> {
         let mut bench = Bench::new(&plan.qdrant, plan.zones)?;
         let first = bench.form(tasks).await?;
         let host = first.to_string();
@@ -167,7 +170,7 @@ impl Many {
             let at_once = AT_ONCE
                 .get(tried.len())
                 .or(best.map(|(_, at_once)| at_once));
-            let at_once = *at_once.context("a number to try")?;
+            let at_once = *at_once.context("no concurrency level to try")?;
             let victim = bench.nodes.remove(1);
             let dead = self.number(&victim.address.to_string(), "/peer_id").await?;
             let begun = Instant::now();
@@ -180,14 +183,14 @@ impl Many {
                 .await?;
             bench.start(Some(first)).await?;
             bench
-                .until("the new one votes", async |bench| {
+                .until("the new node to become a voter", async |bench| {
                     bench.votes(tasks - 1).await
                 })
                 .await?;
             let new = bench
                 .raft(tasks - 1)
                 .await
-                .context("the new one answers")?
+                .context("the new node did not respond")?
                 .peer_id;
             let repairs = stream::iter(&self.names).map(|name| self.repair(&host, name, dead, new));
             repairs
@@ -195,7 +198,7 @@ impl Many {
                 .try_collect::<()>()
                 .await?;
             let took = begun.elapsed().as_secs_f64();
-            println!("by hand, {at_once} at a time: {took:.1} s");
+            println!("raw, {at_once} at a time: {took:.1} s");
             match tried.len() < AT_ONCE.len() {
                 true => tried.push((took, at_once)),
                 false => times.push(took),
@@ -268,15 +271,15 @@ impl Many {
         loop {
             let commit = self.number(host, "/raft_info/commit").await?;
             if before.replace(commit) == Some(commit) {
-                println!("at rest after {:.0?}", begun.elapsed());
+                println!("stable after {:.0?}", begun.elapsed());
                 return Ok(());
             }
-            ensure!(begun.elapsed() < LIMIT, "it does not come to rest");
+            ensure!(begun.elapsed() < LIMIT, "the cluster did not stabilize");
             tokio::time::sleep(WINDOW).await;
         }
     }
 
-    /// A number of `GET /cluster`.
+    /// A numeric field of `GET /cluster`.
     async fn number(&self, host: &str, at: &str) -> Result<u64> {
         let cluster = self.direct.get(host, "/cluster").await?;
         cluster

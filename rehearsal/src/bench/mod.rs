@@ -1,5 +1,5 @@
-//! Figures of ours beside the same done by hand to the same Qdrant, in the same run.
-//! Owns: what the benchmarks share. Must not: judge what is fast enough.
+//! Benchmarks. Most compare the entrypoint ("ours") with a scripted baseline that drives the same Qdrant directly
+//! ("raw") in the same run.
 
 pub(crate) mod backup;
 pub(crate) mod failover;
@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::report::figures::Spread;
 use crate::verdict::Failure;
 
-/// Ours beside raw.
+/// A measurement of the entrypoint and of the baseline.
 #[derive(Debug, Serialize)]
 pub(crate) struct Pair {
     ours: Option<Spread>,
@@ -54,7 +54,7 @@ fn broken(failure: Failure) -> anyhow::Error {
     anyhow!("{failure}")
 }
 
-/// The smallest value that so many percent do not exceed.
+/// The nearest-rank percentile of a sorted slice.
 fn percentile(sorted: &[f64], percent: usize) -> Option<f64> {
     let rank = (sorted.len() * percent).div_ceil(100);
     sorted.get(rank.checked_sub(1)?).copied()
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_values_that_were_seen() {
+    fn percentiles_are_not_interpolated() {
         let all: Vec<f64> = (1..=200).map(f64::from).collect();
         assert_eq!(percentile(&all, 50), Some(100.0));
         assert_eq!(percentile(&all, 99), Some(198.0));

@@ -19,17 +19,17 @@ const WEIGHT: Weight = Weight {
     dimensions: 64,
     payload: 0,
 };
-/// The query of the default, and of the baseline.
+/// Query strings for the default ordering and for the baseline.
 const QUERIES: [&str; 2] = ["wait=true", "wait=true&ordering=weak"];
 
 struct Workload {
     name: &'static str,
     clients: usize,
-    /// Points of one request.
+    /// Points per request.
     batch: u64,
     /// Requests of each client before the ordering changes.
     requests: usize,
-    /// How often each ordering has its turn in one run.
+    /// How many times each ordering is measured per run.
     turns: usize,
 }
 
@@ -57,7 +57,7 @@ const WORKLOADS: [Workload; 3] = [
     },
 ];
 
-/// The requests with one ordering in one run.
+/// The measurements of one ordering in one run.
 #[derive(Default)]
 struct Measured {
     latencies_ms: Vec<f64>,
@@ -141,7 +141,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Writes new points through all nodes in turn.
+    /// Writes new points round-robin through all nodes.
     async fn client(&self, workload: &Workload, query: &str, client: usize) -> Result<Vec<f64>> {
         let mut latencies_ms = Vec::new();
         for host in self

@@ -1,5 +1,4 @@
-//! The floor that ordered formation is compared with: the same Qdrants, ordered by hand.
-//! Owns: starting bare Qdrants in the known good order and taking the time. Must not: use ours.
+//! The baseline for cluster formation: plain Qdrant processes, started in the known good order without the entrypoint.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -15,24 +14,24 @@ use crate::timing;
 use crate::tools::Qdrant;
 use crate::world::API_KEY;
 
-/// Seconds that raw Qdrants took.
+/// Baseline times, in seconds.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
 pub(crate) struct Raw {
-    /// Start of the first until all are voters that list all.
+    /// From the first start until all nodes are voters and list all peers.
     pub all_voters_s: f64,
-    /// … until every `/readyz` says 200.
+    /// From the first start until every `/readyz` returns 200.
     pub all_ready_s: f64,
-    /// Start of one more, after one was killed, until it is a voter.
+    /// From the start of a killed node's replacement until it is a voter.
     pub replacement_voter_s: f64,
 }
 
-/// One bare Qdrant.
+/// One Qdrant process without an entrypoint.
 pub(super) struct Node {
     pub(super) address: Ipv4Addr,
     pub(super) process: Spawned,
 }
 
-/// Bare Qdrants.
+/// A cluster of Qdrant processes without entrypoints.
 pub(crate) struct Bench<'a> {
     qdrant: &'a Qdrant,
     folder: TempDir,
@@ -40,10 +39,10 @@ pub(crate) struct Bench<'a> {
     spawner: Spawner,
     client: reqwest::Client,
     zones: usize,
-    /// How many were ever started: places go round the zones.
+    /// Number of nodes started so far, used to assign zones round-robin.
     started: usize,
     pub(super) nodes: Vec<Node>,
-    /// Further variables of the first nodes, in the order of their start.
+    /// Additional environment variables for the first nodes, in start order.
     pub(super) env: Vec<Vec<(&'static str, String)>>,
 }
 
@@ -58,14 +57,16 @@ impl Drop for Bench<'_> {
 /// Forms a cluster of `size` bare Qdrants, kills one that is not the first and adds another.
 ///
 /// # Errors
-/// When a Qdrant ends, or something takes longer than a minute.
+/// When a Qdrant exits or a step takes longer than a minute.
 pub(crate) async fn measure(qdrant: &Qdrant, size: usize, zones: usize) -> Result<Raw> {
     let mut bench = Bench::new(qdrant, zones)?;
     let begun = Instant::now();
     let first = bench.form(size).await?;
     let all_voters_s = begun.elapsed().as_secs_f64();
     bench
-        .until("all are ready", async |bench| bench.ready().await)
+        .until("all nodes to become ready", async |bench| {
+            bench.ready().await
+        })
         .await?;
     let all_ready_s = begun.elapsed().as_secs_f64();
     if size >= 3 {
@@ -78,7 +79,9 @@ pub(crate) async fn measure(qdrant: &Qdrant, size: usize, zones: usize) -> Resul
     bench.start(Some(first)).await?;
     let newest = bench.nodes.len() - 1;
     bench
-        .until("the new one votes", async |bench| bench.votes(newest).await)
+        .until("the new node to become a voter", async |bench| {
+            bench.votes(newest).await
+        })
         .await?;
     let replacement_voter_s = again.elapsed().as_secs_f64();
     bench.end().await;
@@ -90,17 +93,19 @@ pub(crate) async fn measure(qdrant: &Qdrant, size: usize, zones: usize) -> Resul
 }
 
 impl<'a> Bench<'a> {
-    /// Nothing runs yet.
+    /// Prepares the cluster without starting any node.
     pub(crate) fn new(qdrant: &'a Qdrant, zones: usize) -> Result<Self> {
         Ok(Self {
             qdrant,
             folder: tempfile::Builder::new()
                 .prefix("rehearsal-raw-")
                 .tempdir()
-                .context("make a folder")?,
+                .context("create a temporary directory")?,
             network: Network::claim()?,
-            spawner: Spawner::start(std::env::current_exe().context("find this program")?)?,
-            client: ask::client().context("build a client")?,
+            spawner: Spawner::start(
+                std::env::current_exe().context("locate the current executable")?,
+            )?,
+            client: ask::client().context("build the HTTP client")?,
             zones,
             started: 0,
             nodes: Vec::new(),
@@ -108,21 +113,25 @@ impl<'a> Bench<'a> {
         })
     }
 
-    /// One cluster of so many voters; gives the first one's address.
+    /// Forms a cluster of `size` voters and returns the first node's address.
     pub(crate) async fn form(&mut self, size: usize) -> Result<Ipv4Addr> {
         self.start(None).await?;
-        self.until("the first leads itself", async |bench| bench.leads(0).await)
-            .await?;
+        self.until("the first node to become leader", async |bench| {
+            bench.leads(0).await
+        })
+        .await?;
         let first = self.nodes.first().context("no node")?.address;
         for _ in 1..size {
             self.start(Some(first)).await?;
         }
-        self.until("all are voters", async |bench| bench.voters(size).await)
-            .await?;
+        self.until("all nodes to become voters", async |bench| {
+            bench.voters(size).await
+        })
+        .await?;
         Ok(first)
     }
 
-    /// Kills all of them.
+    /// Kills all nodes.
     pub(crate) async fn end(&self) {
         for node in &self.nodes {
             process::send(node.process.pid, nix::sys::signal::Signal::SIGKILL);
@@ -130,7 +139,7 @@ impl<'a> Bench<'a> {
         }
     }
 
-    /// Starts one more, which joins through `bootstrap`.
+    /// Starts another node, which joins through `bootstrap`.
     pub(super) async fn start(&mut self, bootstrap: Option<Ipv4Addr>) -> Result<()> {
         let number = self.started;
         let address = self
@@ -138,7 +147,7 @@ impl<'a> Bench<'a> {
             .fresh(number % self.zones)
             .context("no address left")?;
         let disk: PathBuf = self.folder.path().join(address.to_string());
-        std::fs::create_dir_all(disk.join("config")).context("make a disk")?;
+        std::fs::create_dir_all(disk.join("config")).context("create the node's directory")?;
         let storage = disk.join("storage").display().to_string();
         let snapshots = disk.join("snapshots").display().to_string();
         let env = [
@@ -156,7 +165,7 @@ impl<'a> Bench<'a> {
         if let Some(peer) = bootstrap {
             args.extend(["--bootstrap".into(), format!("http://{peer}:6335").into()]);
         }
-        // Only a patched one asks for it.
+        // Only a patched Qdrant requires this variable.
         let founder = bootstrap
             .is_none()
             .then(|| ("QDRANT_FOUNDER", "true".to_owned()));
@@ -179,12 +188,12 @@ impl<'a> Bench<'a> {
         Ok(())
     }
 
-    /// The disk of the one at this address.
+    /// The data directory of the node at this address.
     pub(super) fn folder_of(&self, host: &str) -> PathBuf {
         self.folder.path().join(host)
     }
 
-    /// Where they are.
+    /// The addresses of all nodes.
     pub(super) fn hosts(&self) -> Vec<String> {
         self.nodes
             .iter()
@@ -192,7 +201,7 @@ impl<'a> Bench<'a> {
             .collect()
     }
 
-    /// What one of them says of its cluster.
+    /// The Raft state of node `at`.
     pub(super) async fn raft(&self, at: usize) -> Option<crate::observe::sample::Raft> {
         let node = self.nodes.get(at)?;
         ask::raft(&self.client, &node.address.to_string(), API_KEY).await
@@ -203,7 +212,7 @@ impl<'a> Bench<'a> {
         raft.is_some_and(|raft| raft.leader == Some(raft.peer_id) && raft.commit >= 2)
     }
 
-    /// Whether it is a voter by its own word.
+    /// Whether node `at` reports itself as a voter.
     pub(super) async fn votes(&self, at: usize) -> bool {
         self.raft(at).await.is_some_and(|raft| raft.is_voter)
     }
@@ -229,22 +238,19 @@ impl<'a> Bench<'a> {
             .all(|ready| ready)
     }
 
-    /// Waits for it, and looks as often as the observers of ours.
+    /// Polls until `good` holds, for at most a minute.
     pub(super) async fn until(&self, what: &str, good: impl AsyncFn(&Self) -> bool) -> Result<()> {
         let limit = Instant::now() + Duration::from_secs(60);
         while !good(self).await {
             for node in &self.nodes {
                 if let Some(exit) = node.process.exit() {
-                    bail!(
-                        "raw Qdrant at {} ended while we waited: {exit}",
-                        node.address
-                    );
+                    bail!("raw Qdrant at {} exited unexpectedly: {exit}", node.address);
                 }
             }
             if Instant::now() > limit {
-                bail!("raw Qdrants: {what} took longer than a minute");
+                bail!("raw Qdrant: timed out after a minute waiting for {what}");
             }
-            // As often as the observers of ours look, so that both carry the same load.
+            // Poll at the observer's rate, so that the baseline and the entrypoint are under the same load.
             tokio::time::sleep(timing::LOOK).await;
         }
         Ok(())

@@ -1,9 +1,8 @@
-//! `bench-repair`: how much longer ours takes to repair one killed node of several than the same steps by
-//! hand in the best order: the dead peer out, its replacement in, the copies complete.
-//! Owns: these figures, and the hand. Must not: judge what is fast enough.
+//! `bench-repair`: compares the entrypoint's repair of one killed node with a scripted baseline that takes the same
+//! steps in the best order: remove the dead peer, add its replacement, restore the replicas.
 //!
-//! Ours waits for the grace (`ENTRYPOINT_DEAD_TIMEOUT`) before it believes in a death, and a hand does
-//! not: the grace is taken off. The scheduler's delay passes within it and is not taken off twice.
+//! The entrypoint waits for `ENTRYPOINT_DEAD_TIMEOUT` before it declares a peer dead and the baseline does not, so that
+//! time is subtracted. The scheduler's replacement delay falls within it and is not subtracted again.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -29,12 +28,11 @@ const DIMENSIONS: u64 = 64;
 const BATCH: u64 = 500;
 const SHARDS: usize = 2;
 const COPIES: usize = 3;
-/// How long a change may take, with everything by hand.
+/// Timeout of each step of the baseline.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// All figures.
 #[derive(Debug, Serialize)]
-struct Figured {
+struct Measurements {
     format: u32,
     qdrant: String,
     tasks: usize,
@@ -46,7 +44,7 @@ struct Figured {
     leader: Row,
 }
 
-/// One kind of death, in seconds from the kill; ours without the grace only in the last.
+/// Results for one kind of victim, in seconds from the kill. Only the last field excludes the dead timeout.
 #[derive(Debug, Serialize)]
 struct Row {
     dead_out_s: Pair,
@@ -64,7 +62,7 @@ struct Times {
 }
 
 impl Times {
-    /// Until the last of it.
+    /// The time until all steps are complete.
     fn all(&self) -> f64 {
         self.out.max(self.joined).max(self.copies)
     }
@@ -86,18 +84,19 @@ impl Row {
     }
 
     fn print(&self, name: &str) {
-        self.dead_out_s.print(&format!("{name} killed → dead out"));
+        self.dead_out_s
+            .print(&format!("{name} killed → dead peer removed"));
         self.replacement_in_s
-            .print(&format!("{name} killed → replacement votes"));
+            .print(&format!("{name} killed → replacement is a voter"));
         self.copies_s
-            .print(&format!("{name} killed → copies complete"));
+            .print(&format!("{name} killed → replicas complete"));
         self.healed_without_grace_s.print(&format!(
-            "{name} killed → all of that, ours without the grace"
+            "{name} killed → fully repaired, excluding the dead timeout"
         ));
     }
 }
 
-/// Runs it, prints the figures and writes them to `json`.
+/// Runs the benchmark, prints the results and writes them to `json`.
 ///
 /// # Errors
 /// When one of the runs fails.
@@ -108,7 +107,7 @@ pub(crate) async fn main(
     json: Option<&Path>,
 ) -> Result<ExitCode> {
     if tasks < 4 {
-        bail!("with fewer than four tasks a death cannot be repaired to {COPIES} copies elsewhere");
+        bail!("at least four tasks are required to restore {COPIES} replicas after one is killed");
     }
     let quiet = Plan {
         quiet: true,
@@ -117,12 +116,16 @@ pub(crate) async fn main(
     let grace = timing::DEAD.as_secs_f64();
     let (mut ours, mut raws) = (Vec::new(), Vec::new());
     for run in 1..=runs {
-        let raw = by_hand(plan, tasks).await.context("by hand")?;
-        let own = by_ours(&quiet, tasks).await.context("by ours")?;
+        let raw = measure_baseline(plan, tasks)
+            .await
+            .context("measure the baseline")?;
+        let own = measure_entrypoint(&quiet, tasks)
+            .await
+            .context("measure the entrypoint")?;
         for (victim, raw, own) in [("follower", raw.0, own.0), ("leader", raw.1, own.1)] {
             println!(
-                "run {run}: {victim}: raw {:.2} s (out {:.2}, in {:.2}), ours {:.2} s after the \
-                 grace (out {:.2}, in {:.2}, copies {:.2})",
+                "run {run}: {victim}: raw {:.2} s (removed {:.2}, joined {:.2}), ours {:.2} s after the \
+                 dead timeout (removed {:.2}, joined {:.2}, replicas {:.2})",
                 raw.all(),
                 raw.out,
                 raw.joined,
@@ -139,7 +142,7 @@ pub(crate) async fn main(
         let pick = |all: &[(Times, Times)]| all.iter().map(of).collect::<Vec<_>>();
         Row::of(&pick(&ours), &pick(&raws), grace)
     };
-    let figured = Figured {
+    let measurements = Measurements {
         format: 1,
         qdrant: plan.qdrant.label.clone(),
         tasks,
@@ -150,17 +153,17 @@ pub(crate) async fn main(
         follower: row(|pair| pair.0),
         leader: row(|pair| pair.1),
     };
-    figured.follower.print("follower");
-    figured.leader.print("leader");
+    measurements.follower.print("follower");
+    measurements.leader.print("leader");
     if let Some(path) = json {
-        let text = serde_json::to_string_pretty(&figured).context("write the figures")?;
+        let text = serde_json::to_string_pretty(&measurements).context("serialize the results")?;
         std::fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// A follower and then the leader, killed and repaired by ours.
-async fn by_ours(plan: &Plan, tasks: usize) -> Result<(Times, Times)> {
+/// Kills a follower and then the leader, and measures the entrypoint's repair of each.
+async fn measure_entrypoint(plan: &Plan, tasks: usize) -> Result<(Times, Times)> {
     let mut setup = Setup::new(tasks);
     setup.env = timing::REPAIR
         .iter()
@@ -170,35 +173,42 @@ async fn by_ours(plan: &Plan, tasks: usize) -> Result<(Times, Times)> {
     let world = World::build(plan, setup).await?;
     world.ecs.scale(tasks);
     world.rest(tasks).await.map_err(broken)?;
-    let hand = Hand::new()?;
+    let operator = Operator::new()?;
     let leader = world.leader().map_err(broken)?;
-    hand.load(&leader.address.to_string()).await?;
-    hand.settled(&hosts(&world.ecs.running())).await?;
-    // From here on only the hand looks, so that both carry the same load.
+    operator.load(&leader.address.to_string()).await?;
+    operator.settled(&hosts(&world.ecs.running())).await?;
+    // From here on only the benchmark's client polls, so that both variants are under the same load.
     let follower = world
         .ecs
         .running()
         .into_iter()
         .find(|task| task.number != leader.number);
     world.observer.stop();
-    let first = killed_by_ours(&world, &hand, &follower.context("a follower")?).await?;
-    let leader = hand.leader(&hosts(&world.ecs.running())).await?;
+    let first =
+        kill_and_await_repair(&world, &operator, &follower.context("no follower found")?).await?;
+    let leader = operator.leader(&hosts(&world.ecs.running())).await?;
     let leader = world
         .ecs
         .running()
         .into_iter()
         .find(|task| task.address.to_string() == leader);
-    let second = killed_by_ours(&world, &hand, &leader.context("a leader")?).await?;
+    let second =
+        kill_and_await_repair(&world, &operator, &leader.context("no leader found")?).await?;
     world.end().await;
     Ok((first, second))
 }
 
-async fn killed_by_ours(world: &World, hand: &Hand, victim: &Arc<Task>) -> Result<Times> {
-    let dead = hand.peer(&victim.address.to_string()).await?;
+async fn kill_and_await_repair(
+    world: &World,
+    operator: &Operator,
+    victim: &Arc<Task>,
+) -> Result<Times> {
+    let dead = operator.peer(&victim.address.to_string()).await?;
     let tasks = world.ecs.running().len();
     let begun = Instant::now();
     victim.destroy();
-    hand.watch(begun, dead, tasks, || hosts(&world.ecs.running()))
+    operator
+        .watch(begun, dead, tasks, || hosts(&world.ecs.running()))
         .await
 }
 
@@ -206,65 +216,72 @@ fn hosts(tasks: &[Arc<Task>]) -> Vec<String> {
     tasks.iter().map(|task| task.address.to_string()).collect()
 }
 
-/// The same by hand.
-async fn by_hand(plan: &Plan, tasks: usize) -> Result<(Times, Times)> {
+/// The scripted baseline for [`measure_entrypoint`].
+async fn measure_baseline(plan: &Plan, tasks: usize) -> Result<(Times, Times)> {
     let mut bench = Bench::new(&plan.qdrant, plan.zones)?;
     let first = bench.form(tasks).await?.to_string();
-    let hand = Hand::new()?;
-    hand.load(&first).await?;
-    hand.settled(&bench.hosts()).await?;
+    let operator = Operator::new()?;
+    operator.load(&first).await?;
+    operator.settled(&bench.hosts()).await?;
     let follower = bench.nodes.len() - 1;
-    let killed = killed_by_hand(&mut bench, &hand, follower).await?;
-    let leader = hand.leader(&bench.hosts()).await?;
+    let killed = kill_and_repair_manually(&mut bench, &operator, follower).await?;
+    let leader = operator.leader(&bench.hosts()).await?;
     let at = bench
         .nodes
         .iter()
         .position(|node| node.address.to_string() == leader);
-    let leader = killed_by_hand(&mut bench, &hand, at.context("a leader")?).await?;
+    let leader =
+        kill_and_repair_manually(&mut bench, &operator, at.context("no leader found")?).await?;
     bench.end().await;
     Ok((killed, leader))
 }
 
-/// In the best order: its copies dropped and it removed before anything is copied, for every dead
-/// address costs a transfer ten seconds.
-async fn killed_by_hand(bench: &mut Bench<'_>, hand: &Hand, victim: usize) -> Result<Times> {
+/// Drops the victim's replicas and removes its peer before any transfer starts, because each dead address delays a
+/// transfer by ten seconds.
+async fn kill_and_repair_manually(
+    bench: &mut Bench<'_>,
+    operator: &Operator,
+    victim: usize,
+) -> Result<Times> {
     let victim = bench.nodes.remove(victim);
-    let dead = hand.peer(&victim.address.to_string()).await?;
+    let dead = operator.peer(&victim.address.to_string()).await?;
     let begun = Instant::now();
     let took = || begun.elapsed().as_secs_f64();
     victim.process.signal(nix::sys::signal::Signal::SIGKILL);
     victim.process.wait().await;
-    let leader = hand.leader_but(&bench.hosts(), dead).await?;
-    let missing = hand.shards_on(&leader, dead).await?;
+    let leader = operator.leader_but(&bench.hosts(), dead).await?;
+    let missing = operator.shards_on(&leader, dead).await?;
     for shard in &missing {
         let drop = json!({"drop_replica": {"shard_id": shard, "peer_id": dead}});
-        hand.change(&leader, &drop).await?;
+        operator.change(&leader, &drop).await?;
     }
-    hand.remove(&leader, dead).await?;
+    operator.remove(&leader, dead).await?;
     let out = took();
-    let bootstrap = leader.parse().context("an address")?;
+    let bootstrap = leader.parse().context("parse the leader's address")?;
     bench.start(Some(bootstrap)).await?;
     let newest = bench.nodes.len() - 1;
     bench
-        .until("the new one votes", async |bench| bench.votes(newest).await)
+        .until("the new node to become a voter", async |bench| {
+            bench.votes(newest).await
+        })
         .await?;
     let joined = took();
     let host = bench
         .nodes
         .last()
-        .context("the new one")?
+        .context("the new node is missing")?
         .address
         .to_string();
-    let to = hand.peer(&host).await?;
+    let to = operator.peer(&host).await?;
     for shard in &missing {
-        let from = hand.active(&leader, *shard).await?.first().copied();
-        let from = from.context("an Active copy")?;
+        let from = operator.active(&leader, *shard).await?.first().copied();
+        let from = from.context("the shard has no Active replica")?;
         let copy = json!({"replicate_shard": {
             "shard_id": shard, "from_peer_id": from, "to_peer_id": to,
         }});
-        hand.change(&leader, &copy).await?;
+        operator.change(&leader, &copy).await?;
     }
-    hand.settled(&bench.hosts()).await?;
+    operator.settled(&bench.hosts()).await?;
     let copies = took();
     Ok(Times {
         out,
@@ -273,18 +290,18 @@ async fn killed_by_hand(bench: &mut Bench<'_>, hand: &Hand, victim: usize) -> Re
     })
 }
 
-/// The requests of a person, or of nobody at all: only looking.
-struct Hand {
+/// Performs the baseline's repair steps, and monitors progress in both variants.
+struct Operator {
     client: reqwest::Client,
     patient: reqwest::Client,
 }
 
-impl Hand {
+impl Operator {
     fn new() -> Result<Self> {
         let patient = reqwest::Client::builder().timeout(LIMIT).no_proxy();
         Ok(Self {
-            client: ask::client().context("build a client")?,
-            patient: patient.build().context("build a client")?,
+            client: ask::client().context("build the HTTP client")?,
+            patient: patient.build().context("build the HTTP client")?,
         })
     }
 
@@ -298,7 +315,7 @@ impl Hand {
         if !status.is_success() {
             bail!("{status}: {text}");
         }
-        serde_json::from_str(&text).context("read an answer")
+        serde_json::from_str(&text).context("parse Qdrant's response")
     }
 
     /// Creates the collection and fills it.
@@ -323,7 +340,7 @@ impl Hand {
         Ok(())
     }
 
-    /// Asks for a change of the collection's shards, again and again until it is taken.
+    /// Submits a change to the collection's shards, retrying until it is accepted.
     async fn change(&self, host: &str, body: &Value) -> Result<()> {
         let url = format!("http://{host}:6333/collections/{COLLECTION}/cluster");
         self.insist(|| self.patient.post(&url).json(body)).await
@@ -347,14 +364,16 @@ impl Hand {
 
     async fn peer(&self, host: &str) -> Result<u64> {
         let raft = ask::raft(&self.client, host, API_KEY).await;
-        Ok(raft.with_context(|| format!("{host} answers"))?.peer_id)
+        Ok(raft
+            .with_context(|| format!("{host} did not respond"))?
+            .peer_id)
     }
 
     async fn leader(&self, hosts: &[String]) -> Result<String> {
         self.leader_but(hosts, 0).await
     }
 
-    /// Waits until one of these leads by its own word, and gives its address.
+    /// Waits until one of `hosts` reports itself as leader, and returns its address.
     async fn leader_but(&self, hosts: &[String], dead: u64) -> Result<String> {
         let limit = Instant::now() + LIMIT;
         while Instant::now() < limit {
@@ -369,13 +388,13 @@ impl Hand {
             }
             tokio::time::sleep(timing::LOOK).await;
         }
-        bail!("nobody leads for a minute");
+        bail!("no leader was elected within a minute");
     }
 
     async fn shards(&self, host: &str) -> Result<Vec<(u64, u64, bool)>> {
         let path = format!("/collections/{COLLECTION}/cluster");
         let answer = ask::qdrant(&self.client, host, &path, API_KEY).await;
-        let answer = answer.with_context(|| format!("{host} answers"))?;
+        let answer = answer.with_context(|| format!("{host} did not respond"))?;
         Ok(copies(&answer))
     }
 
@@ -393,7 +412,7 @@ impl Hand {
         Ok(active.map(|(_, peer, _)| peer).collect())
     }
 
-    /// Waits until every one of these sees all copies Active and nothing on its way.
+    /// Waits until all `hosts` report every replica as Active and no transfer running.
     async fn settled(&self, hosts: &[String]) -> Result<()> {
         let limit = Instant::now() + LIMIT;
         while Instant::now() < limit {
@@ -406,7 +425,7 @@ impl Hand {
             }
             tokio::time::sleep(timing::LOOK).await;
         }
-        bail!("the copies are not complete after a minute");
+        bail!("the replicas are not complete after a minute");
     }
 
     async fn complete(&self, host: &str) -> bool {
@@ -421,8 +440,7 @@ impl Hand {
             && copies.iter().all(|(_, _, active)| *active)
     }
 
-    /// Looks at everybody who runs until the dead peer is out, all of them vote, and the copies are
-    /// complete.
+    /// Polls all running nodes until the dead peer is removed, all are voters, and the replicas are complete.
     async fn watch(
         &self,
         begun: Instant,
@@ -457,11 +475,11 @@ impl Hand {
             }
             tokio::time::sleep(timing::LOOK).await;
         }
-        bail!("not repaired after a minute: out {out:?}, in {joined:?}");
+        bail!("not repaired after a minute: removed {out:?}, joined {joined:?}");
     }
 }
 
-/// Shard, peer, and whether it is Active, of every copy in an answer.
+/// Shard id, peer id and Active flag of every replica in a response.
 fn copies(answer: &Value) -> Vec<(u64, u64, bool)> {
     let me = answer.get("peer_id").and_then(Value::as_u64);
     let rows = ["local_shards", "remote_shards"].into_iter();

@@ -1,5 +1,5 @@
-//! `bench-verification`: the latency of searches while replicas are compared without a break, against the same
-//! cluster with the controller paused, which stops the comparison. Windows of both kinds alternate.
+//! `bench-verification`: search latency while replicas are compared continuously, against the same cluster with the
+//! controller paused, which stops the comparison. The two kinds of window alternate.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::scenario::Setup;
 use crate::world::{Plan, World};
 
 const COLLECTION: &str = "bench";
-/// Each task holds a replica, so every search meets a node that is being read.
+/// Each task holds a replica, so every search hits a node that the comparison is reading.
 const TASKS: usize = 3;
 const SEARCHES: u32 = 2000;
-/// Searches start by the clock and are timed from when they were due.
+/// Searches are open-loop: they start at this interval, and latency counts from the scheduled start.
 const SPACING: Duration = Duration::from_millis(10);
-/// Searches before each window, while the pause takes effect or the throttle spends its saved time.
+/// Unmeasured searches before each window, while the pause takes effect or the throttle uses up its burst.
 const WARM_UP: u32 = 500;
 
 /// Prints p50 and p99 of each window, and the median ratios.

@@ -1,4 +1,4 @@
-//! `bench-writes`: what our patches cost a write, beside the same Qdrant without them (`QDRANT_BIN_PLAIN`).
+//! `bench-writes`: the write latency that our patches add, against the same Qdrant without them (`QDRANT_BIN_PLAIN`).
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -19,7 +19,7 @@ const WEIGHT: Weight = Weight {
     payload: 0,
 };
 
-/// Writes to two clusters in turn, so that whatever else the machine does hits both.
+/// Alternates writes between two clusters, so that background load affects both equally.
 ///
 /// # Errors
 /// When a write fails.

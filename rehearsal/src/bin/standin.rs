@@ -1,4 +1,4 @@
-//! The stand-in for Qdrant as a program; see [`rehearsal::standin`].
+//! The Qdrant stand-in as an executable; see [`rehearsal::standin`].
 
 fn main() -> std::process::ExitCode {
     rehearsal::standin::main()

@@ -1,14 +1,14 @@
-//! How a DNS view behaves, and what it counted.
+//! The settings and counters of a DNS view.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// What a view does with questions.
+/// How a view responds to queries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Answers with what is registered.
+    /// Answers with the registered records.
     Normal,
-    /// Answers for ever with what was visible when this mode was set.
+    /// Keeps answering with the records that were visible when this mode was set.
     Stale,
     /// NOERROR without any record.
     Empty,
@@ -18,11 +18,11 @@ pub enum Mode {
     ServFail,
     /// REFUSED.
     Refused,
-    /// No answer at all.
+    /// Drops the query.
     Silent,
 }
 
-/// What a service without any visible registration answers.
+/// The response for a service with no visible registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unregistered {
     /// The name does not exist.
@@ -31,7 +31,7 @@ pub enum Unregistered {
     NoRecords,
 }
 
-/// Who shares a cached answer.
+/// Which clients share a cached answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     /// Every client address has its own.
@@ -43,37 +43,34 @@ pub enum Scope {
 /// The behaviour of a view; every field may be changed at any moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Behaviour {
-    /// What it does with questions.
+    /// How it responds to queries.
     pub mode: Mode,
-    /// Most records in one answer; a larger set is answered by a random choice per question.
-    /// Cloud Map: 8.
+    /// Maximum records per answer (8 in Cloud Map). Larger sets are sampled at random for each query.
     pub max_answers: usize,
-    /// Time to live written into records, in whole seconds. A label only: nothing here expires by
-    /// it (see `positive_cache`).
+    /// The TTL written into records, in whole seconds. It does not control caching here (see `positive_cache`).
     pub ttl: Duration,
-    /// Negative time to live written into the SOA record, in whole seconds. A label only.
+    /// The negative TTL written into the SOA record, in whole seconds. It does not control caching here.
     pub negative_ttl: Duration,
     /// How long a registration stays invisible.
     pub appear_after: Duration,
     /// How long a deregistered task stays visible.
     pub vanish_after: Duration,
-    /// After an answer with records: how long the same question gets the same answer.
+    /// How long an answer with records is cached.
     pub positive_cache: Option<Duration>,
-    /// After NXDOMAIN or an answer without records: how long the same question gets the same.
+    /// How long NXDOMAIN or an empty answer is cached.
     pub negative_cache: Option<Duration>,
-    /// Who shares cached answers. Clients that do not bind an address of their own all come from
-    /// one loopback address.
+    /// Which clients share cached answers. Clients that do not bind their own address all share one loopback address.
     pub cache_scope: Scope,
-    /// Addresses of others, answered like registered ones (and named `foreign-N.<service>`).
+    /// Unrelated addresses that are returned like registered ones (and named `foreign-N.<service>`).
     pub foreign: Vec<IpAddr>,
-    /// What an empty service answers.
+    /// The response for a service with no registrations.
     pub unregistered: Unregistered,
-    /// Answers by UDP are always cut to nothing, so that clients must come back by TCP.
+    /// Truncates every UDP answer, so that clients must retry over TCP.
     pub truncate: bool,
 }
 
 impl Default for Behaviour {
-    /// Cloud Map with every setting as deployed and no delay: 8 answers, 10 s, SOA 5 s, no caches.
+    /// Cloud Map as deployed, without delays: 8 answers, a TTL of 10 s, a negative TTL of 5 s, no caching.
     fn default() -> Self {
         Self {
             mode: Mode::Normal,
@@ -93,44 +90,44 @@ impl Default for Behaviour {
 }
 
 impl Behaviour {
-    /// Sets the lag of both directions: answers show the registrations as they were this long ago.
+    /// Delays both registration and deregistration by `lag`.
     pub fn set_lag(&mut self, lag: Duration) {
         self.appear_after = lag;
         self.vanish_after = lag;
     }
 }
 
-/// Questions received, by kind, and answers given, by outcome.
+/// Queries received, by type, and answers sent, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Questions for A records.
+    /// Queries for A records.
     pub a: u64,
-    /// Questions for AAAA records.
+    /// Queries for AAAA records.
     pub aaaa: u64,
-    /// Questions for SRV records.
+    /// Queries for SRV records.
     pub srv: u64,
-    /// Questions for anything else.
+    /// Queries of any other type.
     pub other: u64,
-    /// Questions of any kind that came by TCP.
+    /// Queries of any type received over TCP.
     pub tcp: u64,
     /// Answers with records.
     pub records: u64,
-    /// Answers NOERROR without records.
+    /// NOERROR answers without records.
     pub no_records: u64,
-    /// Answers NXDOMAIN.
+    /// NXDOMAIN answers.
     pub nx_domain: u64,
-    /// Answers SERVFAIL.
+    /// SERVFAIL answers.
     pub serv_fail: u64,
-    /// Answers REFUSED.
+    /// REFUSED answers.
     pub refused: u64,
-    /// Answers cut on purpose.
+    /// Deliberately truncated answers.
     pub truncated: u64,
-    /// Questions left without an answer.
+    /// Dropped queries.
     pub silent: u64,
 }
 
 impl Counts {
-    /// All questions.
+    /// The total number of queries.
     pub fn questions(&self) -> u64 {
         self.a + self.aaaa + self.srv + self.other
     }

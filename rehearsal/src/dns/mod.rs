@@ -1,5 +1,5 @@
-//! Cloud Map on loopback: a DNS server for the one service under rehearsal, which can lie the way
-//! real ones do.
+//! Simulates Cloud Map: a loopback DNS server for the service under test, which can return stale or wrong answers as
+//! real servers do.
 //!
 //! - [`Registry`] holds what is registered; the scheduler calls [`Registry::register`] when a task
 //!   starts and [`Registry::deregister`] when it stops, and changes the [`Behaviour`] at any moment.
@@ -20,7 +20,7 @@
 //! # server.stop().await; Ok(()) }
 //! ```
 //!
-//! It must not know anything about tasks beyond their id and address.
+//! This module knows nothing about tasks beyond their id and address.
 
 mod behaviour;
 mod registry;
@@ -31,19 +31,19 @@ pub use behaviour::{Behaviour, Counts, Mode, Scope, Unregistered};
 pub use registry::Registry;
 pub use server::{Server, ServerError};
 
-/// Why a registry refused a call.
+/// An invalid argument to a [`Registry`] call.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
-    /// The service's name is no DNS name.
-    #[error("`{name}` is no DNS name for a service: {why}")]
+    /// The service name is not a valid DNS name.
+    #[error("`{name}` is not a valid DNS name for a service: {why}")]
     Service {
         /// The name given.
         name: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         why: String,
     },
-    /// A task id is no DNS label, so that `<task>.<service>` cannot exist.
-    #[error("task id `{task}` is no DNS label: 1 to 63 letters, digits or `-`")]
+    /// The task id is not a valid DNS label, so `<task>.<service>` cannot exist.
+    #[error("task id `{task}` is not a valid DNS label: use 1 to 63 letters, digits or `-`")]
     Task {
         /// The id given.
         task: String,

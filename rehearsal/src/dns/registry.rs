@@ -1,4 +1,4 @@
-//! The handle through which the scheduler registers tasks and scenarios change what DNS says.
+//! The handle through which the scheduler registers tasks and scenarios inject DNS faults.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,8 +12,8 @@ use super::RegistryError;
 use super::behaviour::{Behaviour, Counts};
 use super::zone::{Question, Reply, Zone};
 
-/// The registrations of one service. Clones share one state; every call takes effect at once (what
-/// clients see of it is the [`Behaviour`]'s business).
+/// The registrations of one service. Clones share their state. Changes apply immediately, but [`Behaviour`] determines
+/// when clients see them.
 #[derive(Clone)]
 pub struct Registry {
     zone: Arc<Mutex<Zone>>,
@@ -23,11 +23,11 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// A registry of a service with this absolute DNS name. `port` is written into SRV records;
-    /// `seed` decides the random choice among more than 8 tasks.
+    /// Creates a registry for the service with this absolute DNS name. `port` is written into SRV records; `seed`
+    /// determines the random sample when there are more than 8 tasks.
     ///
     /// # Errors
-    /// A name that is no DNS name.
+    /// When `service` is not a valid DNS name.
     pub fn new(service: &str, port: u16, seed: u64) -> Result<Self, RegistryError> {
         let refuse = |why: String| RegistryError::Service {
             name: service.to_owned(),
@@ -47,10 +47,10 @@ impl Registry {
         })
     }
 
-    /// Registers a task. A task that is registered already moves to the new address.
+    /// Registers a task, or updates its address if it is already registered.
     ///
     /// # Errors
-    /// A task id that is no DNS label.
+    /// When the task id is not a valid DNS label.
     pub fn register(&self, task: &str, address: IpAddr) -> Result<(), RegistryError> {
         let label = (1..=63).contains(&task.len())
             && task.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
@@ -63,23 +63,23 @@ impl Registry {
         Ok(())
     }
 
-    /// Takes a task out; false when it was not registered.
+    /// Deregisters a task. Returns false if it was not registered.
     pub fn deregister(&self, task: &str) -> bool {
         self.zone().deregister(task, self.now())
     }
 
-    /// What is registered now, by task id, whatever clients see of it.
+    /// The current registrations by task id, regardless of what clients see.
     pub fn registered(&self) -> BTreeMap<String, IpAddr> {
         self.zone().registered()
     }
 
-    /// Changes the behaviour of all views, and what views opened later begin with. The closure runs
-    /// once per view, and must not call this registry.
+    /// Changes the behaviour of all existing and future views. The closure runs once per view and must not call this
+    /// registry.
     pub fn change(&self, mut change: impl FnMut(&mut Behaviour)) {
         self.zone().change(self.now(), &mut change);
     }
 
-    /// Changes the behaviour of one view, which needs no server yet.
+    /// Changes the behaviour of one view, even if it has no server yet.
     pub fn change_view(&self, view: &str, mut change: impl FnMut(&mut Behaviour)) {
         self.zone().change_view(view, self.now(), &mut change);
     }
@@ -89,17 +89,17 @@ impl Registry {
         self.zone().behaviour(view).clone()
     }
 
-    /// Forgets all cached answers.
+    /// Clears all cached answers.
     pub fn clear_caches(&self) {
         self.zone().clear_caches();
     }
 
-    /// Questions and answers of all views together.
+    /// Query and answer counts, summed over all views.
     pub fn counts(&self) -> Counts {
         self.zone().counts(None)
     }
 
-    /// Questions and answers of one view.
+    /// Query and answer counts of one view.
     pub fn view_counts(&self, view: &str) -> Counts {
         self.zone().counts(Some(view))
     }

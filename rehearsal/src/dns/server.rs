@@ -1,4 +1,4 @@
-//! The sockets of one view: reads questions, asks the registry, writes answers.
+//! Serves one view of the registry over UDP and TCP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,13 +22,13 @@ use super::behaviour::Behaviour;
 use super::registry::Registry;
 use super::zone::{Kind, Question, Reply};
 
-/// How long a TCP connection may stay without a question.
+/// Idle timeout of a TCP connection.
 const TCP_IDLE: Duration = Duration::from_secs(5);
 
 /// Answers waiting to be written per TCP connection.
 const TCP_BUFFER: usize = 16;
 
-/// Tries to find a port that is free for UDP and TCP alike, when any will do.
+/// Attempts to find an ephemeral port that is free for both UDP and TCP.
 const PORT_TRIES: u32 = 20;
 
 /// Largest answer by UDP for clients that allow more than 512 bytes (DNS flag day 2020).
@@ -37,12 +37,12 @@ const UDP_PAYLOAD: u16 = 1232;
 /// Why a server could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The address cannot be had.
+    /// The address could not be bound.
     #[error("opening a DNS server at {address}")]
     Bind {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// The system's reason.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -55,10 +55,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Opens a server for a view of the registry. Port 0 takes a free one.
+    /// Starts a server for a view of the registry. Port 0 selects a free port.
     ///
     /// # Errors
-    /// The address is taken or not ours.
+    /// When the address is in use or not local.
     pub async fn bind(
         address: SocketAddr,
         registry: Registry,
@@ -79,15 +79,15 @@ impl Server {
         Ok(Self { address, inner })
     }
 
-    /// Where it answers.
+    /// The address it listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Closes the sockets and waits until they are closed, so that the address can be had again.
+    /// Closes the sockets and waits until the address can be bound again.
     pub async fn stop(mut self) {
         if let Err(error) = self.inner.shutdown_gracefully().await {
-            tracing::warn!(%error, address = %self.address, "closing a DNS server");
+            tracing::warn!(%error, address = %self.address, "failed to close a DNS server");
         }
     }
 }
@@ -125,7 +125,7 @@ impl RequestHandler for Handler {
         match self.respond(request, response).await {
             Ok(info) => info,
             Err(error) => {
-                tracing::warn!(%error, view = self.view, "answering a DNS question");
+                tracing::warn!(%error, view = self.view, "failed to answer a DNS query");
                 unsent(request)
             }
         }
@@ -221,7 +221,7 @@ fn seconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_secs()).unwrap_or(u32::MAX)
 }
 
-/// What the library wants to know about an answer that was not sent.
+/// The `ResponseInfo` that the DNS library requires even when no response was sent.
 fn unsent(request: &Request) -> ResponseInfo {
     let metadata = Metadata::new(
         request.metadata.id,

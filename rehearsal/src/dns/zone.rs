@@ -1,5 +1,5 @@
-//! What the stand-in answers, as a function of registrations, behaviour and time. No sockets and no
-//! clock: moments are durations since the registry began.
+//! Computes DNS answers from the registrations, the behaviour and the time. It uses no sockets or clock: times are
+//! durations since the registry was created.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use rand::seq::SliceRandom;
 
 use super::behaviour::{Behaviour, Counts, Mode, Scope, Unregistered};
 
-/// The record type asked for.
+/// The queried record type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Kind {
     A,
@@ -20,7 +20,6 @@ pub(super) enum Kind {
     Other,
 }
 
-/// One question.
 #[derive(Debug, Clone)]
 pub(super) struct Question {
     /// The client's address, without port.
@@ -59,7 +58,7 @@ struct CacheKey {
     kind: Kind,
 }
 
-/// A behaviour, and since when it is stale.
+/// A behaviour, and the time at which it became stale.
 #[derive(Clone, Default)]
 struct Setting {
     behaviour: Behaviour,
@@ -88,7 +87,7 @@ pub(super) struct Zone {
     /// Lower case, absolute.
     service: String,
     entries: Vec<Entry>,
-    /// What views that are first asked later begin with.
+    /// The initial setting for views created later.
     setting: Setting,
     views: BTreeMap<String, View>,
     random: StdRng,
@@ -115,7 +114,7 @@ impl Zone {
         });
     }
 
-    /// Whether the task was registered.
+    /// Returns whether the task was registered.
     pub fn deregister(&mut self, task: &str, at: Duration) -> bool {
         let mut found = false;
         for entry in &mut self.entries {
@@ -127,7 +126,7 @@ impl Zone {
         found
     }
 
-    /// What is registered now, whatever the views show.
+    /// The current registrations, regardless of what the views show.
     pub fn registered(&self) -> BTreeMap<String, IpAddr> {
         self.entries
             .iter()
@@ -136,7 +135,7 @@ impl Zone {
             .collect()
     }
 
-    /// Changes all views, and what later views begin with.
+    /// Changes all existing and future views.
     pub fn change(&mut self, at: Duration, change: &mut dyn FnMut(&mut Behaviour)) {
         self.setting.change(at, change);
         for view in self.views.values_mut() {
@@ -181,7 +180,7 @@ impl Zone {
         })
     }
 
-    /// Answers a question that came to a view, and counts both.
+    /// Answers a query for a view and updates its counters.
     pub fn answer(&mut self, view: &str, question: Question, at: Duration) -> Reply {
         let (kind, tcp) = (question.kind, question.tcp);
         let reply = self.reply(view, question, at);
@@ -293,7 +292,7 @@ impl Zone {
     }
 }
 
-/// The addresses of the family asked for, each once, at most so many.
+/// Up to `most` distinct addresses of the queried family.
 fn addresses(visible: Vec<(String, IpAddr)>, kind: Kind, most: usize) -> Reply {
     let mut found = Vec::new();
     for (_, address) in visible {

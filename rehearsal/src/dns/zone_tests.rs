@@ -1,4 +1,4 @@
-//! Answers over time, without sockets and without waiting.
+//! Tests of how answers change over time, using a simulated clock.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ fn zone(change: impl Fn(&mut Behaviour)) -> Zone {
 }
 
 #[test]
-fn lag_shows_the_past() {
+fn lag_delays_registrations() {
     let mut zone = zone(|b| b.set_lag(s(10)));
     zone.register("a", ip(1), s(0));
     zone.register("b", ip(2), s(5));
@@ -67,7 +67,7 @@ fn lag_may_differ_by_direction_and_a_task_may_move() {
 }
 
 #[test]
-fn eight_of_many_in_a_choice_that_the_seed_decides() {
+fn answers_are_a_seeded_sample_of_eight() {
     let mut runs = Vec::new();
     for seed in [7, 7, 8] {
         let mut zone = Zone::new(SERVICE.to_owned(), seed);
@@ -102,7 +102,7 @@ fn stale_is_frozen_until_it_ends() {
 }
 
 #[test]
-fn negative_answers_stick_for_the_view_or_the_client() {
+fn negative_answers_are_cached_per_view_or_per_client() {
     for (scope, other_client_sees_it) in [(Scope::View, false), (Scope::Client, true)] {
         let mut zone = zone(|b| {
             b.negative_cache = Some(s(15));
@@ -153,7 +153,7 @@ fn forced_negatives_outlast_the_mode_and_failures_do_not() {
 }
 
 #[test]
-fn positive_answers_stick_when_told() {
+fn positive_answers_are_cached_when_configured() {
     let mut zone = zone(|b| b.positive_cache = Some(s(10)));
     zone.register("a", ip(1), s(0));
     ask(&mut zone, s(0));

@@ -1,8 +1,6 @@
-//! The agent endpoint of every task (`$ECS_AGENT_URI`): task scale-in protection.
-//! Owns: who is protected and for how long, and what the endpoint answers. Must not: start or stop
-//! anything.
+//! Simulates the ECS agent endpoint (`$ECS_AGENT_URI`) for task scale-in protection.
 //!
-//! Shapes and status codes: facts, section 2, and the agent's own handlers (failures are 200).
+//! Response bodies and status codes follow the agent's own handlers, which report a `failure` with status 200.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -22,17 +20,17 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::lock;
 use crate::timing;
 
-/// Protection without a stated time.
+/// Protection period when the request specifies none.
 const DEFAULT_MINUTES: i64 = 120;
-/// Longest protection.
+/// Maximum protection period.
 const MOST_MINUTES: i64 = 2880;
 
 /// How the endpoint behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// As ECS does it: refuses when a deployment or scale-in is blocked.
+    /// Like ECS: refuses protection that would block a deployment or scale-in.
     Ecs,
-    /// Tasks are not told of it at all.
+    /// Tasks get no `ECS_AGENT_URI`.
     Absent,
     /// Every request gets this status code: 400, 403 or 500.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests set it"))]
@@ -42,13 +40,12 @@ pub(crate) enum Mode {
     Blocked,
 }
 
-/// Knows whether a deployment stands in the way of protection.
+/// Decides whether protecting a task would block a deployment.
 pub(super) trait Blocks: Send + Sync {
     /// Whether ECS refuses to protect this task now.
     fn refuses(&self, task: &str) -> bool;
 }
 
-/// The running endpoint.
 pub(crate) struct Agent {
     at: SocketAddr,
     shared: Arc<Shared>,
@@ -57,7 +54,7 @@ pub(crate) struct Agent {
 
 struct Shared {
     mode: Mutex<Mode>,
-    /// Until when, by task ARN.
+    /// Expiry of protection, by task ARN.
     protected: Mutex<HashMap<String, Instant>>,
     /// ARN by the id in the task's own URI.
     known: Mutex<HashMap<String, String>>,
@@ -105,25 +102,25 @@ impl Agent {
         })
     }
 
-    /// Who is asked whether something is blocked; once.
+    /// Sets the scheduler to consult about blocked deployments. Only the first call has an effect.
     pub(super) fn ask(&self, blocks: Weak<dyn Blocks>) {
         let _ = self.shared.blocks.set(blocks);
     }
 
-    /// Changes the behaviour. Tasks that run keep the environment they were given.
+    /// Changes the mode. Running tasks keep their environment.
     #[cfg(test)]
     fn set(&self, mode: Mode) {
         *lock(&self.shared.mode) = mode;
     }
 
-    /// Makes a task known and returns its `ECS_AGENT_URI`, where there is one.
+    /// Registers a task and returns its `ECS_AGENT_URI`, unless the endpoint is absent.
     pub(crate) fn publish(&self, id: &str, arn: &str) -> Option<String> {
         lock(&self.shared.known).insert(id.into(), arn.into());
-        let there = *lock(&self.shared.mode) != Mode::Absent;
-        there.then(|| format!("http://{}/api/{id}", self.at))
+        let enabled = *lock(&self.shared.mode) != Mode::Absent;
+        enabled.then(|| format!("http://{}/api/{id}", self.at))
     }
 
-    /// Lets this much time pass for every protection that is in force.
+    /// Brings the expiry of every active protection forward by `time`.
     pub(crate) fn skip(&self, time: Duration) {
         let now = Instant::now();
         for until in lock(&self.shared.protected).values_mut() {
@@ -145,8 +142,8 @@ impl Shared {
             .filter(|left| !left.is_zero())
     }
 
-    /// `{"protection": …}` as it stands.
-    fn stands(&self, arn: &str) -> Value {
+    /// The `{"protection": …}` response for the task's current state.
+    fn protection_json(&self, arn: &str) -> Value {
         let left = self.left(arn);
         let date = left.map(|left| {
             let until = jiff::Timestamp::now().checked_add(left).ok();
@@ -157,8 +154,8 @@ impl Shared {
         }})
     }
 
-    /// The task's ARN, or what is answered instead.
-    fn greet(&self, id: &str) -> Result<String, Box<Response>> {
+    /// The task's ARN, or the error response to send.
+    fn task_arn_or_error(&self, id: &str) -> Result<String, Box<Response>> {
         let mode = *lock(&self.mode);
         match mode {
             Mode::Answers(code) => {
@@ -169,7 +166,7 @@ impl Shared {
                     _ => (StatusCode::INTERNAL_SERVER_ERROR, "ServerException"),
                 };
                 let arn = arn.unwrap_or_default();
-                Err(Box::new(error(code, &arn, name, "so it was told")))
+                Err(Box::new(error(code, &arn, name, "injected failure")))
             }
             Mode::Ecs | Mode::Absent | Mode::Blocked => {
                 let known = lock(&self.known).get(id).cloned();
@@ -200,8 +197,8 @@ fn error(code: StatusCode, arn: &str, name: &str, why: &str) -> Response {
 }
 
 async fn current(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
-    match shared.greet(&id) {
-        Ok(arn) => Json(shared.stands(&arn)).into_response(),
+    match shared.task_arn_or_error(&id) {
+        Ok(arn) => Json(shared.protection_json(&arn)).into_response(),
         Err(other) => *other,
     }
 }
@@ -222,7 +219,7 @@ async fn change(
     let Ok(request) = serde_json::from_str::<Request>(&body) else {
         return bad("", "UpdateTaskProtection: failed to decode request");
     };
-    let arn = match shared.greet(&id) {
+    let arn = match shared.task_arn_or_error(&id) {
         Ok(arn) => arn,
         Err(other) => return *other,
     };
@@ -234,7 +231,7 @@ async fn change(
     };
     if !enabled {
         lock(&shared.protected).remove(&arn);
-        return Json(shared.stands(&arn)).into_response();
+        return Json(shared.protection_json(&arn)).into_response();
     }
     let minutes = request.expires_in_minutes.unwrap_or(DEFAULT_MINUTES);
     let Some(minutes) = u32::try_from(minutes)
@@ -250,7 +247,7 @@ async fn change(
     }
     let until = Instant::now() + timing::MINUTE * minutes;
     lock(&shared.protected).insert(arn.clone(), until);
-    Json(shared.stands(&arn)).into_response()
+    Json(shared.protection_json(&arn)).into_response()
 }
 
 #[cfg(test)]
@@ -260,7 +257,7 @@ mod tests {
     const ARN: &str = "arn:aws:ecs:eu-central-1:111122223333:task/rehearsal/0";
 
     async fn agent(mode: Mode) -> (Agent, String) {
-        // Keeps the port from other tests; a listener with SO_REUSEADDR can still bind it.
+        // Reserves the port against other tests; a listener with SO_REUSEADDR can still bind it.
         let reserved = tokio::net::TcpSocket::new_v4().unwrap();
         reserved.set_reuseaddr(true).unwrap();
         reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -278,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_given_and_given_back() {
+    async fn protection_can_be_enabled_and_disabled() {
         let (agent, url) = agent(Mode::Ecs).await;
         let (code, on) = put(&url, r#"{"ProtectionEnabled":true,"ExpiresInMinutes":60}"#).await;
         let on = &on["protection"];
@@ -331,7 +328,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_fails_as_it_is_told() {
+    async fn injected_failures_are_returned() {
         let (agent, url) = agent(Mode::Answers(403)).await;
         let (code, body) = put(&url, r#"{"ProtectionEnabled":true}"#).await;
         assert_eq!(

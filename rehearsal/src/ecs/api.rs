@@ -1,5 +1,5 @@
-//! The calls of the ECS API that a task makes, `DescribeServices`, `DescribeTasks` and `StopTask`, and the task's credentials.
-//! Owns: the answers. Must not: change the service, or verify a signature.
+//! Simulates the ECS API calls that a task makes (`DescribeServices`, `DescribeTasks`, `StopTask`) and the task
+//! credentials endpoint. Signatures are checked for form only.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -19,9 +19,9 @@ use super::deployment::Percent;
 use super::metadata;
 use crate::lock;
 
-/// Where the task's credentials are, below the API's own address.
+/// Path of the credentials endpoint on the API's address.
 const CREDENTIALS: &str = "/credentials";
-/// What `X-Amz-Target` must say.
+/// Accepted values of `X-Amz-Target`.
 const DESCRIBE: &str = "AmazonEC2ContainerServiceV20141113.DescribeServices";
 const DESCRIBE_TASKS: &str = "AmazonEC2ContainerServiceV20141113.DescribeTasks";
 const STOP_TASK: &str = "AmazonEC2ContainerServiceV20141113.StopTask";
@@ -32,11 +32,11 @@ type StopTask = Box<dyn Fn(&str) -> Option<()> + Send>;
 /// How the API behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// It answers.
+    /// Requests succeed.
     Answers,
     /// The task role does not permit it.
     Denies,
-    /// Connections are refused: no path to it.
+    /// Connections are refused.
     Unreachable,
     /// Tasks have neither endpoint nor credentials.
     Absent,
@@ -45,15 +45,14 @@ pub(crate) enum Mode {
 /// One deployment of the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Deployment {
-    /// Its number.
     pub id: u32,
     /// Revision of its task definition.
     pub revision: u32,
-    /// How many it should have.
+    /// Desired task count.
     pub desired: usize,
-    /// Whose containers run, healthy or not.
+    /// Tasks whose containers are running, healthy or not.
     pub running: usize,
-    /// Others: a task starts at once here, so there are none.
+    /// Always 0, because simulated tasks start instantly.
     pub pending: usize,
 }
 
@@ -66,13 +65,12 @@ pub(crate) struct Description {
     pub status: &'static str,
     /// Desired count.
     pub desired: usize,
-    /// Bounds.
+    /// Minimum healthy and maximum percent.
     pub percent: Percent,
-    /// The primary one first.
+    /// The primary deployment comes first.
     pub deployments: Vec<Deployment>,
 }
 
-/// The running stub.
 pub(crate) struct Api {
     at: SocketAddr,
     shared: Arc<Shared>,
@@ -84,7 +82,7 @@ struct Shared {
     described: Mutex<Option<Description>>,
     /// The deployment of each task, by its ARN.
     launched: Mutex<HashMap<String, u32>>,
-    /// Without it the task role lacks that right.
+    /// `None` means that the task role lacks `ecs:StopTask`.
     stop_task: Mutex<Option<StopTask>>,
 }
 
@@ -108,7 +106,7 @@ impl Api {
         Ok(api)
     }
 
-    /// Changes the behaviour. Tasks that run keep the environment they were given.
+    /// Changes the mode. Running tasks keep their environment.
     ///
     /// # Errors
     /// When the address cannot be bound again.
@@ -140,12 +138,12 @@ impl Api {
         *lock(&self.shared.stop_task) = Some(stop);
     }
 
-    /// What it says from now on.
+    /// Sets the response to `DescribeServices`.
     pub(super) fn describe(&self, description: Description) {
         *lock(&self.shared.described) = Some(description);
     }
 
-    /// Environment of a task that may call it.
+    /// The environment variables that a task needs to call the API.
     pub(super) fn env(&self) -> Vec<(&'static str, String)> {
         let mut env = vec![("AWS_REGION", metadata::REGION.to_owned())];
         if *lock(&self.shared.mode) != Mode::Absent {
@@ -181,7 +179,7 @@ async fn credentials() -> Response {
 }
 
 #[derive(Debug, Default, Deserialize)]
-struct Asked {
+struct ApiRequest {
     #[serde(default)]
     cluster: Option<String>,
     #[serde(default)]
@@ -195,7 +193,7 @@ async fn call(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Strin
     let mode = *lock(&shared.mode);
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let signed = header("authorization").is_some_and(signed);
-    let asked: Result<Asked, _> = serde_json::from_str(&body);
+    let asked: Result<ApiRequest, _> = serde_json::from_str(&body);
     let bad = |name: &str, why: &str| {
         let body = json!({"__type": name, "message": why});
         (StatusCode::BAD_REQUEST, Json(body)).into_response()
@@ -257,7 +255,7 @@ fn signed(header: &str) -> bool {
         })
 }
 
-fn answer(description: &Description, asked: &Asked) -> Value {
+fn answer(description: &Description, asked: &ApiRequest) -> Value {
     let (mut services, mut failures) = (Vec::new(), Vec::new());
     let cluster = asked.cluster.as_deref().unwrap_or("default");
     let here = cluster == metadata::CLUSTER || cluster == metadata::cluster_arn();
@@ -344,7 +342,7 @@ mod tests {
     }
 
     async fn start(mode: Mode) -> (Api, String) {
-        // Keeps the port from other tests; a listener with SO_REUSEADDR can still bind it.
+        // Reserves the port against other tests; a listener with SO_REUSEADDR can still bind it.
         let reserved = tokio::net::TcpSocket::new_v4().unwrap();
         reserved.set_reuseaddr(true).unwrap();
         reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -390,7 +388,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_wants_a_signature_and_fails_as_it_is_told() {
+    async fn requires_a_signature_and_returns_injected_failures() {
         let (api, url) = start(Mode::Answers).await;
         for bad in [
             None,
@@ -410,7 +408,7 @@ mod tests {
             (400, &json!("AccessDeniedException"))
         );
         api.set(Mode::Unreachable).unwrap();
-        // The listener goes when its task is next polled.
+        // The listener closes only when its Tokio task is next polled.
         loop {
             match ask(&url, Some(SIGNATURE)).await {
                 Err(error) if error.is_connect() => break,

@@ -1,9 +1,8 @@
-//! Tasks cut off from the network: packets to them and of theirs vanish without an answer, as from a
-//! security group or a dead host. A stopped process alone still takes connections (its kernel does).
-//! Owns: the packet filter's rules of one cut. Must not: know what a cluster is.
+//! Network partitions, implemented with nftables. Packets to and from isolated tasks are dropped silently, as by a
+//! security group or a dead host. SIGSTOP cannot simulate this, because the kernel still accepts connections.
 //!
-//! On loopback every request goes to the address of whom it asks and comes from 127.0.0.1, so an address
-//! tells who is asked, and the group of the sender's process who asks.
+//! On loopback every request comes from 127.0.0.1, so the rules identify the receiver by destination address and the
+//! sender by the group id of its process.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -17,18 +16,18 @@ use anyhow::{Context, Result, bail};
 use super::network::Network;
 use super::task::{GROUPS, Task};
 
-/// A cut; it ends when this is dropped.
+/// A network partition that heals when dropped.
 #[derive(Debug)]
 pub(crate) struct Cut {
     table: String,
 }
 
 impl Cut {
-    /// Cuts these tasks off from everybody but each other: also from DNS and the ECS API, not from what
-    /// their own hosts answer.
+    /// Isolates these tasks from other tasks, DNS and the ECS API. They can still reach each other and the host-local
+    /// metadata and agent endpoints.
     ///
     /// # Errors
-    /// When the packet filter refuses.
+    /// When nftables rejects the rules.
     pub(crate) fn off(tasks: &[Arc<Task>], network: &Network) -> Result<Self> {
         let who: Vec<_> = tasks.iter().map(|t| (t.address, t.group())).collect();
         Self::between(&who, network.metadata().ip())
@@ -37,9 +36,9 @@ impl Cut {
     /// Drops new connections from one task to another at these ports, as a deleted security group rule does.
     ///
     /// # Errors
-    /// When the packet filter refuses.
+    /// When nftables rejects the rules.
     pub(crate) fn ports(tasks: &[Arc<Task>], ports: &BTreeSet<u64>) -> Result<Self> {
-        let first = tasks.first().context("there is no task")?;
+        let first = tasks.first().context("no tasks to isolate")?;
         let table = format!("rehearsal_ports_{}", first.address.to_bits());
         let mut rules = String::new();
         for (from, to) in tasks
@@ -61,10 +60,10 @@ impl Cut {
 
     fn between(who: &[(Ipv4Addr, u32)], host: IpAddr) -> Result<Self> {
         let Some((first, _)) = who.first() else {
-            bail!("nobody to cut off");
+            bail!("no tasks to isolate");
         };
         let [net, range, third, fourth] = first.octets();
-        // Rehearsals may run side by side, each in a range of its own.
+        // Rehearsals may run concurrently, each in its own address range.
         let table = format!("rehearsal_{net}_{range}_{third}_{fourth}");
         let list = |each: fn(&(Ipv4Addr, u32)) -> String| {
             let all: Vec<String> = who.iter().map(each).collect();
@@ -75,8 +74,8 @@ impl Cut {
             format!("meta skgid {{ {groups} }}"),
             "meta skgid 0-4294967295",
         );
-        // The last rule: what a process has given up its kernel goes on sending, in nobody's name. Of
-        // the others that is no more than the end of a connection.
+        // The last rule drops packets that the kernel still sends for closed sockets, which have no group id. Tasks
+        // that are not isolated lose only the tail of a closed connection to it.
         nft(&format!(
             "table ip {table} {{\nchain cut {{\ntype filter hook output priority 0; policy accept;\n\
              ip daddr {{ {addresses} }} {theirs} accept\n\
@@ -90,7 +89,7 @@ impl Cut {
         Ok(Self { table })
     }
 
-    /// Why nothing can be cut off on this machine, if so.
+    /// The reason why this machine cannot simulate partitions, if any.
     pub(crate) fn cannot() -> Option<String> {
         let at = Ipv4Addr::new(127, 255, 0, 1);
         let probe = || {
@@ -105,7 +104,7 @@ impl Cut {
 
 impl Drop for Cut {
     fn drop(&mut self) {
-        // Nobody is left who could do more about a refusal; the rules name no address of others.
+        // A failure cannot be handled here, and leftover rules only affect this rehearsal's addresses.
         let _gone = nft(&format!("delete table ip {}\n", self.table));
     }
 }
@@ -121,7 +120,7 @@ fn nft(rules: &str) -> Result<()> {
     if let Some(mut stdin) = child.stdin.take() {
         stdin
             .write_all(rules.as_bytes())
-            .context("give nft rules")?;
+            .context("write the rules to nft")?;
     }
     let Output { status, stderr, .. } = child.wait_with_output().context("wait for nft")?;
     if !status.success() {
@@ -138,16 +137,16 @@ mod tests {
 
     use super::*;
 
-    /// Whether a shell script succeeds that runs as this group.
+    /// Whether a shell script succeeds when run with this group id.
     fn runs(group: u32, script: &str) -> bool {
         let mut shell = Command::new("bash");
         let ended = shell.args(["-c", script]).gid(group).stderr(Stdio::null());
         ended.status().unwrap().success()
     }
 
-    /// Of three tasks the first two are cut off together.
+    /// The first two of three tasks are isolated together.
     #[test]
-    fn who_is_cut_off_reaches_nobody_and_is_reached_by_nobody() {
+    fn a_partition_blocks_traffic_in_both_directions() {
         if let Some(why) = Cut::cannot() {
             eprintln!("skipped: {why}");
             return;
@@ -165,7 +164,7 @@ mod tests {
         let asks = |from, to| connects(from, to, 20.0);
         let blocked = |from, to| !connects(from, to, 0.5);
         assert!(asks(0, 2) && asks(2, 0));
-        // What it has begun to say before it was cut off, and gives up: nobody hears the rest.
+        // On a connection opened before the partition, data sent during it must not arrive, even after a close.
         let to = servers[2].local_addr().unwrap();
         let (ip, port) = (to.ip(), to.port());
         let script = format!(
@@ -182,12 +181,15 @@ mod tests {
             }
         };
         let cut = Cut::between(&who[..2], at(9).into()).unwrap();
-        // Waiting closes its input, and only then it goes on.
+        // `wait` closes the script's stdin, which lets it continue.
         assert!(speaker.wait().unwrap().success());
         heard
             .set_read_timeout(Some(Duration::from_secs(1)))
             .unwrap();
-        assert!(heard.read(&mut [0; 6]).is_err(), "it was heard after all");
+        assert!(
+            heard.read(&mut [0; 6]).is_err(),
+            "data crossed the partition"
+        );
         assert!(blocked(0, 2) && blocked(2, 0) && asks(0, 1) && asks(0, 0));
         drop(cut);
         assert!(asks(0, 2) && asks(2, 0));

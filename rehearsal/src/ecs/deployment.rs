@@ -1,14 +1,13 @@
-//! What the service scheduler of ECS does next, as a function of what it sees.
-//! Owns: that decision. Must not: start, stop or ask anything, or draw lots.
+//! The ECS service scheduler's next step, as a pure, deterministic function of the service's state.
 //!
-//! After the Developer Guide: deployment-type-ecs (the percentages and their rounding, unhealthy
+//! Based on the ECS Developer Guide: deployment-type-ecs (the percentages and their rounding, unhealthy
 //! tasks keep their revision), ecs_services (unhealthy tasks, surplus tasks at random),
 //! service-rebalancing, task-scale-in-protection, task-maintenance (a replacement runs, and need not be healthy,
 //! before a retired task is stopped).
 //!
-//! Where it says nothing, this takes what is worse for us: a task that is being stopped makes room for the
-//! next at once; protection saves neither an unhealthy nor a retired task, and is refused as soon as more tasks than
-//! desired would have it. Throttled launches are not modelled.
+//! Where the guide is unspecific, this assumes the worst case: a stopping task frees its slot immediately, scale-in
+//! protection covers neither unhealthy nor retired tasks, and protection is refused as soon as more tasks than desired
+//! would have it. Launch throttling is not modelled.
 
 use std::collections::BTreeMap;
 
@@ -21,70 +20,65 @@ pub(crate) struct Percent {
     pub maximum: usize,
 }
 
-/// What is wanted of the service.
+/// The desired state of the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Service {
     /// `desiredCount`.
     pub desired: usize,
     /// The number of the primary deployment.
     pub primary: u32,
-    /// Bounds of a deployment.
     pub percent: Percent,
     /// `availabilityZoneRebalancing`.
     pub rebalancing: bool,
 }
 
 impl Service {
-    /// So many healthy tasks are left alone: rounded up.
+    /// Minimum number of healthy tasks, rounded up.
     pub(crate) fn floor(&self) -> usize {
         (self.desired * self.percent.minimum).div_ceil(100)
     }
 
-    /// So many tasks may exist: rounded down.
+    /// Maximum number of tasks, rounded down.
     pub(crate) fn ceiling(&self) -> usize {
         self.desired * self.percent.maximum / 100
     }
 }
 
-/// What load balancer and container health check say of a task together.
+/// The combined result of the load balancer and container health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Health {
     /// Not healthy yet, or within its grace period.
     Pending,
-    /// Counts for the deployment.
+    /// Counts towards the deployment's healthy tasks.
     Healthy,
     /// To be replaced.
     Unhealthy,
 }
 
-/// A task that is neither over nor asked to stop.
+/// A task that has not exited and is not being stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// Task number.
     pub task: usize,
     /// The deployment that launched it. Two deployments can have the same task definition.
     pub deployment: u32,
     /// Index of its zone.
     pub zone: usize,
-    /// How it is.
     pub health: Health,
-    /// Scale-in protection holds.
+    /// Whether it has scale-in protection.
     pub protected: bool,
-    /// Fargate retires it.
+    /// Whether Fargate has scheduled it for retirement.
     pub retired: bool,
 }
 
 /// The service at one moment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
-    /// Its tasks.
     pub tasks: Vec<Seen>,
-    /// Deployments of tasks that were asked to stop or have ended so lately that their places are
-    /// not free yet.
+    /// The deployment of each task that began stopping or exited so recently that it still occupies a slot.
     pub leaving: Vec<u32>,
-    /// Deployments, other than the primary one, of tasks that have failed and were not replaced yet.
+    /// The deployment of each failed task that awaits replacement, excluding the primary deployment.
     pub owed: Vec<u32>,
-    /// Zones that take tasks now.
+    /// Zones that currently accept new tasks.
     pub zones: Vec<usize>,
 }
 
@@ -93,11 +87,11 @@ pub(crate) struct Snapshot {
 pub(crate) enum Why {
     /// A check failed for longer than the grace period.
     Unhealthy,
-    /// A newer deployment takes its place.
+    /// A newer deployment replaces it.
     Deployment,
     /// There are more tasks than desired.
     Surplus,
-    /// Fargate retires it.
+    /// Fargate is retiring it.
     Retired,
 }
 
@@ -105,47 +99,40 @@ impl std::fmt::Display for Why {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Unhealthy => "it is unhealthy",
-            Self::Deployment => "the deployment goes on",
-            Self::Retired => "Fargate retires it",
-            Self::Surplus => "more tasks run than desired",
+            Self::Deployment => "a new deployment replaces it",
+            Self::Retired => "Fargate is retiring it",
+            Self::Surplus => "more tasks are running than desired",
         })
     }
 }
 
-/// One step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Start a task of this deployment in this zone.
-    Launch {
-        /// Its deployment.
-        deployment: u32,
-        /// Its zone.
-        zone: usize,
-    },
-    /// Stop one of these tasks, whichever the lot falls on.
+    Launch { deployment: u32, zone: usize },
+    /// Stop one of these tasks, chosen at random.
     Stop {
         /// Task numbers, never empty.
         candidates: Vec<usize>,
-        /// What for.
         why: Why,
     },
 }
 
-/// The next step; nothing when the service has to be left alone for now.
+/// The next step, or `None` if there is nothing to do yet.
 pub(crate) fn next(service: &Service, snapshot: &Snapshot) -> Option<Step> {
-    let round = Round { service, snapshot };
-    round
+    let planner = Planner { service, snapshot };
+    planner
         .unhealthy()
-        .or_else(|| round.above_ceiling())
-        .or_else(|| round.maintenance())
-        .or_else(|| match round.old().next() {
-            Some(_) => round.launch_owed(),
+        .or_else(|| planner.above_ceiling())
+        .or_else(|| planner.maintenance())
+        .or_else(|| match planner.old().next() {
+            Some(_) => planner.launch_owed(),
             None => None,
         })
-        .or_else(|| round.launch())
-        .or_else(|| match round.old().next() {
-            Some(_) => round.retire(),
-            None => round.surplus().or_else(|| round.rebalance()),
+        .or_else(|| planner.launch())
+        .or_else(|| match planner.old().next() {
+            Some(_) => planner.retire(),
+            None => planner.surplus().or_else(|| planner.rebalance()),
         })
 }
 
@@ -161,8 +148,8 @@ pub(crate) fn blocked(service: &Service, snapshot: &Snapshot) -> bool {
     matches!(next(service, &bare), Some(Step::Stop { .. }))
 }
 
-/// Whether ECS answers `DEPLOYMENT_BLOCKED` when this task asks for protection or renews it: there
-/// is something to stop, and more tasks than desired would be protected.
+/// Whether ECS returns `DEPLOYMENT_BLOCKED` when this task requests or renews protection: some task must be stopped,
+/// and more tasks than desired would be protected.
 pub(crate) fn refuses(service: &Service, snapshot: &Snapshot, task: usize) -> bool {
     let to_stop = snapshot.tasks.len() > service.desired
         || snapshot
@@ -174,12 +161,12 @@ pub(crate) fn refuses(service: &Service, snapshot: &Snapshot, task: usize) -> bo
     to_stop && others.count() + 1 > service.desired
 }
 
-struct Round<'a> {
+struct Planner<'a> {
     service: &'a Service,
     snapshot: &'a Snapshot,
 }
 
-impl<'a> Round<'a> {
+impl<'a> Planner<'a> {
     fn tasks(&self) -> impl Iterator<Item = &'a Seen> + use<'a> {
         self.snapshot.tasks.iter()
     }
@@ -195,12 +182,12 @@ impl<'a> Round<'a> {
 
     /// Whether a task can be started.
     fn room(&self) -> bool {
-        let there = self.snapshot.tasks.len() + self.snapshot.leaving.len();
-        there < self.service.ceiling()
+        let occupied = self.snapshot.tasks.len() + self.snapshot.leaving.len();
+        occupied < self.service.ceiling()
     }
 
-    /// Unhealthy tasks go when their replacements are there, or when there is no room for one; then
-    /// one at a time. No scale-in protection is known to save them.
+    /// Stops unhealthy tasks once they are replaced, or one at a time if there is no room for a replacement. AWS does
+    /// not document that scale-in protection prevents this.
     fn unhealthy(&self) -> Option<Step> {
         let unhealthy = self.count(Health::Unhealthy);
         let replaced = self.count(Health::Healthy) + unhealthy > self.service.desired;
@@ -216,7 +203,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// One retired task at a time, and only while as many as desired are healthy.
+    /// Replaces one retired task at a time, and only while the desired number of tasks is healthy.
     fn maintenance(&self) -> Option<Step> {
         let retired = self.tasks().find(|seen| seen.retired)?;
         if self.count(Health::Healthy) < self.service.desired || !self.snapshot.leaving.is_empty() {
@@ -231,15 +218,15 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The desired count was lowered so far that no deployment could have so many tasks.
+    /// Stops tasks when the desired count was lowered so far that they exceed `maximumPercent`.
     fn above_ceiling(&self) -> Option<Step> {
         if self.snapshot.tasks.len() <= self.service.ceiling() {
             return None;
         }
         let pending = |seen: &&Seen| seen.health == Health::Pending;
-        self.crowded(self.tasks().filter(pending), Why::Surplus)
-            .or_else(|| self.crowded(self.old(), Why::Surplus))
-            .or_else(|| self.crowded(self.tasks(), Why::Surplus))
+        self.stop_in_fullest_zone(self.tasks().filter(pending), Why::Surplus)
+            .or_else(|| self.stop_in_fullest_zone(self.old(), Why::Surplus))
+            .or_else(|| self.stop_in_fullest_zone(self.tasks(), Why::Surplus))
     }
 
     /// A task that failed during a deployment is replaced by one of its own deployment.
@@ -250,7 +237,7 @@ impl<'a> Round<'a> {
             .tasks()
             .filter(|seen| seen.deployment == primary && seen.health == Health::Healthy);
         match self.room() && done.count() < self.service.desired {
-            true => self.launch_in_poorest(deployment),
+            true => self.launch_in_emptiest_zone(deployment),
             false => None,
         }
     }
@@ -258,40 +245,42 @@ impl<'a> Round<'a> {
     fn launch(&self) -> Option<Step> {
         let primary = self.service.primary;
         let counts = |seen: &&Seen| seen.deployment == primary && seen.health != Health::Unhealthy;
-        let there = self.tasks().filter(counts).count();
+        let existing = self.tasks().filter(counts).count();
         let leaving = self.snapshot.leaving.iter();
         let leaving = leaving.filter(|deployment| **deployment == primary).count();
-        match there + leaving < self.service.desired && self.room() {
-            true => self.launch_in_poorest(primary),
+        match existing + leaving < self.service.desired && self.room() {
+            true => self.launch_in_emptiest_zone(primary),
             false => None,
         }
     }
 
-    /// An old task goes when enough healthy ones remain.
+    /// Stops an old task if enough healthy tasks remain.
     fn retire(&self) -> Option<Step> {
         let primary = self.service.primary;
         let done = self
             .tasks()
             .filter(|seen| seen.deployment == primary && seen.health == Health::Healthy);
         if done.count() >= self.service.desired {
-            return self.crowded(self.old(), Why::Deployment);
+            return self.stop_in_fullest_zone(self.old(), Why::Deployment);
         }
         let healthy = |seen: &&Seen| seen.health == Health::Healthy;
         if self.count(Health::Healthy) > self.service.floor() {
-            return self.crowded(self.old().filter(healthy), Why::Deployment);
+            return self.stop_in_fullest_zone(self.old().filter(healthy), Why::Deployment);
         }
-        // One that serves nobody is none the fewer, when its place is all that is missing.
+        // If only a free slot is missing, stop an old task that is not healthy: that costs no capacity.
         let arriving = self
             .tasks()
             .any(|seen| seen.deployment == primary && seen.health == Health::Pending);
         match arriving || self.room() {
             true => None,
-            false => self.crowded(self.old().filter(|seen| !healthy(seen)), Why::Deployment),
+            false => {
+                self.stop_in_fullest_zone(self.old().filter(|seen| !healthy(seen)), Why::Deployment)
+            }
         }
     }
 
-    /// More tasks than desired: healthy ones are stopped at random. While zones are to be balanced
-    /// only a task of a rich zone will do.
+    /// Stops a random healthy task when there are more than desired. During zone rebalancing, only tasks in the fullest
+    /// zones are candidates.
     fn surplus(&self) -> Option<Step> {
         let healthy = |seen: &&Seen| seen.health == Health::Healthy;
         if self.count(Health::Healthy) <= self.service.desired {
@@ -301,15 +290,15 @@ impl<'a> Round<'a> {
         let (poor, rich) = (zones.values().min(), zones.values().max());
         let rebalances =
             self.rebalances() && poor.zip(rich).is_some_and(|(poor, rich)| poor + 2 <= *rich);
-        let would_do = |seen: &&Seen| !rebalances || zones.get(&seen.zone) == rich;
-        self.crowded(self.tasks().filter(healthy).filter(would_do), Why::Surplus)
+        let eligible = |seen: &&Seen| !rebalances || zones.get(&seen.zone) == rich;
+        self.stop_in_fullest_zone(self.tasks().filter(healthy).filter(eligible), Why::Surplus)
     }
 
     fn rebalances(&self) -> bool {
         self.service.rebalancing && self.service.percent.maximum > 100
     }
 
-    /// In the steady state: one task more in the poorest zone.
+    /// In the steady state, launches one extra task in the emptiest zone if the zones are uneven.
     fn rebalance(&self) -> Option<Step> {
         let steady = self.snapshot.tasks.len() == self.service.desired
             && self.count(Health::Healthy) == self.service.desired
@@ -318,12 +307,12 @@ impl<'a> Round<'a> {
         let poor = zones.values().min()?;
         let uneven = zones.values().max().is_some_and(|rich| poor + 2 <= *rich);
         match self.rebalances() && steady && uneven && self.room() {
-            true => self.launch_in_poorest(self.service.primary),
+            true => self.launch_in_emptiest_zone(self.service.primary),
             false => None,
         }
     }
 
-    /// How many tasks each zone has, of those that take tasks or hold one.
+    /// Task count per zone, for zones that accept or already have tasks.
     fn zones(&self) -> BTreeMap<usize, usize> {
         let open = self.snapshot.zones.iter().map(|zone| (*zone, 0));
         let mut zones: BTreeMap<usize, usize> = open.collect();
@@ -333,21 +322,25 @@ impl<'a> Round<'a> {
         zones
     }
 
-    fn launch_in_poorest(&self, deployment: u32) -> Option<Step> {
+    fn launch_in_emptiest_zone(&self, deployment: u32) -> Option<Step> {
         let zones = self.zones();
         let open = self.snapshot.zones.iter();
         let zone = *open.min_by_key(|zone| zones.get(zone).copied().unwrap_or(0))?;
         Some(Step::Launch { deployment, zone })
     }
 
-    /// Stops one of these that is not protected, in the zone that has most tasks.
-    fn crowded(&self, tasks: impl Iterator<Item = &'a Seen>, why: Why) -> Option<Step> {
+    /// Stops one of the unprotected `tasks` in the zone with the most tasks.
+    fn stop_in_fullest_zone(
+        &self,
+        tasks: impl Iterator<Item = &'a Seen>,
+        why: Why,
+    ) -> Option<Step> {
         let zones = self.zones();
         let free: Vec<&Seen> = tasks.filter(|seen| !seen.protected).collect();
         let crowd = |seen: &&&Seen| zones.get(&seen.zone).copied().unwrap_or(0);
         let most = free.iter().map(|seen| crowd(&seen)).max()?;
-        let there = free.iter().filter(|seen| crowd(seen) == most);
-        stop(there.map(|seen| seen.task).collect(), why)
+        let candidates = free.iter().filter(|seen| crowd(seen) == most);
+        stop(candidates.map(|seen| seen.task).collect(), why)
     }
 }
 

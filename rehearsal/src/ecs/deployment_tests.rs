@@ -1,4 +1,4 @@
-//! The arithmetic of deployments as a table, and every reason to stop a task.
+//! Table tests of the deployment limits, and of every reason to stop a task.
 
 use super::deployment::{
     Health, Percent, Seen, Service, Snapshot, Step, Why, blocked, next, refuses,
@@ -13,8 +13,8 @@ const fn service(desired: usize, minimum: usize, maximum: usize) -> Service {
     }
 }
 
-/// Task 1, 2, … in zones 0, 1, 2, 0, …; a letter for each: `o`ld or `n`ew, upper case = healthy,
-/// `x` and `y` an unhealthy old and new one; a `!` behind it protects it.
+/// Builds tasks 1, 2, … in zones 0, 1, 2, 0, … from one letter each: `o`ld or `n`ew, upper case if healthy; `x` and `y`
+/// are unhealthy old and new tasks. A following `!` marks the task as protected.
 fn snapshot(letters: &str) -> Snapshot {
     let mut tasks: Vec<Seen> = Vec::new();
     for letter in letters.chars() {
@@ -45,8 +45,8 @@ fn snapshot(letters: &str) -> Snapshot {
     }
 }
 
-/// Plays a deployment: what is pending becomes healthy when nothing else happens, and of several
-/// candidates the first is stopped. Returns the moves, the fewest healthy and the most tasks.
+/// Simulates a deployment. A pending task becomes healthy when the scheduler has nothing to do, and the first candidate
+/// is always the one stopped. Returns the steps, the minimum healthy count and the maximum task count.
 fn play(service: Service, begin: &str) -> (String, usize, usize) {
     let mut world = snapshot(begin);
     let (mut moves, mut fewest, mut most) = (String::new(), usize::MAX, 0);
@@ -84,7 +84,7 @@ fn play(service: Service, begin: &str) -> (String, usize, usize) {
             }
         }
     }
-    panic!("no end: {moves}");
+    panic!("the deployment does not finish: {moves}");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn a_deployment_keeps_between_floor_and_ceiling() {
     for (minimum, maximum, moves, fewest, most) in [
         // Start first, one at a time.
         (100, 117, "+h-".repeat(6), 6, 7),
-        // All at once, and the old ones go as the new ones come.
+        // Start all at once; each old task stops when a new one is healthy.
         (
             100,
             200,
@@ -128,12 +128,12 @@ fn a_deployment_keeps_between_floor_and_ceiling() {
 }
 
 #[test]
-fn bounds_between_two_tasks_are_a_deadlock() {
+fn equal_floor_and_ceiling_deadlock_a_deployment() {
     assert_eq!(next(&service(6, 84, 100), &snapshot("OOOOOO")), None);
 }
 
 #[test]
-fn protected_tasks_hold_a_deployment_up_and_ecs_says_so() {
+fn protected_tasks_block_a_deployment() {
     let rolling = service(6, 100, 117);
     let all = snapshot("O!O!O!O!O!O!N");
     assert_eq!(next(&rolling, &all), None);
@@ -148,7 +148,7 @@ fn protected_tasks_hold_a_deployment_up_and_ecs_says_so() {
     };
     assert_eq!(next(&rolling, &one_free), Some(stop));
     assert!(!blocked(&rolling, &one_free));
-    // Without room for a newcomer nothing can even begin.
+    // With no room for a new task, the deployment cannot start.
     assert_eq!(next(&service(6, 83, 100), &snapshot("O!O!O!O!O!O!")), None);
     assert!(blocked(&service(6, 83, 100), &snapshot("O!O!O!O!O!O!")));
 }
@@ -192,7 +192,7 @@ fn an_unhealthy_task_is_replaced_first_where_there_is_room() {
     assert_eq!(next(&roomy, &snapshot("NNNNNy")), launch(2, 0));
     assert_eq!(next(&roomy, &snapshot("NNNNNyn")), None);
     assert_eq!(next(&roomy, &snapshot("NNNNNyN")), stop(&[6]));
-    // The replacement is unhealthy too: either goes.
+    // If the replacement is unhealthy too, either task may be stopped.
     assert_eq!(next(&roomy, &snapshot("NNNNNyy")), stop(&[6, 7]));
     // No room: one at a time, protected or not.
     let full = service(6, 83, 100);
@@ -201,7 +201,7 @@ fn an_unhealthy_task_is_replaced_first_where_there_is_room() {
 }
 
 #[test]
-fn a_bad_revision_costs_the_old_ones_nothing() {
+fn a_failing_revision_does_not_stop_old_tasks() {
     let rolling = service(6, 100, 117);
     assert_eq!(next(&rolling, &snapshot("OOOOOOn")), None);
     let stop = Step::Stop {
@@ -209,13 +209,13 @@ fn a_bad_revision_costs_the_old_ones_nothing() {
         why: Why::Unhealthy,
     };
     assert_eq!(next(&rolling, &snapshot("OOOOOOy")), Some(stop));
-    // Stop-first has given one place away, and gives no second one.
+    // A stop-first deployment has already stopped one old task and must not stop a second.
     assert_eq!(next(&service(6, 83, 100), &snapshot("OOOOOn")), None);
 }
 
 #[test]
-fn a_rollback_takes_what_never_came_up_away_first() {
-    // The primary revision is the earlier one again; `o` is the bad one now.
+fn a_rollback_stops_pending_tasks_first() {
+    // After the rollback the earlier revision is primary again, so `o` is the failed revision.
     let (moves, fewest, _) = play(service(6, 83, 100), "NNNNNo");
     assert_eq!((moves.as_str(), fewest), ("-+h", 5));
 }
@@ -228,11 +228,11 @@ fn an_old_task_that_failed_is_replaced_by_its_own_revision() {
     let launch = |deployment, zone| Some(Step::Launch { deployment, zone });
     assert_eq!(next(&rolling, &world), launch(1, 0));
     world.leaving = vec![1];
-    assert_eq!(next(&rolling, &world), None, "its place is not free yet");
+    assert_eq!(next(&rolling, &world), None, "its slot is not free yet");
 }
 
 #[test]
-fn zones_are_levelled_one_task_at_a_time_in_the_steady_state() {
+fn zones_are_rebalanced_one_task_at_a_time_in_the_steady_state() {
     let mut level = service(6, 100, 117);
     level.rebalancing = true;
     let place = |zones: &[usize], healthy: usize| {
@@ -259,14 +259,14 @@ fn zones_are_levelled_one_task_at_a_time_in_the_steady_state() {
         why: Why::Surplus,
     };
     assert_eq!(next(&level, &place(&arrived, 7)), Some(stop));
-    // Never the newcomer, however well the others are protected.
+    // The new task is never stopped, even if all others are protected.
     let mut held = place(&arrived, 7);
     for seen in &mut held.tasks[..6] {
         seen.protected = true;
     }
     assert_eq!(next(&level, &held), None);
     assert_eq!(next(&level, &place(&[0, 0, 1, 1, 2, 2], 6)), None);
-    // Off without room for one more, and in a zone that takes none.
+    // No rebalancing without room for an extra task, or into a zone that accepts no tasks.
     let full = Service {
         percent: Percent {
             minimum: 83,

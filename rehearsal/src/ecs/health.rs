@@ -1,8 +1,7 @@
-//! What ECS knows of a task's health: a load balancer's target and the container health check.
-//! Owns: asking both ports' questions, and the counting. Must not: stop or replace anything.
+//! Simulates the load balancer's target health check and the ECS container health check.
 //!
-//! A new target needs one success to be healthy (target-group-health-checks); a container check
-//! fails after its retries. Within the grace period nothing bad counts (CreateService).
+//! A new target is healthy after one success (target-group-health-checks); a container check fails once its retries are
+//! used up. Failures during the grace period are ignored (CreateService).
 
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
@@ -18,45 +17,37 @@ const CONTROL: u16 = 6336;
 /// How a task is checked, and for how long it is drained before it is stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HealthChecks {
-    /// By the load balancer, where there is one.
+    /// The load balancer's check, if there is a load balancer.
     pub target: Option<HealthCheck>,
-    /// By ECS.
+    /// The container health check that ECS runs.
     pub container: HealthCheck,
     /// From a task's removal from the load balancer to its SIGTERM.
     pub drain: Duration,
 }
 
-/// One of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HealthCheck {
-    /// The question.
     pub ask: Ask,
-    /// The pause between two.
+    /// Interval between checks.
     pub every: Duration,
-    /// How long an answer may take.
     pub timeout: Duration,
-    /// Successes after which what had failed is healthy again.
+    /// Consecutive successes that make an unhealthy task healthy again.
     pub healthy: u32,
-    /// Failures after which it is unhealthy.
+    /// Consecutive failures that make a task unhealthy.
     pub unhealthy: u32,
 }
 
-/// What is asked.
+/// How a health check probes the task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Ask {
-    /// A page that must answer 200.
-    Get {
-        /// Its port.
-        port: u16,
-        /// Its path.
-        path: String,
-    },
-    /// The entrypoint, with these arguments and the task's environment; it must end with 0.
+    /// An HTTP GET that must return 200.
+    Get { port: u16, path: String },
+    /// Runs the entrypoint with these arguments and the task's environment; it must exit with 0.
     Run(Vec<String>),
 }
 
 impl Default for HealthChecks {
-    /// Those of a rehearsal: often, so that it takes seconds.
+    /// Short intervals, so that a rehearsal takes seconds.
     fn default() -> Self {
         let check = |path: &str, healthy, unhealthy| HealthCheck {
             ask: Ask::Get {
@@ -76,11 +67,10 @@ impl Default for HealthChecks {
     }
 }
 
-/// One check, counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Check {
     passes: bool,
-    /// Results in a row that say otherwise.
+    /// Consecutive results that contradict `passes`.
     against: u32,
     ever: bool,
     successes: u32,
@@ -88,7 +78,7 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// One that has not passed yet.
+    /// A check starts out as not passing.
     fn new(check: &HealthCheck) -> Self {
         Self {
             passes: false,
@@ -99,7 +89,7 @@ impl Check {
         }
     }
 
-    /// Adds one result.
+    /// Records one result.
     fn add(&mut self, passed: bool) {
         if passed == self.passes {
             self.against = 0;
@@ -127,7 +117,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// Before the first result.
+    /// The state before the first result.
     pub(crate) fn new(checks: &HealthChecks) -> Self {
         Self {
             target: checks.target.as_ref().map(Check::new),
@@ -135,7 +125,7 @@ impl Checks {
         }
     }
 
-    /// What they mean together; `grace`: the task is within its grace period.
+    /// The combined health. `grace` is whether the task is within its grace period.
     pub(crate) fn health(&self, grace: bool) -> Health {
         let target = self.target.is_none_or(|target| target.passes);
         match (target && self.container.passes, grace) {
@@ -152,7 +142,7 @@ impl Default for Checks {
     }
 }
 
-/// Asks for as long as the task is there.
+/// Runs the health checks until the task ends.
 pub(super) async fn watch(client: reqwest::Client, task: Arc<Task>, checks: HealthChecks) {
     let counted = Mutex::new(Checks::new(&checks));
     let target = async {
@@ -170,7 +160,7 @@ pub(super) async fn watch(client: reqwest::Client, task: Arc<Task>, checks: Heal
     tokio::join!(target, container);
 }
 
-/// Asks one question again and again, and adds what it comes to.
+/// Runs one check periodically and records each result.
 async fn repeat(
     client: &reqwest::Client,
     task: &Task,
@@ -209,7 +199,7 @@ async fn ask(client: &reqwest::Client, task: &Task, ask: &Ask) -> bool {
     }
 }
 
-/// The client of load balancer and container check.
+/// The HTTP client for health checks.
 ///
 /// # Errors
 /// When it cannot be built.
@@ -220,7 +210,7 @@ pub(super) fn client() -> reqwest::Result<reqwest::Client> {
         .build()
 }
 
-/// Whether a task that was launched so long ago is within this grace period.
+/// Whether a task of this age is still within the grace period.
 pub(super) fn in_grace(age: Duration, grace: Duration) -> bool {
     age < grace
 }
@@ -239,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn one_success_opens_a_new_target_and_two_failures_close_it() {
+    fn a_new_target_is_healthy_after_one_success_and_unhealthy_after_two_failures() {
         let open = after(&[(false, false), (true, true)]);
         assert_eq!(open.health(false), Health::Healthy);
         let blinked = after(&[(true, true), (false, true), (true, true)]);
@@ -261,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_bad_counts_within_the_grace_period() {
+    fn failures_are_ignored_within_the_grace_period() {
         assert_eq!(after(&[(false, false)]).health(true), Health::Pending);
         assert_eq!(after(&[(false, false)]).health(false), Health::Unhealthy);
         assert!(in_grace(Duration::from_secs(1), Duration::from_secs(2)));

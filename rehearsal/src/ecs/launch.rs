@@ -1,5 +1,4 @@
-//! The beginning and the end of a task.
-//! Owns: its design, its process, what follows its end. Must not: decide whether it is wanted.
+//! Launches tasks and cleans up after they exit.
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -20,8 +19,9 @@ impl Shared {
     /// Starts a task of this deployment in this zone.
     pub(super) async fn launch(self: &Arc<Self>, deployment: u32, zone: usize) -> Result<()> {
         let task = Arc::new(self.design(deployment, zone)?);
-        std::fs::create_dir_all(task.disk.join("storage")).context("make a disk")?;
-        std::fs::create_dir_all(task.disk.join("config")).context("make a disk")?;
+        std::fs::create_dir_all(task.disk.join("storage"))
+            .context("create the task's directory")?;
+        std::fs::create_dir_all(task.disk.join("config")).context("create the task's directory")?;
         lock(&self.state).tasks.push(task.clone());
         self.names.register(&task.id, task.address);
         let of = match task.revision {
@@ -35,7 +35,7 @@ impl Shared {
         self.execute(&task).await
     }
 
-    /// Everything about a new task that is decided before it exists.
+    /// Assigns a new task its id, address, directory and environment.
     fn design(&self, deployment: u32, zone: usize) -> Result<Task> {
         let mut state = lock(&self.state);
         let revision = state.revision_of(deployment);
@@ -53,7 +53,7 @@ impl Shared {
                     .context("no address left in the zone")?,
             ),
         };
-        // Each a little later than the one before, as milliseconds tell it.
+        // Keep creation times strictly increasing at millisecond resolution.
         let later = state.newest.checked_add(SignedDuration::from_millis(1));
         state.newest = Timestamp::now().max(later.unwrap_or(state.newest));
         let letter = self.definition.zones.get(zone).cloned().unwrap_or_default();
@@ -93,7 +93,7 @@ impl Shared {
         let agent = agent.map(|uri| ("ECS_AGENT_URI", uri));
         let own = own.into_iter().chain(agent).chain(self.api.env());
         env.extend(own.map(|(name, value)| (name.to_owned(), value)));
-        // A directory that all tasks share is a scenario's to give.
+        // A scenario may override this with a directory that all tasks share.
         env.entry("QDRANT__STORAGE__SNAPSHOTS_PATH".to_owned())
             .or_insert_with(|| disk.join("snapshots").display().to_string());
         let api_key = env
@@ -145,7 +145,7 @@ impl Shared {
             return;
         }
         self.timeline
-            .push(Kind::Ecs, &[task.number], format!("ended: {exit}"));
+            .push(Kind::Ecs, &[task.number], format!("stopped: {exit}"));
         if !task.ends_with(process) {
             return;
         }
@@ -156,7 +156,7 @@ impl Shared {
         let zone = self.zone(&task.zone).unwrap_or(0);
         lock(&self.state).free.push((zone, task.address));
         if !self.definition.keep {
-            // Its disk ends with the task. What cannot be removed now goes with the whole folder.
+            // Task storage is ephemeral. Anything that cannot be removed now is removed with the run's directory.
             let disk = task.disk.clone();
             let _ = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(disk)).await;
         }

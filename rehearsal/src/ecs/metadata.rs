@@ -1,9 +1,8 @@
-//! Task metadata endpoint v4, as Fargate answers it.
-//! Owns: the documents and the HTTP server. Must not: start anything.
+//! Simulates Fargate's task metadata endpoint v4.
 //!
-//! Shape: AWS "Task metadata endpoint version 4 for Fargate", response examples. With EFS a
-//! supervisor container is listed first, so nobody may take the first one blindly; and the first
-//! answers of a young task may lack the network.
+//! Responses follow the examples in AWS's "Task metadata endpoint version 4 for Fargate". With EFS a supervisor
+//! container is listed first, so clients must not assume that the first container is theirs. The first responses for a
+//! new task may omit its networks.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,35 +22,31 @@ use crate::lock;
 
 /// The region of every rehearsal.
 pub(crate) const REGION: &str = "eu-central-1";
-/// Its account.
 pub(crate) const ACCOUNT: &str = "111122223333";
-/// Its ECS cluster.
 pub(crate) const CLUSTER: &str = "rehearsal";
 
-/// What the endpoint says about one task.
+/// The metadata of one task.
 #[derive(Debug, Clone)]
 pub(crate) struct Document {
     /// ECS service name.
     pub service: String,
     /// Task id: 32 hexadecimal digits.
     pub task: String,
-    /// Task definition family and revision.
+    /// Task definition family.
     pub family: String,
     /// Revision number, as text.
     pub revision: String,
     /// Zone name such as `eu-central-1a`.
     pub zone: String,
-    /// The task's address.
     pub address: Ipv4Addr,
-    /// When the task was created. Of two tasks the later one has the later time.
+    /// Creation time; strictly increasing from task to task.
     pub created: Timestamp,
-    /// So many first `/task` answers come without networks.
+    /// Number of initial `/task` responses that omit the networks.
     pub incomplete: u32,
 }
 
 type Shared = Arc<Mutex<HashMap<String, Document>>>;
 
-/// The running server.
 #[derive(Debug)]
 pub(crate) struct Metadata {
     at: SocketAddr,
@@ -97,17 +92,15 @@ pub(super) fn docker_id(document: &Document) -> String {
     format!("{}-0527074092", document.task)
 }
 
-/// The name of something in ECS.
+/// The ARN of an ECS resource.
 pub(crate) fn arn(resource: &str) -> String {
     format!("arn:aws:ecs:{REGION}:{ACCOUNT}:{resource}")
 }
 
-/// The name of a task.
 pub(crate) fn task_arn(id: &str) -> String {
     arn(&format!("task/{CLUSTER}/{id}"))
 }
 
-/// The name of the cluster.
 pub(crate) fn cluster_arn() -> String {
     arn(&format!("cluster/{CLUSTER}"))
 }

@@ -1,9 +1,8 @@
-//! The service scheduler in a box: so many tasks wanted of a revision, in zones; dead and unhealthy
-//! ones replaced, new revisions rolled out, all as ECS does it.
-//! Owns: what is wanted, and the handles of scenarios. Must not: know what a cluster is.
+//! Simulates the ECS service scheduler: keeps the desired number of tasks running across zones, replaces dead and
+//! unhealthy tasks, and rolls out new revisions. It knows nothing about Qdrant clusters.
 //!
-//! `deployment` decides, `scheduler` does it, `launch` begins and ends tasks, `health` checks them;
-//! `metadata`, `agent` and `api` are what tasks see of it.
+//! `deployment` decides the next step, `scheduler` executes it, `launch` starts tasks and `health` checks them.
+//! `metadata`, `agent` and `api` are the endpoints that tasks call.
 
 pub(crate) mod agent;
 pub(crate) mod api;
@@ -47,16 +46,14 @@ use crate::timeline::{Kind, Timeline};
 /// Service discovery as the scheduler sees it: a task's address is registered before its first
 /// process starts (ECS registers while ACTIVATING) and deregistered after its last one ended.
 pub(crate) trait Names: Send + Sync {
-    /// A task begins.
     fn register(&self, task: &str, address: Ipv4Addr);
-    /// The task is over.
     fn deregister(&self, task: &str);
 }
 
-/// How the service is run.
+/// The ECS service configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Policy {
-    /// Bounds of a deployment.
+    /// Minimum healthy and maximum percent.
     pub percent: Percent,
     /// `availabilityZoneRebalancing`.
     pub rebalancing: bool,
@@ -64,15 +61,15 @@ pub(crate) struct Policy {
     pub grace: Duration,
     /// `stopTimeout` of the container.
     pub stop: Duration,
-    /// When a deployment is taken back.
+    /// When a deployment is rolled back.
     pub rollback: rollback::Rollback,
-    /// How the agent endpoint behaves at first.
+    /// Initial mode of the agent endpoint.
     pub agent: agent::Mode,
-    /// How the ECS API behaves at first.
+    /// Initial mode of the ECS API.
     pub api: api::Mode,
 }
 
-/// What a task is made of.
+/// The task definition and service settings.
 #[derive(Debug, Clone)]
 pub(crate) struct Definition {
     /// The entrypoint binary.
@@ -83,17 +80,15 @@ pub(crate) struct Definition {
     pub zones: Vec<String>,
     /// Folder for disks and logs.
     pub folder: PathBuf,
-    /// Whether the disk of a task that is over is kept.
+    /// Whether to keep a task's directory after it exits.
     pub keep: bool,
-    /// Environment of every task, beside what identifies it.
+    /// Environment variables common to all tasks.
     pub env: BTreeMap<String, String>,
-    /// Whether each task runs as a group of its own, so that it can be cut off while it goes on.
+    /// Whether each task gets its own group id, which lets the packet filter isolate it while it runs.
     pub groups: bool,
-    /// How the service is run.
     pub policy: Policy,
-    /// How its tasks are checked.
     pub checks: HealthChecks,
-    /// Seed of task ids, small delays and lots.
+    /// Seed for task ids, small delays and random choices.
     pub seed: u64,
 }
 
@@ -102,11 +97,10 @@ pub(crate) struct Definition {
 pub(crate) struct Change {
     /// Another program instead of the entrypoint.
     pub program: Option<PathBuf>,
-    /// Environment.
+    /// Environment variables to add or override.
     pub env: BTreeMap<String, String>,
 }
 
-/// The scheduler.
 pub(crate) struct Ecs {
     shared: Arc<Shared>,
     _scheduler: AbortOnDropHandle<()>,
@@ -144,12 +138,12 @@ struct State {
     deployments: Vec<u32>,
     /// The number of the primary deployment.
     primary: u32,
-    /// The tasks that Fargate retires.
+    /// Tasks that Fargate has scheduled for retirement.
     retired: BTreeSet<usize>,
     policy: Policy,
-    /// The deployments, other than the primary one, of failed tasks.
+    /// The deployment of each failed task that awaits replacement, excluding the primary deployment.
     owed: Vec<u32>,
-    /// Zones that take no tasks.
+    /// Zones that accept no new tasks.
     shut: BTreeSet<usize>,
     overrides: BTreeMap<String, String>,
     reuse: bool,
@@ -159,7 +153,7 @@ struct State {
 }
 
 impl Ecs {
-    /// Starts the scheduler with nothing wanted yet.
+    /// Starts the scheduler with a desired count of 0.
     ///
     /// # Errors
     /// When one of its servers or the spawner cannot start.
@@ -170,7 +164,7 @@ impl Ecs {
         timeline: Arc<Timeline>,
     ) -> Result<Self> {
         let policy = definition.policy;
-        let guard = std::env::current_exe().context("find this program")?;
+        let guard = std::env::current_exe().context("locate the current executable")?;
         let first = Revision {
             program: definition.entrypoint.clone(),
             env: BTreeMap::new(),
@@ -215,13 +209,13 @@ impl Ecs {
         })
     }
 
-    /// Sets the number of tasks wanted.
+    /// Sets the desired count.
     pub(crate) fn scale(&self, desired: usize) {
-        let text = format!("{desired} tasks wanted");
+        let text = format!("desired count set to {desired}");
         self.shared.timeline.push(Kind::Ecs, &[], text);
         let mut state = lock(&self.shared.state);
         state.desired = desired;
-        // Tasks for a deleted service mean that it was created again.
+        // Scaling up a deleted service recreates it.
         state.deleted &= desired == 0;
         drop(state);
         self.shared.wake.notify_one();
@@ -243,9 +237,9 @@ impl Ecs {
         revision
     }
 
-    /// Rolls out a revision that there is, as a rollback does. Its tasks that still run stay.
+    /// Deploys an existing revision, as a rollback does. Its running tasks are kept.
     pub(crate) fn roll_out(&self, revision: u32) {
-        let text = format!("revision {revision} is rolled out");
+        let text = format!("deploying revision {revision}");
         self.shared.timeline.push(Kind::Ecs, &[], text);
         let mut state = lock(&self.shared.state);
         let running = state.tasks.iter().filter(|task| task.ended().is_none());
@@ -261,7 +255,7 @@ impl Ecs {
     pub(crate) fn force_deployment(&self) {
         self.shared
             .timeline
-            .push(Kind::Ecs, &[], "a new deployment is forced");
+            .push(Kind::Ecs, &[], "forcing a new deployment");
         let mut state = lock(&self.shared.state);
         let revision = state.revision_of(state.primary);
         state.primary = state.new_deployment(revision);
@@ -273,7 +267,7 @@ impl Ecs {
     pub(crate) fn delete_service(&self) {
         self.shared
             .timeline
-            .push(Kind::Ecs, &[], "the service is deleted");
+            .push(Kind::Ecs, &[], "deleting the service");
         lock(&self.shared.state).deleted = true;
         self.scale(0);
     }
@@ -282,7 +276,7 @@ impl Ecs {
     pub(crate) fn retire_all(&self) {
         self.shared
             .timeline
-            .push(Kind::Ecs, &[], "Fargate retires all tasks");
+            .push(Kind::Ecs, &[], "Fargate is retiring all tasks");
         let running = self.running();
         lock(&self.shared.state)
             .retired
@@ -309,17 +303,15 @@ impl Ecs {
     /// deployment and healthy, and none that is retired or being stopped.
     ///
     /// # Errors
-    /// What is not so yet.
+    /// Names the first condition that is not met.
     pub(crate) fn steady(&self) -> Result<()> {
         self.shared.steady()
     }
 
-    /// How many tasks are wanted.
     pub(crate) fn desired(&self) -> usize {
         lock(&self.shared.state).desired
     }
 
-    /// The agent endpoint.
     pub(crate) fn agent(&self) -> &Agent {
         &self.shared.agent
     }
@@ -329,7 +321,7 @@ impl Ecs {
         self.shared.agent.protects(&metadata::task_arn(&task.id))
     }
 
-    /// A zone takes no tasks any more, or takes them again. What runs there goes on.
+    /// Blocks or unblocks launches in a zone. Its running tasks are unaffected.
     pub(crate) fn shut_zone(&self, letter: &str, shut: bool) {
         let Some(zone) = self.shared.zone(letter) else {
             return;
@@ -341,20 +333,20 @@ impl Ecs {
         };
         drop(state);
         let what = if shut {
-            "takes no tasks"
+            "accepts no new tasks"
         } else {
-            "takes tasks again"
+            "accepts tasks again"
         };
         let text = format!("zone {letter} {what}");
         self.shared.timeline.push(Kind::Ecs, &[], text);
         self.shared.wake.notify_one();
     }
 
-    /// Stops a task as an operator does: it is drained, gets SIGTERM, and SIGKILL when the stop
-    /// time-out is over. It is replaced; no protection saves it.
+    /// Stops a task as an operator would: deregistration, SIGTERM, then SIGKILL after the stop timeout. The task is
+    /// replaced, and scale-in protection does not apply.
     pub(crate) fn stop(&self, task: &Arc<Task>) {
         self.shared.failed(task);
-        self.shared.stop(task, "it was asked for");
+        self.shared.stop(task, "requested by the operator");
     }
 
     /// Kills every process of a task and keeps its disk and address: a container restart.
@@ -379,7 +371,7 @@ impl Ecs {
         }
         self.shared
             .timeline
-            .push(Kind::Ecs, &[task.number], "started again on the same disk");
+            .push(Kind::Ecs, &[task.number], "restarted on the same disk");
         self.shared.execute(task).await
     }
 
@@ -388,14 +380,14 @@ impl Ecs {
         lock(&self.shared.state).reuse = true;
     }
 
-    /// Environment of tasks launched from now on, whatever their revision: a secret that was rotated.
+    /// Sets a variable for all tasks launched from now on, regardless of revision, like a rotated secret.
     pub(crate) fn change(&self, name: &str, value: &str) {
         lock(&self.shared.state)
             .overrides
             .insert(name.into(), value.into());
     }
 
-    /// Every task there ever was, oldest first.
+    /// All tasks ever launched, oldest first.
     pub(crate) fn tasks(&self) -> Vec<Arc<Task>> {
         lock(&self.shared.state).tasks.clone()
     }
@@ -407,7 +399,7 @@ impl Ecs {
             .find(|task| task.id == id || task.name() == id)
     }
 
-    /// Tasks whose process runs.
+    /// Tasks whose process is running.
     pub(crate) fn running(&self) -> Vec<Arc<Task>> {
         self.tasks()
             .into_iter()
@@ -415,14 +407,14 @@ impl Ecs {
             .collect()
     }
 
-    /// The thread that starts children, for measurements beside the scheduler.
+    /// The process spawner, for benchmarks that start processes outside the scheduler.
     pub(crate) fn spawner(&self) -> &Spawner {
         &self.shared.spawner
     }
 }
 
 impl Ecs {
-    /// Ends everything: nothing is wanted any more and every process is killed.
+    /// Sets the desired count to 0 and kills every process.
     pub(crate) fn close(&self) {
         {
             let mut state = lock(&self.shared.state);
@@ -434,7 +426,7 @@ impl Ecs {
         }
     }
 
-    /// [`Ecs::close`], and waits until the processes are gone.
+    /// Calls [`Ecs::close`] and waits for the processes to exit.
     pub(crate) async fn end(&self) {
         self.close();
         for task in self.tasks() {

@@ -1,5 +1,4 @@
-//! Addresses: one private corner of 127.0.0.0/8 for each rehearsal.
-//! Owns: which addresses are taken. Must not: keep anything bound.
+//! Allocates loopback addresses. Each rehearsal has its own /16 within 127.0.0.0/8.
 
 use std::fs::{File, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -10,12 +9,12 @@ use nix::fcntl::{Flock, FlockArg};
 
 use crate::lock;
 
-/// Addresses of tasks in one third octet, from .11 on.
+/// Task addresses per /24, starting at .11.
 const HOSTS: u16 = 240;
-/// Third octets of one zone.
+/// Number of /24 blocks per zone.
 const BLOCKS: u8 = 16;
 
-/// A locked range 127.R.0.0/16. Held until dropped, so that rehearsals can run side by side.
+/// A range 127.R.0.0/16, locked until dropped so that rehearsals can run concurrently.
 #[derive(Debug)]
 pub(crate) struct Network {
     second: u8,
@@ -30,7 +29,7 @@ impl Network {
     /// When all ranges are taken or the lock directory cannot be made.
     pub(crate) fn claim() -> Result<Self> {
         let folder = std::env::temp_dir().join("qdrant-rehearsal-networks");
-        std::fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
+        std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
         for second in 64..=250u8 {
             let path = folder.join(second.to_string());
             let Ok(file) = OpenOptions::new()
@@ -47,7 +46,7 @@ impl Network {
                     used: Mutex::new([0; 8]),
                     _lock: lock,
                 };
-                // The servers of the rehearsal before may end a moment after it has let go of its range.
+                // The previous rehearsal's servers may briefly outlive its lock on the range.
                 let servers = [network.metadata(), network.agent(), network.api()];
                 if servers.iter().all(|at| TcpListener::bind(at).is_ok()) {
                     return Ok(network);
@@ -97,7 +96,7 @@ impl Network {
         Some(self.address(subnet, 11 + host))
     }
 
-    /// An address of this range that no task ever gets.
+    /// An address in this range that is never assigned to a task.
     pub(crate) fn stranger(&self) -> Ipv4Addr {
         self.address(240, 7)
     }

@@ -1,10 +1,8 @@
-//! Child processes that cannot outlive the rehearsal, and what `/proc` says of them.
-//! Owns: starting, waiting, signalling. Must not: know what a task or a Qdrant is.
+//! Spawns child processes that cannot outlive the rehearsal, and reads their statistics from `/proc`.
 //!
-//! The kernel delivers the parent-death signal when the *thread* that forked ends, so one thread
-//! that lives as long as the program does all the forking (prctl(2), PR_SET_PDEATHSIG). The signal
-//! itself is asked for by this program, started again as a guard that then becomes the child: no
-//! `unsafe` pre-exec hook is needed.
+//! The kernel delivers the parent-death signal when the forking *thread* exits (prctl(2), PR_SET_PDEATHSIG), so one
+//! long-lived thread does all the forking. This executable re-runs itself as a guard that requests the signal and then
+//! execs the child, which avoids an `unsafe` pre-exec hook.
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -27,28 +25,25 @@ pub(crate) const GUARD: &str = "__exec";
 /// What to start and where its output goes.
 #[derive(Debug, Clone)]
 pub(crate) struct Launch {
-    /// The program.
     pub program: PathBuf,
-    /// Its arguments.
     pub args: Vec<OsString>,
     /// Its whole environment; nothing is inherited.
     pub env: Vec<(String, String)>,
-    /// Its working directory.
     pub cwd: PathBuf,
     /// File that stdout and stderr are appended to.
     pub log: PathBuf,
-    /// The group that it runs as, by which the packet filter tells its packets; else ours.
+    /// The group id to run with, by which the packet filter identifies its packets. `None` inherits ours.
     pub group: Option<u32>,
 }
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct Exit {
-    /// Exit code, when it ended by itself.
+    /// Exit code, if it exited normally.
     pub code: Option<i32>,
-    /// Signal number, when a signal ended it.
+    /// Signal number, if a signal terminated it.
     pub signal: Option<i32>,
-    /// When the end was noticed.
+    /// When the exit was detected.
     #[serde(skip)]
     pub at: Instant,
 }
@@ -58,28 +53,27 @@ impl std::fmt::Display for Exit {
         match (self.code, self.signal) {
             (Some(code), _) => write!(f, "exit {code}"),
             (None, Some(signal)) => write!(f, "killed by signal {signal}"),
-            (None, None) => write!(f, "ended"),
+            (None, None) => write!(f, "exit status unknown"),
         }
     }
 }
 
-/// A running (or ended) child.
+/// A child process, which may have exited.
 #[derive(Debug, Clone)]
 pub(crate) struct Spawned {
     /// Its process id, which is also its process group.
     pub pid: i32,
-    /// When it was started.
     pub started: Instant,
     exit: watch::Receiver<Option<Exit>>,
 }
 
 impl Spawned {
-    /// How it ended, or `None` while it runs.
+    /// The exit status, or `None` while it is running.
     pub(crate) fn exit(&self) -> Option<Exit> {
         *self.exit.borrow()
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     pub(crate) async fn wait(&self) -> Option<Exit> {
         let mut exit = self.exit.clone();
         exit.wait_for(Option::is_some)
@@ -88,7 +82,7 @@ impl Spawned {
             .and_then(|seen| *seen)
     }
 
-    /// Sends a signal to the process alone; a process that is gone already is fine.
+    /// Signals the process but not its children. Does nothing if it has exited.
     pub(crate) fn signal(&self, signal: Signal) {
         if self.exit().is_none() {
             send(self.pid, signal);
@@ -176,7 +170,7 @@ fn spawn(guard: &PathBuf, launch: &Launch) -> Result<Spawned> {
     Ok(Spawned { pid, started, exit })
 }
 
-/// The guard: asks to be killed with its parent, then becomes the program. Returns only on failure.
+/// Requests SIGKILL on the parent's death, then execs the program. Returns only on failure.
 ///
 /// # Errors
 /// When the arguments are wrong, the parent is gone already, or the program cannot be executed.
@@ -188,20 +182,20 @@ pub(crate) fn become_guarded(args: &[OsString]) -> Result<()> {
         .to_str()
         .and_then(|text| text.parse().ok())
         .context("parent id")?;
-    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).context("ask to die with the parent")?;
+    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).context("set the parent-death signal")?;
     if nix::unistd::getppid().as_raw() != parent {
-        return Err(anyhow!("the rehearsal has ended already"));
+        return Err(anyhow!("the rehearsal has already exited"));
     }
     let failed = Command::new(program).args(rest).exec();
     Err(failed).with_context(|| format!("execute {}", program.display()))
 }
 
-/// Sends a signal to one process; one that is gone already is fine.
+/// Signals one process, ignoring errors such as its having exited.
 pub(crate) fn send(pid: i32, signal: Signal) {
     let _ = kill(Pid::from_raw(pid), signal);
 }
 
-/// Every process below `pid`, nearest first. A process that vanishes meanwhile is left out.
+/// All descendants of `pid`, breadth first. Processes that exit during the scan are omitted.
 pub(crate) fn descendants(pid: i32) -> Vec<i32> {
     let mut pairs: Vec<(i32, i32)> = Vec::new();
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -242,7 +236,7 @@ pub(crate) fn alive(pid: i32) -> bool {
 /// Fields of `/proc/PID/stat` from the state on: 0 state, 1 parent, 11 user ticks, 12 system ticks.
 fn stat(pid: i32) -> io::Result<Vec<String>> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name in parentheses may hold anything, so count from the last one.
+    // The process name may contain spaces and parentheses, so split at the last `)`.
     let rest = text
         .rsplit_once(')')
         .map(|(_, rest)| rest)
@@ -263,7 +257,7 @@ pub(crate) fn resident_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "VmRSS:")
 }
 
-/// The most resident memory that a process ever had, in KiB.
+/// Peak resident memory of a process in KiB.
 pub(crate) fn peak_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "VmHWM:")
 }

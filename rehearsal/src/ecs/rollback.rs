@@ -1,28 +1,28 @@
-//! When ECS takes a deployment back: by its circuit breaker, or by the templates' alarm on a task that stays unready.
+//! Simulates deployment rollback, triggered by the ECS circuit breaker or by the templates' alarm on unready tasks.
 //!
-//! After the Developer Guide: deployment-circuit-breaker, deployment-alarm-failure.
+//! Based on the ECS Developer Guide: deployment-circuit-breaker, deployment-alarm-failure.
 
 use std::time::{Duration, Instant};
 
 use super::deployment::{Health, Service, Snapshot};
 
-/// How the service is configured; by default nothing is rolled back.
+/// Rollback triggers; all are off by default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Rollback {
-    /// After this many tasks of the deployment have ended by themselves.
+    /// Roll back once this many tasks of the deployment have exited on their own.
     pub failures: Option<usize>,
-    /// After a task has been unready for this long, while as many as desired are healthy.
+    /// Roll back once a task has been unready for this long while the desired number of tasks is healthy.
     pub unready: Option<Duration>,
 }
 
-/// Follows one deployment after the other.
+/// Tracks the rollback triggers across deployments.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     unready_since: Option<Instant>,
 }
 
 impl Watch {
-    /// The deployment to go back to, if the primary one has failed. `failures` counts its tasks that have ended.
+    /// The deployment to roll back to, if the primary one has failed. `failures` counts its tasks that exited.
     pub(super) fn observe(
         &mut self,
         rollback: Rollback,

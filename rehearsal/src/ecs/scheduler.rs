@@ -1,5 +1,4 @@
-//! The rounds of the scheduler: looks at the service, does the next step, tells the API.
-//! Owns: the loop, stopping tasks, what is said of the service. Must not: decide a step.
+//! The scheduler loop: reads the service's state, executes the steps that `deployment` chooses, and updates the API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use crate::lock;
 use crate::timeline::Kind;
 use crate::timing;
 
-/// For ever.
+/// Runs until aborted.
 pub(super) async fn schedule(shared: Arc<Shared>) {
     let mut blocked = false;
     let mut deploying = false;
@@ -36,8 +35,8 @@ pub(super) async fn schedule(shared: Arc<Shared>) {
         if now != blocked {
             blocked = now;
             let text = match blocked {
-                true => "protected tasks are in the way",
-                false => "protected tasks are not in the way any more",
+                true => "blocked by scale-in protection",
+                false => "no longer blocked by scale-in protection",
             };
             shared.timeline.push(Kind::Ecs, &[], text);
         }
@@ -71,11 +70,8 @@ impl Shared {
             .count();
         if let Some(earlier) = watch.observe(state.policy.rollback, &service, &snapshot, failures) {
             state.make_primary(earlier);
-            self.timeline.push(
-                Kind::Ecs,
-                &[],
-                "the deployment has failed and is rolled back",
-            );
+            self.timeline
+                .push(Kind::Ecs, &[], "the deployment failed; rolling back");
         }
     }
 
@@ -112,7 +108,7 @@ impl Shared {
         }
     }
 
-    /// What is wanted, and what there is.
+    /// The desired and the actual state of the service.
     fn look(&self) -> (Service, Snapshot) {
         let mut state = lock(&self.state);
         let service = state.service();
@@ -157,12 +153,12 @@ impl Shared {
     /// See [`super::Ecs::steady`].
     pub(super) fn steady(&self) -> Result<()> {
         let (service, snapshot) = self.look();
-        let (there, desired) = (snapshot.tasks.len(), service.desired);
-        ensure!(there == desired, "{there} tasks, {desired} desired");
+        let (running, desired) = (snapshot.tasks.len(), service.desired);
+        ensure!(running == desired, "{running} tasks, {desired} desired");
         for seen in &snapshot.tasks {
             ensure!(
                 seen.deployment == service.primary,
-                "t{} is of deployment {}",
+                "t{} belongs to deployment {}",
                 seen.task,
                 seen.deployment
             );
@@ -217,7 +213,7 @@ impl Shared {
         }
     }
 
-    /// A task of an older deployment failed: one of its own deployment is to replace it.
+    /// Records a failed task of an older deployment, so that its replacement comes from the same deployment.
     pub(super) fn failed(&self, task: &Task) {
         let mut state = lock(&self.state);
         if task.deployment != state.primary && task.stopping().is_none() {
@@ -225,12 +221,12 @@ impl Shared {
         }
     }
 
-    /// Takes a task from the load balancer, then SIGTERM, and SIGKILL when the stop time-out is over.
+    /// Deregisters a task from the load balancer, sends SIGTERM, and sends SIGKILL after the stop timeout.
     pub(super) fn stop(self: &Arc<Self>, task: &Arc<Task>, why: &str) {
         if !task.set_stopping() {
             return;
         }
-        let text = format!("is stopped: {why}");
+        let text = format!("stopping: {why}");
         self.timeline.push(Kind::Ecs, &[task.number], text);
         let (task, timeline) = (task.clone(), self.timeline.clone());
         let limit = self.definition.policy.stop;
@@ -238,7 +234,7 @@ impl Shared {
         tokio::spawn(async move {
             tokio::time::sleep(drain).await;
             while task.process().is_none() && task.ended().is_none() {
-                // It is being started at this moment.
+                // The process is still being spawned.
                 tokio::time::sleep(timing::AIM).await;
             }
             timeline.push(Kind::Ecs, &[task.number], "SIGTERM");
@@ -247,7 +243,7 @@ impl Shared {
                 return;
             };
             if tokio::time::timeout(limit, process.wait()).await.is_err() {
-                let text = "stop time-out is over: SIGKILL";
+                let text = "stop timeout expired: SIGKILL";
                 timeline.push(Kind::Ecs, &[task.number], text);
                 task.destroy();
             }
@@ -256,7 +252,7 @@ impl Shared {
 }
 
 impl State {
-    /// A task of this deployment is launched: one that failed is owed no longer.
+    /// Counts a launch in this deployment as the replacement of one failed task.
     fn replace_failed(&mut self, deployment: u32) {
         if let Some(at) = self.owed.iter().position(|owed| *owed == deployment) {
             self.owed.remove(at);

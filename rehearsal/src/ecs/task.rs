@@ -1,5 +1,4 @@
-//! One task: its names, its place, its life so far.
-//! Owns: a task's record and signals to it. Must not: start or replace tasks.
+//! A simulated task: its identity, its lifecycle state, and the signals that can be sent to it.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -13,24 +12,23 @@ use super::health::{self, Checks};
 use super::process::{self, Exit, Spawned};
 use crate::lock;
 
-/// The groups that tasks run as: those of people and services are below or above.
+/// Group ids for tasks, chosen not to collide with those of users and system services.
 pub(crate) const GROUPS: std::ops::Range<u32> = 20_000..60_000;
 
 /// What to stop when a task is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// The entrypoint alone: its Qdrant goes on.
+    /// Only the entrypoint; Qdrant keeps running.
     Entrypoint,
-    /// Everything, like a frozen micro virtual machine.
+    /// All processes, like a frozen microVM.
     Whole,
-    /// Nothing: it goes on, but nobody reaches it (see `cut`), and so nobody counts on it.
+    /// No process: the task keeps running but is partitioned (see `cut`), so checks treat it as paused.
     Nothing,
 }
 
-/// The record of one task.
 #[derive(Debug)]
 pub(crate) struct Task {
-    /// Number in the run, from 1; `t1` in every print.
+    /// Sequence number in the run, from 1; printed as `t1`.
     pub number: usize,
     /// ECS task id.
     pub id: String,
@@ -38,33 +36,30 @@ pub(crate) struct Task {
     pub revision: u32,
     /// The deployment that launched it.
     pub deployment: u32,
-    /// Its zone.
     pub zone: String,
     /// Its own loopback address.
     pub address: Ipv4Addr,
-    /// Its whole disk.
+    /// The directory that serves as its ephemeral storage.
     pub disk: PathBuf,
     /// Where its output goes.
     pub log: PathBuf,
-    /// Qdrant's API key that it was given.
+    /// The Qdrant API key it was launched with.
     pub api_key: String,
     /// When it was launched.
     pub launched: Instant,
-    /// What it runs.
     pub program: PathBuf,
-    /// Its environment.
     pub(super) env: Vec<(String, String)>,
     pub(super) liveness: Mutex<Life>,
 }
 
-/// What changes about a task.
+/// The mutable state of a task.
 #[derive(Debug, Default)]
 pub(super) struct Life {
     process: Option<Spawned>,
     /// When it was asked to stop, by the scheduler or a scenario.
     stopping: Option<Instant>,
     checks: Checks,
-    /// Taken down to be started again in place.
+    /// Whether it was stopped in order to restart on the same disk.
     restarting: bool,
     ended: Option<Exit>,
     paused: Option<Pause>,
@@ -90,7 +85,7 @@ impl Task {
             .is_some_and(|process| process.exit().is_none())
     }
 
-    /// Whether the task is over for good, and how its process ended.
+    /// The exit status, once the task has stopped permanently.
     pub(crate) fn ended(&self) -> Option<Exit> {
         lock(&self.liveness).ended
     }
@@ -100,7 +95,7 @@ impl Task {
         lock(&self.liveness).stopping
     }
 
-    /// Notes that it is asked to stop; false when it was asked before.
+    /// Marks the task as stopping. Returns false if it already was.
     pub(super) fn set_stopping(&self) -> bool {
         let mut liveness = lock(&self.liveness);
         let first = liveness.stopping.is_none();
@@ -108,7 +103,7 @@ impl Task {
         first
     }
 
-    /// What the checks say, with this grace period from its launch on.
+    /// The health check result, with the grace period counted from launch.
     pub(crate) fn health(&self, grace: Duration) -> Health {
         let checks = lock(&self.liveness).checks;
         checks.health(health::in_grace(self.launched.elapsed(), grace))
@@ -118,17 +113,17 @@ impl Task {
         lock(&self.liveness).checks = checks;
     }
 
-    /// Whether a scenario has it paused.
+    /// Whether a scenario has paused it.
     pub(crate) fn paused(&self) -> bool {
         lock(&self.liveness).paused.is_some()
     }
 
-    /// The group that its processes run as, where each task has one.
+    /// The group id of its processes, if tasks run with separate groups.
     pub(crate) fn group(&self) -> u32 {
         GROUPS.start + self.number as u32 % (GROUPS.end - GROUPS.start)
     }
 
-    /// For how long it has gone on since it was last paused, if it was.
+    /// Time since it was last resumed, if ever.
     pub(crate) fn awake_for(&self) -> Option<Duration> {
         lock(&self.liveness).resumed.map(|at| at.elapsed())
     }
@@ -143,8 +138,7 @@ impl Task {
         lock(&self.liveness).ended = Some(exit);
     }
 
-    /// Whether the end of this process ends the task: not when it was taken down to be started
-    /// again, nor when it has been already.
+    /// Whether this process's exit ends the task. It does not if a restart is pending or has already happened.
     pub(super) fn ends_with(&self, process: &Spawned) -> bool {
         let liveness = lock(&self.liveness);
         let current = liveness
@@ -154,19 +148,19 @@ impl Task {
         current && !liveness.restarting
     }
 
-    /// Its next end is not the end of the task.
+    /// Marks the next exit as a restart, so that it does not end the task.
     pub(super) fn restarts(&self) {
         lock(&self.liveness).restarting = true;
     }
 
-    /// SIGKILL to the entrypoint alone. Its Qdrant has to die with it.
+    /// Sends SIGKILL to the entrypoint only. Its Qdrant is expected to die with it.
     pub(crate) fn kill(&self) {
         if let Some(process) = self.process() {
             process.signal(Signal::SIGKILL);
         }
     }
 
-    /// SIGKILL to its Qdrant alone.
+    /// Sends SIGKILL to Qdrant only.
     pub(crate) fn crash(&self) {
         for pid in self.below() {
             process::send(pid, Signal::SIGKILL);
@@ -180,7 +174,7 @@ impl Task {
         }
     }
 
-    /// Kills everything below and including the entrypoint.
+    /// Kills the entrypoint and all its descendants.
     pub(crate) fn destroy(&self) {
         let Some(process) = self.process() else {
             return;
@@ -192,7 +186,7 @@ impl Task {
         }
     }
 
-    /// Stops the clock of the task.
+    /// Marks the task as paused and sends SIGSTOP to the processes that `what` selects.
     pub(crate) fn pause(&self, what: Pause) {
         let Some(process) = self.process() else {
             return;
@@ -209,12 +203,12 @@ impl Task {
         }
     }
 
-    /// Lets it continue.
+    /// Undoes [`Task::pause`].
     pub(crate) fn resume(&self) {
         let Some(process) = self.process() else {
             return;
         };
-        // Its entrypoint may have stopped its Qdrant meanwhile, and only that may let it go on.
+        // During a partition the entrypoint may have suspended Qdrant itself, and only it may resume Qdrant.
         if lock(&self.liveness).paused != Some(Pause::Nothing) {
             for pid in process::descendants(process.pid) {
                 process::send(pid, Signal::SIGCONT);

@@ -1,6 +1,5 @@
-//! The observers' questions. Deliberately not the client that the entrypoint uses: a mistake in
-//! that one must not blind the judge as well.
-//! Owns: HTTP GETs with a short limit. Must not: keep state.
+//! The observer's HTTP requests. They deliberately avoid the entrypoint's client, so that a bug in that client cannot
+//! also hide itself from the checks.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use super::sample::{Generation, Raft, Status, View};
 use crate::ecs::task::Task;
 use crate::timing;
 
-/// Name of the formed record in Qdrant's replicated key map.
+/// Key of the cluster identity record in Qdrant's cluster metadata.
 const FORMED: &str = "entrypoint.generation";
 /// The entrypoint's control port.
 const CONTROL: u16 = 6336;
@@ -23,9 +22,8 @@ const REST: u16 = 6333;
 /// # Errors
 /// When it cannot be built.
 pub(crate) fn client() -> reqwest::Result<reqwest::Client> {
-    // Every question has its own connection: while one is kept alive and asked every 50 ms, a Qdrant
-    // that was told to stop waits for it (actix, graceful shutdown), and the witness would be the
-    // fault.
+    // No keep-alive: a connection that is polled every 50 ms would delay Qdrant's graceful shutdown (actix waits for
+    // it), so the observer would itself cause a fault.
     reqwest::Client::builder()
         .pool_max_idle_per_host(0)
         .timeout(timing::ASK)
@@ -33,7 +31,7 @@ pub(crate) fn client() -> reqwest::Result<reqwest::Client> {
         .build()
 }
 
-/// Everything about one task, asked at once.
+/// Queries a task's entrypoint and Qdrant concurrently.
 pub(crate) async fn look(client: &reqwest::Client, task: &Task) -> View {
     let mut view = View {
         task: task.number,
@@ -61,13 +59,13 @@ pub(crate) async fn look(client: &reqwest::Client, task: &Task) -> View {
     view
 }
 
-/// What the page of a task would show now.
+/// The data behind the task's status page.
 pub(crate) async fn overview(client: &reqwest::Client, task: &Task) -> Option<Value> {
     let url = format!("http://{}:{CONTROL}/v1/overview", task.address);
     get(client, url, &task.api_key).await
 }
 
-/// One figure of a task's metrics, named with its labels.
+/// The value of one metric. `figure` is its name including labels.
 pub(crate) async fn figure(client: &reqwest::Client, task: &Task, figure: &str) -> Option<f64> {
     let scrape = client.get(format!("http://{}:{CONTROL}/metrics", task.address));
     let text = scrape
@@ -85,7 +83,7 @@ pub(crate) async fn figure(client: &reqwest::Client, task: &Task, figure: &str) 
 /// Pauses the controller for a minute, or resumes it.
 ///
 /// # Errors
-/// The task refuses, or is unreachable.
+/// When the task rejects the request or is unreachable.
 pub(crate) async fn pause(task: &Task, paused: bool) -> anyhow::Result<()> {
     let url = format!("http://{}:{CONTROL}/v1/pause", task.address);
     let pause = serde_json::json!({"owner": "rehearsal", "reason": "a test", "seconds": 60});
@@ -103,10 +101,7 @@ pub(crate) async fn pause(task: &Task, paused: bool) -> anyhow::Result<()> {
     anyhow::Context::context(response, "pause or resume the controller").map(drop)
 }
 
-/// Has a canary run; gives the answer as it is.
-///
-/// # Errors
-/// There is none.
+/// Triggers a canary run and returns the raw response body.
 pub(crate) async fn canary(task: &Task) -> reqwest::Result<String> {
     let request = client()?.post(format!("http://{}:{CONTROL}/v1/canary", task.address));
     request
@@ -125,7 +120,7 @@ pub(crate) async fn healthy(client: &reqwest::Client, task: &Task) -> bool {
     answer.is_ok_and(|answer| answer.status().is_success())
 }
 
-/// `GET /cluster` of the Qdrant at `host`; `None` when it does not answer as a cluster node.
+/// `GET /cluster` of the Qdrant at `host`; `None` if it is unreachable or not in distributed mode.
 pub(crate) async fn raft(client: &reqwest::Client, host: &str, api_key: &str) -> Option<Raft> {
     let answer = get::<Value>(client, format!("http://{host}:{REST}/cluster"), api_key).await?;
     let result = answer.get("result")?;
@@ -149,7 +144,7 @@ pub(crate) async fn raft(client: &reqwest::Client, host: &str, api_key: &str) ->
     })
 }
 
-/// The `result` of a GET at the Qdrant at `host`; `None` when it does not answer with 200.
+/// The `result` of a GET to the Qdrant at `host`; `None` if the request fails.
 pub(crate) async fn qdrant(
     client: &reqwest::Client,
     host: &str,
@@ -160,7 +155,7 @@ pub(crate) async fn qdrant(
     answer.get("result").cloned()
 }
 
-/// Whether Qdrant's own `/readyz` says 200.
+/// Whether Qdrant's own `/readyz` succeeds.
 pub(crate) async fn qdrant_ready(client: &reqwest::Client, host: &str) -> bool {
     let answer = client
         .get(format!("http://{host}:{REST}/readyz"))

@@ -1,5 +1,4 @@
-//! Where the copies of every shard are, as each task's own Qdrant says.
-//! Owns: the questions about collections and the types of their answers. Must not: judge.
+//! Queries each task's Qdrant for its view of the replica placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +10,12 @@ use super::ask;
 use super::sample::Raft;
 use crate::ecs::task::Task;
 
-/// One copy of a shard.
+/// One replica of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Copy {
     /// State as Qdrant spells it.
     pub state: String,
-    /// Its number of points; only its own node says.
+    /// Point count; only the node that holds the replica reports it.
     pub points: Option<u64>,
 }
 
@@ -27,7 +26,7 @@ impl Copy {
     }
 }
 
-/// A copy on its way.
+/// A shard transfer in progress.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Transfer {
     /// Shard number.
@@ -36,48 +35,46 @@ pub(crate) struct Transfer {
     pub from: u64,
     /// Target peer.
     pub to: u64,
-    /// Whether the source keeps its copy.
+    /// Whether the source keeps its replica.
     pub keeps: bool,
-    /// It sends the difference of the logs, as only Qdrant's own revival of a Dead copy does.
+    /// Whether it is a WAL delta transfer, which only Qdrant's own recovery of a Dead replica uses.
     pub revives: bool,
 }
 
 /// One collection as one node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Collection {
-    /// Copies by shard and peer.
+    /// Replicas by shard and peer.
     pub shards: BTreeMap<u32, BTreeMap<u64, Copy>>,
-    /// The user's key of each shard, with custom sharding.
+    /// The shard key of each shard, with custom sharding.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<u32, String>,
-    /// Copies on their way.
     pub transfers: BTreeSet<Transfer>,
 }
 
-/// Everything one task says at one moment.
+/// One task's view of the cluster at one moment.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Holder {
     /// Task number.
     pub task: usize,
-    /// Where it is.
     pub address: String,
     /// Zone letter.
     pub zone: String,
     /// Whether the scenario has it paused.
     pub paused: bool,
-    /// Its consensus; `None` when it did not answer.
+    /// Its Raft state; `None` if it did not respond.
     pub raft: Option<Raft>,
     /// Its collections; `None` when one of them could not be read.
     pub collections: Option<BTreeMap<String, Collection>>,
 }
 
 impl Holder {
-    /// Its peer id, when it answered.
+    /// Its peer id, if it responded.
     pub(crate) fn peer(&self) -> Option<u64> {
         self.raft.as_ref().map(|raft| raft.peer_id)
     }
 
-    /// Whether it is a voter by its own word: then it has applied the whole log up to its join.
+    /// Whether it reports itself as a voter, which implies that it has applied the log up to its join.
     pub(crate) fn votes(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.is_voter)
     }
@@ -86,14 +83,14 @@ impl Holder {
 /// All running tasks at one moment.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Look {
-    /// Seconds since the start of the run, when the questions were sent.
+    /// Seconds since the start of the run when the requests were sent.
     pub at: f64,
     /// Running tasks, oldest first.
     pub holders: Vec<Holder>,
 }
 
 impl Look {
-    /// The same look without these collections.
+    /// This sample without the named collections.
     #[must_use]
     pub(crate) fn without(&self, names: &BTreeSet<String>) -> Self {
         let mut look = self.clone();
@@ -112,24 +109,24 @@ impl Look {
         self.holders.iter().filter(|holder| !holder.paused)
     }
 
-    /// The view of the voter that has seen most of the log: what is newest about the cluster.
+    /// The most up-to-date view: that of the voter with the highest commit index.
     pub(crate) fn newest(&self) -> Option<&Holder> {
         let readable = |holder: &&Holder| holder.votes() && holder.collections.is_some();
         let readable = self.live().filter(readable);
         readable.max_by_key(|holder| holder.raft.as_ref().map(|raft| raft.commit))
     }
 
-    /// Every copy on its way, as the newest view says, with its collection.
+    /// All transfers in the most up-to-date view, with their collection names.
     pub(crate) fn transfers(&self) -> Vec<(&str, &Transfer)> {
         let collections = self.newest().and_then(|view| view.collections.as_ref());
         collections
             .into_iter()
             .flatten()
-            .flat_map(|(name, there)| there.transfers.iter().map(|t| (name.as_str(), t)))
+            .flat_map(|(name, placement)| placement.transfers.iter().map(|t| (name.as_str(), t)))
             .collect()
     }
 
-    /// The task beside which this peer runs, among those that answered.
+    /// The task that runs this peer, among those that responded.
     pub(crate) fn task_of(&self, peer: u64) -> Option<usize> {
         let found = self
             .holders
@@ -139,7 +136,7 @@ impl Look {
     }
 }
 
-/// Asks every running task about all of its collections.
+/// Queries every running task for all of its collections.
 pub(crate) async fn look(
     client: &reqwest::Client,
     at: f64,
@@ -187,8 +184,8 @@ async fn collections(
     Some(found)
 }
 
-/// The `result` of `/collections/{name}/cluster`; `None` when a part of it is missing, for a list
-/// that is absent must not read as a shard without copies.
+/// Parses the `result` of `/collections/{name}/cluster`. Returns `None` if a field is missing, because an absent list
+/// must not be mistaken for a shard without replicas.
 pub(crate) fn collection(result: &Value) -> Option<Collection> {
     let mut collection = Collection::default();
     let me = result.get("peer_id")?.as_u64()?;
@@ -235,7 +232,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn copies_of_this_node_and_of_others_are_one_table() {
+    fn local_and_remote_replicas_are_merged() {
         let answer = json!({
             "peer_id": 7, "shard_count": 1,
             "local_shards": [{"shard_id": 0, "points_count": 5, "state": "Active"}],
@@ -251,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_with_a_part_missing_is_no_answer() {
+    fn a_response_with_a_missing_field_is_rejected() {
         for part in [
             "peer_id",
             "local_shards",

@@ -1,5 +1,4 @@
-//! Reads the tasks' log files as they grow.
-//! Owns: offsets and parsed lines. Must not: say which lines are allowed.
+//! Tails and parses the tasks' log files.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -24,7 +23,7 @@ pub(crate) struct Line {
     pub text: String,
 }
 
-/// How far each file was read.
+/// The read position in each task's log file.
 #[derive(Debug, Default)]
 pub(crate) struct Tails {
     tails: BTreeMap<usize, Tail>,
@@ -61,7 +60,7 @@ impl Tails {
 }
 
 fn parse(task: usize, line: &str) -> Option<Line> {
-    // A line of Rust's panic handler is as bad as any error, and has no structure.
+    // Rust's panic message is not JSON, but must count as an error.
     if line.starts_with("thread '") && line.contains("panicked at") && !line.contains("qdrant") {
         return Some(Line {
             task,
@@ -88,7 +87,7 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn half_a_line_waits_for_its_end() {
+    fn a_partial_line_is_buffered_until_complete() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         let mut tails = Tails::default();
         write!(

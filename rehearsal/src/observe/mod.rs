@@ -1,5 +1,4 @@
-//! Watches every task all the time and keeps what changed.
-//! Owns: the loop of looks, milestones and spans. Must not: change anything, or judge.
+//! Samples every task continuously, without side effects, and records state changes.
 
 pub(crate) mod ask;
 pub(crate) mod copies;
@@ -38,7 +37,7 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// Starts looking; every sample goes to `judge`.
+    /// Starts sampling and passes every sample to `judge`.
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
@@ -66,7 +65,7 @@ impl Observer {
                 let sample = Arc::new(Sample { at, views });
                 let mut lines = Vec::new();
                 for task in &tasks {
-                    // Asked before the read: after its end a task writes nothing.
+                    // Check before reading: if the task had already exited, this read gets its last lines.
                     let over = task.ended().is_some();
                     if read_up.contains(&task.number) {
                         continue;
@@ -93,14 +92,14 @@ impl Observer {
         })
     }
 
-    /// Ends the looks, for measurements that they would disturb: twenty a second cost more than a
-    /// task at rest does by itself.
+    /// Stops sampling so that it does not distort a measurement: twenty samples a second use more CPU than an idle
+    /// task.
     pub(crate) fn stop(&self) {
         self.looks.abort();
         lock(&self.moments).take();
     }
 
-    /// Looks once a second from now on, for measurements that still need to know who leads.
+    /// Samples once a second from now on, for measurements that still need to know the leader.
     pub(crate) fn slow_down(&self) {
         self.sample_every(timing::STILL * 2);
     }
@@ -120,14 +119,14 @@ impl Observer {
         self.latest.borrow().clone()
     }
 
-    /// What the product's own page has shown.
+    /// The captures of the entrypoint's status page.
     pub(crate) fn moments(&self) -> Vec<serde_json::Value> {
         lock(&self.moments)
             .as_ref()
             .map_or_else(Vec::new, Moments::all)
     }
 
-    /// What changed so far.
+    /// The state changes recorded so far.
     pub(crate) fn story(&self) -> Story {
         lock(&self.story).clone()
     }

@@ -1,5 +1,4 @@
-//! What the product's own page shows during a run, moment by moment, for the report.
-//! Owns: the questions for it and which answers are worth keeping. Must not: judge them.
+//! Captures the entrypoint's status page whenever it changes during a run, for the report.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,14 +11,14 @@ use crate::ecs::Ecs;
 use crate::lock;
 use crate::timeline::Timeline;
 
-/// Between two questions.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_secs(1);
-/// More of them make a page that no browser likes.
+/// Maximum number of captures, which keeps the report small enough for a browser.
 const MOST: usize = 150;
-/// What changes all the time, and makes no moment of its own.
+/// Fields that change constantly and are ignored when comparing captures.
 const RUNNING: [&str; 3] = ["now", "repair", "events"];
 
-/// Records while it lives.
+/// Records until dropped.
 #[derive(Debug)]
 pub(crate) struct Moments {
     kept: Arc<Mutex<Vec<Value>>>,
@@ -27,7 +26,7 @@ pub(crate) struct Moments {
 }
 
 impl Moments {
-    /// Starts asking.
+    /// Starts polling.
     pub(crate) fn start(client: reqwest::Client, ecs: Arc<Ecs>, timeline: Arc<Timeline>) -> Self {
         let kept = Arc::new(Mutex::new(Vec::new()));
         let keep = kept.clone();
@@ -56,7 +55,6 @@ impl Moments {
         }
     }
 
-    /// What was kept so far.
     pub(crate) fn all(&self) -> Vec<Value> {
         lock(&self.kept).clone()
     }
@@ -69,7 +67,7 @@ fn lasting(overview: &Value) -> Value {
         if let Some(cluster) = fields.get_mut("cluster").and_then(Value::as_object_mut) {
             cluster.remove("at");
         }
-        // Free bytes and running seconds are in each node.
+        // These node fields hold free disk space and elapsed times, which change constantly.
         let nodes = fields.get_mut("nodes").and_then(Value::as_array_mut);
         for node in nodes.into_iter().flatten().filter_map(Value::as_object_mut) {
             node.retain(|name, _| !["room", "says"].contains(&name.as_str()));

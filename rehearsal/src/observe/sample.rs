@@ -1,11 +1,10 @@
-//! What was seen of every task at one moment.
-//! Owns: the types of a sample. Must not: judge or ask.
+//! The observed state of all tasks at one moment.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The entrypoint's own account of itself (`/v1/status`), as far as we look at it.
+/// The fields of the entrypoint's `/v1/status` that the harness uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Status {
@@ -13,15 +12,14 @@ pub(crate) struct Status {
     pub phase: String,
     /// Why it is in that phase.
     pub reason: String,
-    /// Its generation.
     pub generation: Option<Generation>,
-    /// Whether it calls itself ready for the load balancer.
+    /// Whether it reports ready to the load balancer.
     pub ready: bool,
-    /// Why, or why not.
+    /// Why it is or is not ready.
     pub ready_reason: String,
-    /// What a person should look at.
+    /// Active alarms that need an operator's attention.
     pub alarms: Vec<String>,
-    /// What its restore does.
+    /// The progress of its restore.
     pub restore: String,
 }
 
@@ -35,16 +33,15 @@ pub(crate) struct Generation {
     pub token: String,
 }
 
-/// Qdrant's account (`GET /cluster`).
+/// Qdrant's Raft state (`GET /cluster`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Raft {
     /// Its peer id.
     pub peer_id: u64,
-    /// Everybody it knows: id and uri.
+    /// URIs of all known peers, by id.
     pub peers: BTreeMap<u64, String>,
     /// The leader it follows; `None` for `null` and 0.
     pub leader: Option<u64>,
-    /// Whether it votes.
     pub is_voter: bool,
     /// Newest committed entry.
     pub commit: u64,
@@ -52,31 +49,28 @@ pub(crate) struct Raft {
     pub term: u64,
 }
 
-/// One task at one moment. `None` = it did not answer.
+/// One task at one moment. A field is `None` if its request failed.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct View {
     /// Task number.
     pub task: usize,
     /// ECS task id.
     pub id: String,
-    /// Where it is.
     pub address: String,
     /// Zone letter.
     pub zone: String,
-    /// Whether its process runs.
+    /// Whether its process is running.
     pub running: bool,
     /// Whether the scenario has paused it.
     pub paused: bool,
-    /// The entrypoint.
     pub status: Option<Status>,
-    /// Its Qdrant.
     pub raft: Option<Raft>,
-    /// The formed generation in its key map.
+    /// The generation recorded in its cluster metadata.
     pub formed: Option<Generation>,
 }
 
 impl View {
-    /// The phase, `silent` when it did not answer, `gone` when there is no process.
+    /// The phase, or `silent` if the task did not respond, or `gone` if it has no process.
     pub(crate) fn phase(&self) -> &str {
         match (&self.status, self.running, self.paused) {
             (_, false, _) => "gone",
@@ -86,7 +80,7 @@ impl View {
         }
     }
 
-    /// Whether it calls itself member or ready.
+    /// Whether it reports the `member` phase or readiness.
     pub(crate) fn serves(&self) -> bool {
         self.status
             .as_ref()
@@ -98,7 +92,7 @@ impl View {
         self.formed.is_some() && self.raft.as_ref().is_some_and(|raft| raft.is_voter)
     }
 
-    /// Whether it calls itself ready.
+    /// Whether it reports ready.
     pub(crate) fn ready(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.ready)
     }
@@ -107,19 +101,19 @@ impl View {
 /// All tasks at one moment.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Sample {
-    /// Seconds since the start of the run, when the questions were sent.
+    /// Seconds since the start of the run when the requests were sent.
     pub at: f64,
-    /// Every task there ever was, oldest first.
+    /// All tasks ever launched, oldest first.
     pub views: Vec<View>,
 }
 
 impl Sample {
-    /// Tasks whose process runs.
+    /// Tasks whose process is running.
     pub(crate) fn running(&self) -> impl Iterator<Item = &View> {
         self.views.iter().filter(|view| view.running)
     }
 
-    /// One line for each running task: what a failed wait shows.
+    /// Summarizes each running task, for the message of a wait that timed out.
     pub(crate) fn describe(&self) -> String {
         let line = |view: &View| {
             let reason = view
@@ -132,13 +126,13 @@ impl Sample {
                     if raft.is_voter { "voter" } else { "learner" },
                     raft.peers.len()
                 ),
-                None => "Qdrant silent".to_owned(),
+                None => "Qdrant unreachable".to_owned(),
             };
             format!("t{} {} ({raft}) {reason}", view.task, view.phase())
         };
         let lines: Vec<String> = self.running().map(line).collect();
         if lines.is_empty() {
-            "no task runs".into()
+            "no task is running".into()
         } else {
             lines.join("; ")
         }

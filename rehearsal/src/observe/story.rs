@@ -1,5 +1,4 @@
-//! The story of a run: spans of phases, milestones, leaders, generations; changes only.
-//! Owns: what reports are drawn from. Must not: ask or judge.
+//! The history of a run, from which reports are drawn: phases, milestones, and changes of leader and generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,56 +13,53 @@ use crate::timeline::{Kind, Timeline};
 pub(crate) struct Span {
     /// Seconds since the start of the run.
     pub from: f64,
-    /// End; the time of the last look while it lasts.
+    /// End time, or the time of the latest sample if the phase is ongoing.
     pub to: f64,
     /// Phase name.
     pub phase: String,
-    /// Every reason given meanwhile, in order.
+    /// The reasons reported during the phase, in order.
     pub reasons: Vec<String>,
     /// Its generation in that phase.
     pub generation: Option<u64>,
 }
 
-/// First times, in seconds since the start of the run.
+/// When a task first reached each state, in seconds since the start of the run.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Milestones {
-    /// First answer of the control port.
+    /// The control port responded.
     pub answered: Option<f64>,
-    /// Its Qdrant answers.
+    /// Qdrant responded.
     pub qdrant: Option<f64>,
     /// A voter of a formed generation.
     pub voter: Option<f64>,
     /// Ready for the load balancer.
     pub ready: Option<f64>,
-    /// Seen without a process.
+    /// The process had exited.
     pub gone: Option<f64>,
 }
 
-/// What is remembered of one task.
+/// The history of one task.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct TaskStory {
     /// Its zone letter.
     pub zone: String,
-    /// Its address.
     pub address: String,
     /// Phases in order.
     pub spans: Vec<Span>,
-    /// First times.
     pub milestones: Milestones,
     /// Its Qdrant's peer id.
     pub peer_id: Option<u64>,
 }
 
-/// A leader seen by most, or a generation that serves, from a time on.
+/// A value, such as the leader or the serving generations, and the time when it took effect.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Mark<T> {
     /// Seconds since the start of the run.
     pub at: f64,
-    /// What it is.
     pub what: T,
 }
 
-/// Everything.
+/// The history of all tasks and of the cluster.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Story {
     /// By task number.
@@ -78,14 +74,14 @@ pub(crate) struct Story {
     pub ready: Vec<Mark<usize>>,
     /// How often each event was logged, by level.
     pub events: BTreeMap<String, BTreeMap<String, usize>>,
-    /// Time of the last look.
+    /// Time of the latest sample.
     pub end: f64,
-    /// How many looks there were.
+    /// Number of samples.
     pub looks: usize,
 }
 
 impl Story {
-    /// Adds one sample and the log lines that came with it, and tells the timeline what is new.
+    /// Adds a sample and its log lines, and reports changes to the timeline.
     pub(crate) fn add(&mut self, sample: &Sample, lines: &[Line], timeline: &Timeline) {
         self.looks += 1;
         self.end = sample.at;
@@ -147,7 +143,7 @@ impl Story {
                 }
                 let known = last.reasons.iter().any(|known| known == reason);
                 last.reasons.push(reason.into());
-                // Reasons may alternate for long; each is worth one line.
+                // Reasons may alternate for a long time, so print each only once.
                 return (!known).then(|| (phase.to_owned(), reason.to_owned()));
             }
         }
@@ -181,16 +177,16 @@ impl Story {
                 })
                 .collect();
             let text = match names.is_empty() {
-                true => "no generation serves".to_owned(),
-                false => format!("generation {} serves", names.join(" and ")),
+                true => "no generation is serving".to_owned(),
+                false => format!("generation {} is serving", names.join(" and ")),
             };
             timeline.push(Kind::Cluster, &[], text);
         }
         let leader = leader(sample);
         if mark(&mut self.leaders, sample.at, leader) {
             match leader {
-                Some(task) => timeline.push(Kind::Cluster, &[task], "leads"),
-                None => timeline.push(Kind::Cluster, &[], "nobody leads"),
+                Some(task) => timeline.push(Kind::Cluster, &[task], "is the leader"),
+                None => timeline.push(Kind::Cluster, &[], "no leader"),
             }
         }
         let voters = sample.running().filter(|view| view.votes()).count();

@@ -1,5 +1,4 @@
-//! Watches the copies of every shard all the time, in scenarios that are about repair.
-//! Owns: the loop of looks at copies. Must not: change anything, or decide what is broken.
+//! Samples replica placement continuously during repair scenarios.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -17,20 +16,20 @@ use crate::timing;
 use crate::verdict::Judge;
 use crate::verdict::copies::Watch;
 
-/// What a scenario has done to tasks, and what that did.
+/// The faults that a scenario has injected, and their effects.
 #[derive(Debug, Default)]
 pub(crate) struct Harm {
     /// Tasks that were killed, or paused and are not repaired yet.
     pub tasks: BTreeSet<usize>,
-    /// Copies on living tasks that Qdrant itself took out of service, over all views.
+    /// Replicas on live tasks that Qdrant itself deactivated, across all views.
     pub deactivated: usize,
-    /// Fewest copies that every shard must have while nothing is harmed.
+    /// Minimum number of replicas per shard while no fault is active.
     pub least: Option<usize>,
-    /// Seconds during which a copy was on its way.
+    /// Seconds during which a shard transfer was running.
     pub transferring: f64,
-    /// Everything is lost: until that is repaired collections are made, and made again.
+    /// A total loss is in progress: until it is repaired, collections may be created and recreated.
     pub lost: bool,
-    /// Collections that are being restored: what there is of them may be thrown away and made again.
+    /// Collections being restored, which may be dropped and recreated.
     pub unpromised: BTreeSet<String>,
 }
 
@@ -42,7 +41,7 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Starts looking; what must never happen goes to `judge`.
+    /// Starts sampling and reports invariant violations to `judge`.
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
@@ -52,7 +51,7 @@ impl Watcher {
         let harm = Arc::new(Mutex::new(Harm::default()));
         let shared = harm.clone();
         let looks = tokio::spawn(async move {
-            let (mut watch, mut told) = (Watch::default(), Told::default());
+            let (mut watch, mut printed) = (Watch::default(), Printed::default());
             let mut before: Option<(f64, bool)> = None;
             let mut tick = tokio::time::interval(timing::LOOK_AT_COPIES);
             tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -60,7 +59,7 @@ impl Watcher {
                 tick.tick().await;
                 let tasks = ecs.tasks();
                 let look = copies::look(&client, timeline.now(), &tasks).await;
-                // Harm is noted before it is done, so what it does is never seen first.
+                // Faults are recorded before they are injected, so a sample never shows an unrecorded fault.
                 let (harmed, least, lost, unpromised) = {
                     let harm = lock(&shared);
                     let unpromised = harm.unpromised.clone();
@@ -69,7 +68,7 @@ impl Watcher {
                 if lost {
                     watch = Watch::default();
                     before = None;
-                    told.tell(&look, &timeline);
+                    printed.print_changes(&look, &timeline);
                     if publish.send(Arc::new(look)).is_err() {
                         return;
                     }
@@ -77,7 +76,7 @@ impl Watcher {
                 }
                 let promised = look.without(&unpromised);
                 let fewer = least.and_then(|least| watch.fewer(&promised, least, &harmed));
-                // What ECS stops, or what is over, may lose its copies: to the others.
+                // Tasks that are stopping or have exited may hand their replicas over to other tasks.
                 let over = tasks
                     .iter()
                     .filter(|task| task.stopping().is_some() || task.ended().is_some())
@@ -94,7 +93,7 @@ impl Watcher {
                     harm.deactivated = watch.deactivated;
                     harm.transferring += passed.map_or(0.0, |(at, _)| look.at - at);
                 }
-                told.tell(&look, &timeline);
+                printed.print_changes(&look, &timeline);
                 if publish.send(Arc::new(look)).is_err() {
                     return;
                 }
@@ -107,64 +106,63 @@ impl Watcher {
         })
     }
 
-    /// A receiver of looks.
+    /// Subscribes to the samples.
     pub(crate) fn looks(&self) -> watch::Receiver<Arc<Look>> {
         self.latest.clone()
     }
 
-    /// The newest look.
+    /// The latest sample.
     pub(crate) fn latest(&self) -> Arc<Look> {
         self.latest.borrow().clone()
     }
 
-    /// Notes that a task is about to be harmed.
+    /// Records that a fault is about to be injected into a task.
     pub(crate) fn harm(&self, task: usize) {
         lock(&self.harm).tasks.insert(task);
     }
 
-    /// From now on every shard must have so many copies on living tasks, less those on tasks that the
-    /// scenario harms.
+    /// From now on, requires `least` replicas of every shard on live tasks, minus those on faulted tasks.
     pub(crate) fn require(&self, least: Option<usize>) {
         lock(&self.harm).least = least;
     }
 
-    /// Seconds so far during which a copy was on its way.
+    /// Total seconds so far during which a shard transfer was running.
     pub(crate) fn transferring(&self) -> f64 {
         lock(&self.harm).transferring
     }
 
-    /// Everything is about to be lost: until that is repaired no copy counts.
+    /// Suspends the replica checks ahead of a total loss, until [`Watcher::repaired`] is called.
     pub(crate) fn lost(&self) {
         lock(&self.harm).lost = true;
     }
 
-    /// Nothing is promised of this collection: a restore makes it.
+    /// Excludes a collection from the checks because a restore is creating it.
     pub(crate) fn unpromised(&self, collection: &str) {
         lock(&self.harm).unpromised.insert(collection.to_owned());
     }
 
-    /// What was harmed is repaired: from now on the copies of these tasks count again.
+    /// Clears the recorded faults, so that the replicas of the affected tasks count again.
     pub(crate) fn repaired(&self) {
         let mut harm = lock(&self.harm);
         harm.tasks.clear();
         harm.lost = false;
     }
 
-    /// Copies on living tasks that Qdrant took out of service, over all views.
+    /// Replicas on live tasks that Qdrant deactivated, across all views.
     pub(crate) fn deactivated(&self) -> usize {
         lock(&self.harm).deactivated
     }
 }
 
-/// What the timeline was told about copies.
+/// The placement last printed to the timeline, by shard.
 #[derive(Debug, Default)]
-struct Told {
+struct Printed {
     lines: BTreeMap<String, String>,
 }
 
-impl Told {
-    /// Tells what has changed, shard by shard, in the words of the newest view.
-    fn tell(&mut self, look: &Look, timeline: &Timeline) {
+impl Printed {
+    /// Prints each shard whose placement has changed in the most up-to-date view.
+    fn print_changes(&mut self, look: &Look, timeline: &Timeline) {
         let Some(collections) = look.newest().and_then(|view| view.collections.as_ref()) else {
             return;
         };
@@ -173,8 +171,8 @@ impl Told {
             None => "dead".to_owned(),
         };
         let mut lines = BTreeMap::new();
-        for (collection, there) in collections {
-            for (shard, copies) in &there.shards {
+        for (collection, placement) in collections {
+            for (shard, copies) in &placement.shards {
                 let mut words: Vec<String> = copies
                     .iter()
                     .map(|(peer, copy)| match copy.active() {
@@ -183,7 +181,7 @@ impl Told {
                     })
                     .collect();
                 words.sort();
-                for t in there.transfers.iter().filter(|t| t.shard == *shard) {
+                for t in placement.transfers.iter().filter(|t| t.shard == *shard) {
                     words.push(format!("{} → {}", name(&t.from), name(&t.to)));
                 }
                 lines.insert(format!("{collection}/{shard}"), words.join(", "));

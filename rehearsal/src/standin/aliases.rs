@@ -1,5 +1,4 @@
-//! Other names of collections: how a change of them is applied, and what it refuses (upstream
-//! toc/collection_meta_ops.rs, `update_aliases`; alias_mapping.rs).
+//! Validates and applies alias changes (upstream toc/collection_meta_ops.rs, `update_aliases`; alias_mapping.rs).
 
 use serde::{Deserialize, Serialize};
 
@@ -10,16 +9,16 @@ use super::model::Model;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs)] // The fields repeat the names of the REST API.
 pub(crate) enum AliasChange {
-    /// Takes the name from whoever had it.
+    /// Replaces an existing alias with the same name.
     #[serde(rename = "create_alias")]
     Create {
         alias_name: String,
         collection_name: String,
     },
-    /// One that is not there is no error.
+    /// Succeeds even if the alias does not exist.
     #[serde(rename = "delete_alias")]
     Delete { alias_name: String },
-    /// One that is not there is an error.
+    /// Fails if the alias does not exist.
     #[serde(rename = "rename_alias")]
     Rename {
         old_alias_name: String,
@@ -28,12 +27,12 @@ pub(crate) enum AliasChange {
 }
 
 impl Model {
-    /// The collection that is meant by a name.
+    /// Resolves an alias; any other name is returned unchanged.
     pub(crate) fn real<'a>(&'a self, name: &'a str) -> &'a str {
         self.aliases.get(name).map_or(name, String::as_str)
     }
 
-    /// One step after the other: those before a refused one stay.
+    /// Applies the changes in order. Those before a rejected one remain applied.
     pub(super) fn change_aliases(&mut self, changes: &[AliasChange]) -> Result<(), ApiError> {
         for change in changes {
             match change {

@@ -14,27 +14,17 @@ use super::settings::Settings;
 pub(crate) enum CallError {
     /// No connection.
     #[error("Failed to create timeout channel: {uri}")]
-    Connect {
-        /// Whom we called.
-        uri: String,
-        /// Why.
-        source: reqwest::Error,
-    },
-    /// No answer, or none that can be read.
+    Connect { uri: String, source: reqwest::Error },
+    /// The response was missing or could not be parsed.
     #[error("no answer from {uri}: {source}")]
-    Answer {
-        /// Whom we called.
-        uri: String,
-        /// Why.
-        source: reqwest::Error,
-    },
-    /// It refused.
+    Answer { uri: String, source: reqwest::Error },
+    /// The peer returned an error.
     #[error("status: {0}")]
     Refused(ApiError),
 }
 
 impl CallError {
-    /// The error for whoever asked us: that somebody is behind is told as it is.
+    /// Converts to the error for our own caller. A write fence rejection is passed through unchanged.
     pub(crate) fn into_api(self) -> ApiError {
         match self {
             Self::Refused(why) if why.is_behind() => why,
@@ -43,7 +33,7 @@ impl CallError {
     }
 }
 
-/// A client with Qdrant's time-out for connections.
+/// A client with Qdrant's connection timeout.
 pub(crate) fn new(connect: Duration) -> Result<reqwest::Client, reqwest::Error> {
     reqwest::Client::builder()
         .connect_timeout(connect)
@@ -62,7 +52,7 @@ pub(crate) async fn post<T: Serialize + ?Sized, R: DeserializeOwned>(
     post_with(&node.client, &node.settings, uri, path, body, timeout).await
 }
 
-/// Call a peer before there is a node.
+/// Calls a peer before the [`Node`] exists.
 pub(crate) async fn post_with<T: Serialize + ?Sized, R: DeserializeOwned>(
     client: &reqwest::Client,
     settings: &Settings,

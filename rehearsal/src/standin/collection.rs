@@ -1,4 +1,4 @@
-//! How operations change the replicas and transfers of one collection, and what they refuse.
+//! Validates and applies operations on the replicas and transfers of one collection.
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ impl Collection {
             .find(|t| (t.shard_id, t.from, t.to) == (shard_id, from, to))
     }
 
-    /// Take over the given parameters; the others stay.
+    /// Overwrites the given parameters and keeps the others.
     pub(super) fn set_params(&mut self, new: &Value) {
         if let (Some(params), Some(new)) = (self.params.as_object_mut(), new.as_object()) {
             params.extend(new.clone());
@@ -194,7 +194,7 @@ impl Collection {
         Ok(self.forget(name, shard_id, from, me).into_iter().collect())
     }
 
-    /// Ends a transfer and begins it anew (upstream toc/collection_meta_ops.rs, `Restart`).
+    /// Restarts a transfer (upstream toc/collection_meta_ops.rs, `Restart`).
     pub(super) fn restart(
         &mut self,
         name: &str,

@@ -1,6 +1,5 @@
-//! What a collection is created with, from the form in which it is asked for to the one in which
-//! Qdrant prints it. As in Qdrant, a field that nobody knows is dropped without a word, and one that
-//! is null is as configured, which is here as in the configuration that Qdrant ships with (upstream
+//! Converts a create-collection request into the configuration that Qdrant reports. As in Qdrant, unknown fields are
+//! silently dropped and null fields get their defaults, here those of Qdrant's shipped configuration (upstream
 //! toc/create_collection.rs, operations/config_diff.rs, config/config.yaml).
 
 use serde_json::{Map, Value, json};
@@ -9,7 +8,7 @@ use super::error::ApiError;
 use super::model::Collection;
 
 impl Collection {
-    /// `config` of the description.
+    /// The `config` field of the collection info.
     pub(crate) fn config(&self) -> Value {
         let mut config = match &self.settings {
             Value::Object(settings) => settings.clone(),
@@ -19,18 +18,18 @@ impl Collection {
         Value::Object(config)
     }
 
-    /// The same as telemetry prints it.
+    /// The configuration as telemetry reports it, including the uuid.
     pub(crate) fn config_with_uuid(&self) -> Value {
         let mut config = self.config();
         if let Some(fields) = config.as_object_mut() {
-            // In the form of Qdrant's, which are random as well.
+            // Formatted as a UUID, like Qdrant's random ones.
             let uuid = uuid::Uuid::from_u64_pair(self.uuid, self.uuid.rotate_left(32));
             fields.insert("uuid".into(), uuid.to_string().into());
         }
         config
     }
 
-    /// Merges fields into the collection's own metadata; null takes one away (upstream
+    /// Merges fields into the collection's own metadata; null removes one (upstream
     /// collection/collection_ops.rs, `update_metadata`).
     pub(crate) fn merge_metadata(&mut self, changes: &Value) {
         self.merge("metadata", changes);
@@ -41,7 +40,7 @@ impl Collection {
         self.merge("strict_mode_config", changes);
     }
 
-    /// What strict mode says of this, while it is enabled.
+    /// The value of a strict mode limit, if strict mode is enabled.
     pub(crate) fn limit(&self, name: &str) -> Option<&Value> {
         let limits = self.settings.get("strict_mode_config")?;
         let enabled = limits.get("enabled") == Some(&Value::Bool(true));
@@ -66,7 +65,7 @@ impl Collection {
     }
 }
 
-/// Everything of `config` but `params`.
+/// All of `config` except `params`.
 pub(crate) fn settings(request: &Value) -> Result<Value, ApiError> {
     let hnsw = section(request, &["hnsw_config"])?;
     let optimizers = section(request, &["optimizers_config", "optimizer_config"])?;
@@ -112,7 +111,7 @@ pub(crate) fn settings(request: &Value) -> Result<Value, ApiError> {
     Ok(settings)
 }
 
-/// What of `params` is printed as it was asked for.
+/// Copies the fields of `params` that Qdrant reports exactly as requested.
 pub(crate) fn as_given(request: &Value, params: &mut Map<String, Value>) -> Result<(), ApiError> {
     let vectors = section(request, &["vectors"])?.cloned();
     params.insert("vectors".into(), Value::Object(vectors.unwrap_or_default()));
@@ -133,7 +132,7 @@ pub(crate) fn as_given(request: &Value, params: &mut Map<String, Value>) -> Resu
     Ok(())
 }
 
-/// The object under the first of these names that is there.
+/// The object under the first of these names that is present.
 fn section<'a>(
     request: &'a Value,
     names: &[&str],
@@ -174,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_given_replaces_what_is_configured() {
+    fn request_values_override_defaults() {
         let request = json!({
             "hnsw_config": {"m": 32, "payload_m": 8, "sparkle": 1, "on_disk": null},
             "optimizers_config": {"max_optimization_threads": "auto", "flush_interval_sec": 9},

@@ -1,5 +1,5 @@
-//! What survives `kill -9`: `raft_state.json` in Qdrant's form and the log beside it.
-//! Nothing is synced to the platter: the stand-in must survive a killed process, not a power cut.
+//! Persistent state: `raft_state.json` in Qdrant's format, and the Raft log. Nothing is fsynced, because the stand-in
+//! only has to survive `kill -9`, not a power failure.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -57,7 +57,7 @@ pub(crate) struct Persistent {
     pub apply_progress_queue: Value,
     /// The first peer of the cluster.
     pub first_voter: Option<u64>,
-    /// Address book.
+    /// Peer addresses.
     pub peer_address_by_id: BTreeMap<u64, String>,
     /// Unused here.
     #[serde(default)]
@@ -85,8 +85,7 @@ impl Persistent {
 }
 
 impl Disk {
-    /// Open a storage directory, creating it and a fresh peer id when it is empty
-    /// (`peer_id`, or a random one).
+    /// Opens a storage directory. If it is empty, initialises it with `peer_id` or a random id.
     pub(crate) fn open(root: &Path, peer_id: Option<u64>) -> io::Result<(Self, Persistent)> {
         fs::create_dir_all(root.join("collections_meta_wal"))?;
         let disk = Self {
@@ -115,12 +114,12 @@ impl Disk {
         self.root.join("collections_meta_wal").join("log.jsonl")
     }
 
-    /// Replace `raft_state.json` as a whole.
+    /// Replaces `raft_state.json`.
     pub(crate) fn save(&self, state: &Persistent) -> io::Result<()> {
         replace(&self.state_path(), &serde_json::to_vec(state)?)
     }
 
-    /// Read the log. A last line that was cut off by a kill was never acknowledged: it is dropped.
+    /// Reads the log. A last line truncated by a kill was never acknowledged and is dropped.
     pub(crate) fn load_log(&self) -> io::Result<Vec<Entry>> {
         let Ok(text) = fs::read_to_string(self.log_path()) else {
             return Ok(Vec::new());
@@ -138,7 +137,7 @@ impl Disk {
         Ok(log)
     }
 
-    /// Write the log from index `first` on; what the file held from there on is replaced.
+    /// Writes the log from index `first`, replacing the file's entries from there on.
     pub(crate) fn save_log(&mut self, log: &[Entry], first: u64, held: u64) -> io::Result<()> {
         if first <= held {
             self.log = None;
@@ -161,8 +160,8 @@ impl Disk {
         replace(&self.log_path(), &lines(log.iter())?)
     }
 
-    /// What a peer that was re-initialised to join another cluster held before: Qdrant keeps that
-    /// beside the points of each collection.
+    /// The collections that this peer held before it was re-initialised to join another cluster. Qdrant stores this
+    /// with each collection's data.
     pub(crate) fn load_held(&self) -> io::Result<BTreeMap<String, Collection>> {
         match fs::read(self.held_path()) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
@@ -171,7 +170,7 @@ impl Disk {
         }
     }
 
-    /// Replace what `load_held` gives.
+    /// Replaces what `load_held` returns.
     pub(crate) fn save_held(&self, held: &BTreeMap<String, Collection>) -> io::Result<()> {
         replace(&self.held_path(), &serde_json::to_vec(held)?)
     }

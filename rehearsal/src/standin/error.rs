@@ -1,10 +1,10 @@
-//! Errors as Qdrant's REST API words and numbers them (src/actix/helpers.rs:244-262).
+//! Errors with the messages and status codes of Qdrant's REST API (src/actix/helpers.rs:244-262).
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An error with the HTTP status it is answered with.
+/// An error and its HTTP status.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ApiError {
     /// HTTP status.
@@ -46,7 +46,7 @@ impl ApiError {
         Self::new(409, "Wrong input", why)
     }
 
-    /// 412, who asks has to read more of the log first.
+    /// 412, the caller must apply more of the Raft log first.
     pub(crate) fn behind(why: impl fmt::Display) -> Self {
         Self::new(412, "Behind", why)
     }

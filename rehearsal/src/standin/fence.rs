@@ -1,5 +1,5 @@
-//! Who may write to a shard: those who know of every complete replica. Whoever has not applied the entry by
-//! which the newest of them became Active would leave it out (patch `write-fence`).
+//! The `write-fence` patch: only a peer that knows every complete replica may write to a shard. A peer that has not
+//! applied the entry that activated the newest replica would skip that replica.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,18 +8,18 @@ use super::model::{Model, Op, ReplicaState};
 /// A collection's shard.
 type Shard = (String, u32);
 
-/// The entry, by shard, by which a replica last became Active.
+/// For each shard, the index of the last entry that made a replica Active.
 #[derive(Debug, Default)]
 pub(crate) struct Fences(HashMap<Shard, u64>);
 
 impl Fences {
-    /// What a sender must have applied at least.
+    /// The minimum applied index that a sender must have.
     pub(crate) fn least(&self, collection: &str, shard_id: u32) -> u64 {
         let least = self.0.get(&(collection.to_owned(), shard_id));
         least.copied().unwrap_or(0)
     }
 
-    /// Note what an entry has changed.
+    /// Raises the fence if the entry added a complete replica.
     pub(crate) fn note(&mut self, index: u64, before: Option<Holders>, after: Option<Holders>) {
         if let (Some(before), Some(after)) = (before, after)
             && !after.peers.is_subset(&before.peers)
@@ -36,7 +36,7 @@ pub(crate) struct Holders {
 }
 
 impl Holders {
-    /// Those of the shard that an operation is about, if it can add any.
+    /// The holders of the shard that `op` affects, if `op` can add one.
     pub(crate) fn of(op: &Op, model: &Model) -> Option<Self> {
         let (collection, shard_id) = match op {
             Op::SetReplica {

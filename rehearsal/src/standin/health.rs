@@ -1,5 +1,4 @@
-//! `/readyz`: a latch that only advances when it is polled, and never goes back
-//! (upstream src/common/health.rs).
+//! `/readyz`: a latch that advances only when polled and never resets (upstream src/common/health.rs).
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -16,7 +15,6 @@ use super::node::{META_OP_WAIT, Node};
 
 const POLL_WAIT: Duration = Duration::from_millis(500);
 
-/// The latch.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     ready: AtomicBool,
@@ -25,7 +23,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Start at "not ready"; `joined` when this process has just joined a cluster.
+    /// Starts as not ready. `joined` is whether this process has just joined a cluster.
     pub(crate) fn spawn(node: &Arc<Node>, joined: bool) -> Arc<Self> {
         let health = Arc::new(Self::default());
         let (node, task) = (Arc::clone(node), Arc::clone(&health));
@@ -37,7 +35,7 @@ impl Health {
         health
     }
 
-    /// Poll once; waits up to half a second for the answer to become yes.
+    /// Polls once, waiting up to half a second for readiness.
     pub(crate) async fn poll(&self) -> bool {
         if self.ready.load(Ordering::Relaxed) {
             return true;
@@ -78,7 +76,7 @@ impl Health {
         }
     }
 
-    /// Highest commit index of some other members; failures are passed over. `None` when alone.
+    /// The highest commit index among some other peers, ignoring failures. `None` if there are no other peers.
     async fn cluster_commit(&self, node: &Arc<Node>, one: bool) -> Option<u64> {
         self.polled.notified().await;
         let members = members(node);

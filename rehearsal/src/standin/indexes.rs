@@ -1,11 +1,11 @@
-//! Payload indexes: in which form they are asked for, kept and printed (upstream segment
-//! data_types/index.rs, types.rs, json_path/). Nothing is found by them here.
+//! Payload index schemas as Qdrant accepts, stores and reports them (upstream segment data_types/index.rs, types.rs,
+//! json_path/). The stand-in does not use them for search.
 
 use serde_json::{Map, Value, json};
 
 use super::error::ApiError;
 
-/// What every type may have, and what some have besides. Those marked are printed when unset.
+/// Parameters that every index type accepts.
 const COMMON: [&str; 3] = ["on_disk", "memory", "enable_hnsw"];
 const TEXT: [&str; 8] = [
     "tokenizer",
@@ -17,7 +17,7 @@ const TEXT: [&str; 8] = [
     "stopwords",
     "stemmer",
 ];
-/// Fields that are no switch.
+/// Parameters that are not booleans.
 const NO_SWITCH: [&str; 6] = [
     "memory",
     "tokenizer",
@@ -27,7 +27,7 @@ const NO_SWITCH: [&str; 6] = [
     "stemmer",
 ];
 
-/// What a type knows besides what all know, and what it prints even when nobody set it.
+/// A type's additional parameters, and the defaults that Qdrant reports even when they are unset.
 fn fields(data_type: &str) -> Option<(&'static [&'static str], Value)> {
     Some(match data_type {
         "keyword" => (&["is_tenant", "prefix"], json!({})),
@@ -44,7 +44,7 @@ fn fields(data_type: &str) -> Option<(&'static [&'static str], Value)> {
     })
 }
 
-/// `field_schema` as it is kept: a type, or an object with one.
+/// Validates `field_schema` and returns its stored form: a type name, or an object with a type.
 pub(crate) fn schema(given: &Value) -> Result<Value, ApiError> {
     let read = match given {
         Value::String(data_type) => fields(data_type).map(|_| given.clone()),
@@ -76,7 +76,7 @@ fn with_params(given: &Map<String, Value>) -> Option<Value> {
     Some(kept)
 }
 
-/// An index as the description of its collection shows it.
+/// An index as it appears in the collection info.
 pub(crate) fn shown<'a>(
     field: &str,
     schema: &Value,
@@ -113,8 +113,7 @@ fn fits(data_type: &str, value: &Value) -> bool {
     }
 }
 
-/// The keys of a path such as `a.b` or `"a b".c`; none when it is no path. Places in arrays are not
-/// modelled.
+/// Splits a path such as `a.b` or `"a b".c` into keys; `None` if it is invalid. Array indexes are not modelled.
 pub(crate) fn path(field: &str) -> Option<Vec<String>> {
     let mut keys = Vec::new();
     let mut rest = field;

@@ -1,5 +1,5 @@
-//! Before consensus runs: found, join through a peer, restart, or re-initialise. And the other
-//! side of joining: taking a newcomer in (upstream tonic/api/raft_api.rs:64-178).
+//! Startup before consensus runs: bootstrap, join through a peer, restart or re-initialise. Also the receiving side of
+//! a join (upstream tonic/api/raft_api.rs:64-178).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,25 +18,25 @@ use super::raft::message::{ConfChange, Payload};
 use super::serve::Fatal;
 use super::settings::Settings;
 
-/// `cluster.consensus.bootstrap_timeout_sec`, for connecting and for the answer.
+/// `cluster.consensus.bootstrap_timeout_sec`, for both the connection and the response.
 const BOOTSTRAP: Duration = Duration::from_secs(15);
 const RECOVER_TRIES: u64 = 3;
 
-/// A newcomer's request.
+/// A new peer's request to join.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     id: u64,
     uri: String,
 }
 
-/// The address book it gets.
+/// The peer addresses returned to a joining peer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinReply {
     all_peers: BTreeMap<u64, String>,
     first_peer_id: u64,
 }
 
-/// Bring the disk to where consensus can start. Asks the bootstrap peer once, without retry.
+/// Prepares the on-disk state for consensus. Contacts the bootstrap peer once, without retries.
 pub(crate) async fn prepare(
     settings: &Settings,
     client: &reqwest::Client,
@@ -51,7 +51,7 @@ pub(crate) async fn prepare(
         return move_address(settings, client, state).await;
     }
     if let Some(bootstrap) = &settings.bootstrap {
-        // The disk has its peer id already: a failed join is repeated with the same one.
+        // The peer id is already on disk, so a failed join is retried with the same id.
         let reply = ask(settings, bootstrap, id).await.map_err(Fatal::panic)?;
         state.peer_address_by_id = reply.all_peers;
         state.first_voter = Some(reply.first_peer_id);
@@ -84,7 +84,7 @@ async fn ask(settings: &Settings, of: &Uri, id: u64) -> Result<JoinReply> {
         })
 }
 
-/// A restart under another address tells the peers that it knows, or gives up.
+/// After a restart with a new address, announces it to the known peers, or exits with an error.
 async fn move_address(
     settings: &Settings,
     client: &reqwest::Client,
@@ -123,7 +123,7 @@ async fn move_address(
     Err(Fatal::panic("Failed to recover from any known peers"))
 }
 
-/// Take a newcomer in: one that holds the same address without replicas goes first.
+/// Admits a new peer. An existing peer with the same address and no replicas is removed first.
 pub(crate) async fn admit(node: &Arc<Node>, request: JoinRequest) -> Result<JoinReply, ApiError> {
     let JoinRequest { id, uri } = request;
     let holder = node.read(|inner| {
@@ -172,7 +172,7 @@ pub(crate) async fn admit(node: &Arc<Node>, request: JoinRequest) -> Result<Join
             let why = format!("Failed to add peer after consensus: {uri}");
             return Err(ApiError::service(why));
         }
-        // A newcomer starts its replay with the first peer as the only voter.
+        // A new peer starts replaying the log with the first peer as the only voter.
         all_peers
             .entry(inner.first_voter)
             .or_insert_with(|| "/".into());

@@ -1,5 +1,5 @@
-//! Custom sharding: the shards of a user's key, and what creating, deleting and naming a key refuses
-//! (upstream collection/sharding_keys.rs, shards/shard_holder/mod.rs).
+//! Custom sharding: creating, deleting and selecting shard keys, with Qdrant's validation (upstream
+//! collection/sharding_keys.rs, shards/shard_holder/mod.rs).
 
 use std::fmt;
 
@@ -8,13 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::error::ApiError;
 use super::model::{Collection, Effect, ReplicaState};
 
-/// A key as the user gave it.
+/// A shard key as the client sent it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum ShardKey {
-    /// A word.
     Keyword(String),
-    /// A number.
     Number(u64),
 }
 
@@ -27,19 +25,16 @@ impl fmt::Display for ShardKey {
     }
 }
 
-/// `shard_key` of a request for points. Qdrant's third form, a key with another one to fall back
-/// upon, is not modelled.
+/// The `shard_key` of a point request. Qdrant's third form, a key with a fallback, is not modelled.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Selector {
-    /// One key.
     One(ShardKey),
-    /// Each of these.
     Many(Vec<ShardKey>),
 }
 
 impl Selector {
-    /// The keys that are named.
+    /// The selected keys.
     pub(crate) fn keys(&self) -> &[ShardKey] {
         match self {
             Self::One(key) => std::slice::from_ref(key),
@@ -49,7 +44,7 @@ impl Selector {
 }
 
 impl Collection {
-    /// Whether its shards belong to keys.
+    /// Whether the collection uses custom sharding.
     pub(crate) fn is_custom(&self) -> bool {
         let method = self.params.get("sharding_method");
         method.and_then(|method| method.as_str()) == Some("custom")
@@ -76,8 +71,8 @@ impl Collection {
         }
     }
 
-    /// The shards that a read asks. Without a key those of a custom collection that nobody can
-    /// answer for are left out in silence.
+    /// The shards that a read queries. Without a key, shards of a custom-sharded collection that have no readable
+    /// replica are silently skipped.
     pub(crate) fn read_from(&self, keys: Option<&Selector>) -> Result<Vec<u32>, ApiError> {
         let Some(keys) = keys else {
             let is_active = |replica: (&u64, &ReplicaState)| *replica.1 == ReplicaState::Active;
@@ -105,8 +100,8 @@ impl Collection {
         states.all(|state| state == ReplicaState::Active)
     }
 
-    /// The ids go on after the highest that a key has now, so that those of a deleted one can come
-    /// back with another key. The first one is 1.
+    /// New shard ids continue after the current highest, starting at 1, so the ids of a deleted key can be reused by
+    /// another key.
     pub(super) fn create_key(
         &mut self,
         name: &str,
@@ -141,8 +136,8 @@ impl Collection {
         Ok(effects)
     }
 
-    /// A key that is not there is no error once the operation is committed. Transfers of its shards
-    /// stay listed until their source gives up.
+    /// Once committed, dropping a missing key is not an error. Transfers of its shards stay listed until their source
+    /// aborts them.
     pub(super) fn drop_key(
         &mut self,
         name: &str,

@@ -1,8 +1,9 @@
-//! A stand-in for Qdrant's cluster behaviour: started with Qdrant's flags and `QDRANT__…`
-//! variables, it speaks the part of its REST API that an entrypoint relies on, and runs a real
-//! replicated log between its own kind over the p2p port (not Qdrant's gRPC: the two do not mix).
-//! It must not be gentler than Qdrant: what Qdrant refuses, loses or takes long over, so does it.
-//! One conformance suite (`tests/conformance.rs`) holds it and the real binary to the same facts.
+//! A stand-in that simulates Qdrant's cluster behaviour. It accepts Qdrant's flags and `QDRANT__…` variables, serves
+//! the part of the REST API that the entrypoint uses, and runs a real replicated log over the p2p port. Its peer
+//! protocol is not Qdrant's, so it cannot join a real cluster.
+//!
+//! It must not be more forgiving than Qdrant: it has to reject, lose and delay whatever Qdrant does. The conformance
+//! suite (`tests/conformance.rs`) runs the same tests against it and the real binary.
 
 mod aliases;
 mod client;
@@ -35,7 +36,7 @@ use settings::Command;
 
 use crate::tools::STANDIN_NAME;
 
-/// The version that is claimed by a stand-in of this name: `standin-qdrant-1.18.3` pretends to be an older one.
+/// The version to report, taken from the program name: `standin-qdrant-1.18.3` acts as an older Qdrant.
 pub(crate) fn version_of(program: &Path) -> String {
     let name = program.file_name().and_then(|name| name.to_str());
     let named = name.and_then(|name| name.strip_prefix(STANDIN_NAME)?.strip_prefix('-'));
@@ -47,8 +48,8 @@ fn version() -> String {
     version_of(Path::new(&called))
 }
 
-/// Runs this process as the stand-in, with its flags and environment, until it is told to stop.
-/// Exit codes are Qdrant's: 0 stopped, 1 settings, 2 flags, 101 could not join.
+/// Runs this process as the stand-in until it receives a stop signal. Exit codes match Qdrant's: 0 for a clean stop, 1
+/// for invalid settings, 2 for invalid flags, 101 for a failed join.
 pub fn main() -> ExitCode {
     let args = std::env::args_os()
         .skip(1)
@@ -100,7 +101,7 @@ fn log(level: &str, message: &str) {
 
 fn say(line: &str) {
     use std::io::Write;
-    // Nobody may read our output any more; that is no reason to stop.
+    // Keep running even if stdout was closed.
     let _closed = writeln!(std::io::stdout().lock(), "{line}");
 }
 

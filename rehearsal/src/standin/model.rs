@@ -1,6 +1,5 @@
-//! The replicated state (address book, metadata, collections) and how committed operations change
-//! it. Deterministic: no I/O, no clock, no randomness. What must happen on this peer because of an
-//! operation is returned as effects.
+//! The replicated state (peer addresses, metadata, collections) and how committed operations change it. It is
+//! deterministic: no I/O, clock or randomness. Local work that an operation requires is returned as effects.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +16,13 @@ use crate::standin::raft::message::ConfChange;
 pub(crate) enum ReplicaState {
     /// Complete and readable.
     Active,
-    /// Missed a write; not read, not written.
+    /// Missed a write; receives no reads or writes.
     Dead,
     /// Takes writes while it is being filled.
     Partial,
     /// Just created, not reported yet.
     Initializing,
-    /// Is being replaced by a copy; takes no writes.
+    /// Being replaced by a transfer; receives no writes.
     Recovery,
 }
 
@@ -34,7 +33,7 @@ impl ReplicaState {
     }
 }
 
-/// A copy of a shard on its way from one peer to another.
+/// A shard transfer from one peer to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Transfer {
     /// Shard number.
@@ -43,15 +42,15 @@ pub(crate) struct Transfer {
     pub from: u64,
     /// Target peer.
     pub to: u64,
-    /// True for a copy, false for a move (the source goes at the end).
+    /// True to replicate, false to move (the source replica is dropped at the end).
     pub sync: bool,
-    /// How it is done.
+    /// Transfer method.
     pub method: String,
-    /// Tells it from an earlier one between the same peers (patch `write-fence`).
+    /// Distinguishes it from an earlier transfer between the same peers (patch `write-fence`).
     pub id: u64,
 }
 
-/// A replicated operation that is no configuration change.
+/// A replicated operation other than a membership change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs)] // The fields repeat the names of the REST API.
 pub(crate) enum Op {
@@ -77,9 +76,9 @@ pub(crate) enum Op {
     },
     /// Delete a collection.
     DeleteCollection { name: String },
-    /// Change other names of collections, step by step.
+    /// Apply alias changes in order.
     ChangeAliases { changes: Vec<AliasChange> },
-    /// Make an index, or make it anew.
+    /// Create or replace a payload index.
     CreateIndex {
         collection: String,
         field: String,
@@ -87,8 +86,7 @@ pub(crate) enum Op {
     },
     /// Delete an index.
     DropIndex { collection: String, field: String },
-    /// Create the shards of a key at these peers; without a state they begin as replicas of a new
-    /// collection do.
+    /// Create a key's shards on these peers. Without a state they start like replicas of a new collection.
     CreateShardKey {
         collection: String,
         key: ShardKey,
@@ -121,14 +119,14 @@ pub(crate) enum Op {
         collection: String,
         transfer: Transfer,
     },
-    /// A transfer is given up.
+    /// Abort a transfer.
     AbortTransfer {
         collection: String,
         shard_id: u32,
         from: u64,
         to: u64,
     },
-    /// A transfer begins anew by another method.
+    /// Restart a transfer with another method.
     RestartTransfer {
         collection: String,
         shard_id: u32,
@@ -136,32 +134,31 @@ pub(crate) enum Op {
         to: u64,
         method: String,
     },
-    /// The whole state of a peer that was re-initialised, where Qdrant sends a Raft snapshot.
+    /// The full state of a re-initialised peer; stands in for Qdrant's Raft snapshot.
     Restore(Box<Model>),
 }
 
-/// What a peer has to do itself after an operation was applied.
+/// Local work that a peer must do after applying an operation.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs)] // The fields repeat the names of the operations.
 pub(crate) enum Effect {
-    /// The collection exists: every peer has a directory for it, also one that holds no replica, and
-    /// one that is removed keeps it (upstream toc/collection_meta_ops.rs, replica_set `remove_local`
-    /// clears the points alone).
+    /// Create the collection's directory. Every peer has one, even without a replica, and a removed peer keeps it
+    /// (upstream toc/collection_meta_ops.rs; replica_set `remove_local` clears only the points).
     MakeFolder { collection: String },
     /// The collection was deleted, and its directory with it.
     RemoveFolder { collection: String },
-    /// Our replica begins empty.
+    /// Create an empty local replica.
     ClearShard { collection: String, shard_id: u32 },
-    /// Our replica is gone.
+    /// Delete the local replica.
     DropShard { collection: String, shard_id: u32 },
-    /// We are the source of a transfer.
+    /// Run a transfer of which this peer is the source.
     DriveTransfer {
         collection: String,
         transfer: Transfer,
     },
     /// Open the files of all replicas we hold.
     OpenShards,
-    /// Our replica cannot be what the state says that it is.
+    /// Report the local replica as Dead, because its data does not match its recorded state.
     ReportDead { collection: String, shard_id: u32 },
 }
 
@@ -181,28 +178,28 @@ pub(crate) struct Collection {
     /// The key of each shard, with custom sharding.
     #[serde(default)]
     pub keys: BTreeMap<u32, ShardKey>,
-    /// Transfers under way.
+    /// Transfers in progress.
     pub transfers: Vec<Transfer>,
-    /// Tells it from a former one of the same name.
+    /// Distinguishes it from an earlier collection with the same name.
     pub uuid: u64,
 }
 
 /// The replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Model {
-    /// Address book; URIs end with a slash.
+    /// Peer addresses; URIs end with a slash.
     pub peers: BTreeMap<u64, String>,
     /// Cluster metadata.
     pub metadata: BTreeMap<String, Value>,
     /// Collections by name.
     pub collections: BTreeMap<String, Collection>,
-    /// Collections by their other names.
+    /// Collection names by alias.
     #[serde(default)]
     pub aliases: BTreeMap<String, String>,
 }
 
 impl Model {
-    /// A collection, or the error of the API.
+    /// A collection, or Qdrant's not-found error.
     pub(crate) fn collection(&self, name: &str) -> Result<&Collection, ApiError> {
         self.collections
             .get(name)
@@ -215,7 +212,7 @@ impl Model {
             .ok_or_else(|| no_collection(name))
     }
 
-    /// What each peer has made known of itself: here as soon as it is listed.
+    /// Each peer's version metadata. The stand-in knows it as soon as the peer is listed.
     pub(crate) fn known_versions(&self) -> BTreeMap<u64, Value> {
         let known = self.peers.keys();
         known
@@ -230,7 +227,7 @@ impl Model {
             .any(|c| c.shards.values().any(|r| r.contains_key(&peer)))
     }
 
-    /// Applies a change of Raft's members to the address book.
+    /// Applies a Raft membership change to the peer addresses.
     pub(crate) fn apply_conf(&mut self, change: &ConfChange, me: u64) -> Vec<Effect> {
         match change {
             ConfChange::AddLearner { id, uri } | ConfChange::AddVoter { id, uri: Some(uri) } => {
@@ -242,8 +239,7 @@ impl Model {
         }
     }
 
-    /// Forget a peer: its replicas, its transfers, its address. If it is `me`, everybody else's
-    /// address goes too.
+    /// Removes a peer's replicas, transfers and address. If the peer is `me`, also forgets all other addresses.
     pub(crate) fn remove_peer(&mut self, peer: u64, me: u64) -> Vec<Effect> {
         let mut effects = Vec::new();
         for (name, collection) in &mut self.collections {
@@ -472,7 +468,7 @@ fn no_collection(name: &str) -> ApiError {
     ApiError::not_found(format!("Collection `{name}` doesn't exist!"))
 }
 
-/// The error for a transfer that is not there.
+/// The error for a transfer that does not exist.
 pub(crate) fn no_transfer(name: &str, shard_id: u32, from: u64, to: u64) -> ApiError {
     let what = format!("Shard transfer {from} -> {to} for collection {name}:{shard_id}");
     ApiError::not_found(format!("{what} does not exist"))

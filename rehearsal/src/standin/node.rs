@@ -1,5 +1,5 @@
-//! One peer: it joins the Raft rules, the replicated state, the disk and the network, and lets
-//! callers propose and wait. All state is behind one lock that is never held across an await.
+//! One peer: connects Raft, the replicated state, the disk and the network, and lets callers propose operations and
+//! wait for them. All state is behind one lock that is never held across an await.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -30,20 +30,20 @@ pub(crate) enum Stopped {
     Removed,
     /// An entry could not be applied.
     Failed(String),
-    /// Its thread panicked or is deadlocked; the status goes on saying `working`.
+    /// Its thread panicked or is deadlocked; the status still reports `working`.
     Panicked,
 }
 
 type Waiter = oneshot::Sender<Result<(), ApiError>>;
 
-/// Everybody who waits for one proposal, and its number.
+/// The callers waiting for one proposal, and its sequence number.
 #[derive(Debug, Default)]
 struct Waiting {
     proposal: u64,
     waiters: Vec<Waiter>,
 }
 
-/// Everything that changes.
+/// The peer's mutable state.
 #[derive(Debug)]
 pub(crate) struct Inner {
     /// Consensus.
@@ -62,9 +62,9 @@ pub(crate) struct Inner {
     pub last_update: jiff::Timestamp,
     /// Replicas (collection, shard, peer) that missed a write and are to be marked Dead.
     pub disabled: HashMap<(String, u32, u64), Instant>,
-    /// When we last asked for something about our own replica (collection, shard).
+    /// When this peer last proposed a change to its own replica, by (collection, shard).
     pub asked: HashMap<(String, u32), Instant>,
-    /// Who may write to our replicas.
+    /// The write fences of the local replicas.
     pub fences: Fences,
     /// Shards (collection, shard) for which a write of this process got past tick 0.
     pub clocks: HashSet<(String, u32)>,
@@ -98,7 +98,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// A peer from what its disk holds; replays what was committed.
+    /// Creates a peer from its on-disk state and replays the committed entries.
     pub(crate) fn new(
         settings: Settings,
         disk: Disk,
@@ -166,12 +166,12 @@ impl Node {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Look at the state.
+    /// Reads the state under the lock.
     pub(crate) fn read<R>(&self, look: impl FnOnce(&Inner) -> R) -> R {
         look(&self.lock())
     }
 
-    /// Change the state, then persist, send and apply whatever followed from it.
+    /// Changes the state, then persists, sends and applies whatever results from the change.
     pub(crate) fn change<R>(self: &Arc<Self>, act: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = self.lock();
         let result = act(&mut inner);
@@ -203,8 +203,8 @@ impl Node {
         })
     }
 
-    /// Propose and wait until it is applied on this peer. The same proposal already under way is
-    /// joined, not repeated (upstream consensus_manager.rs:854-872).
+    /// Proposes an operation and waits until this peer has applied it. An identical pending proposal is awaited instead
+    /// of being repeated (upstream consensus_manager.rs:854-872).
     pub(crate) async fn propose_and_wait(
         self: &Arc<Self>,
         payload: Payload,
@@ -236,8 +236,8 @@ impl Node {
             Ok(Some(inner.proposals))
         })?;
         if let Some(proposal) = first {
-            // Not left to whoever waits: a client that hangs up does not end its request in Qdrant,
-            // and until it is over the same one is joined and not proposed again.
+            // Time out in a separate task: in Qdrant a request continues after its client disconnects, and until it
+            // ends, identical requests wait for it instead of proposing again.
             let (node, key) = (Arc::clone(self), key.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(timeout).await;
@@ -289,7 +289,7 @@ impl Inner {
             if self.hard_state() != self.saved_state {
                 self.save(node.id)?;
             }
-            // Before applying: the last message to a removed peer tells it of its removal.
+            // Send before applying, so that a removed peer still receives the message about its removal.
             for (to, message) in self.raft.take_messages() {
                 self.post(node, to, message);
             }
@@ -352,7 +352,7 @@ impl Inner {
         self.last_update = jiff::Timestamp::now();
     }
 
-    /// Apply one entry and answer whoever waits for it.
+    /// Applies one entry and notifies the callers waiting for it.
     fn apply(&mut self, me: u64, index: u64, payload: &Payload) -> Vec<Effect> {
         let change = match payload {
             Payload::Conf(change) => Some(change),
@@ -393,7 +393,7 @@ impl Inner {
         let waiting = self.waiters.remove(&key_of(payload)).unwrap_or_default();
         for waiter in waiting.waiters {
             let answer = result.as_ref().map(|_| ()).map_err(Clone::clone);
-            // A caller that went away needs no answer.
+            // The caller may have disconnected.
             let _gone = waiter.send(answer);
         }
         result.unwrap_or_default()

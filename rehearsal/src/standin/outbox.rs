@@ -23,7 +23,7 @@ pub(crate) struct Failure {
     latest_error_timestamp: jiff::Timestamp,
 }
 
-/// Start the deliverer for a peer. It ends when the sender is dropped and its queue is empty.
+/// Starts the delivery task for a peer. It exits once the sender is dropped and the queue is empty.
 pub(crate) fn spawn(node: &Arc<Node>, to: u64) -> mpsc::Sender<(String, Message)> {
     let (sender, mut queue) = mpsc::channel::<(String, Message)>(QUEUE);
     let node = Arc::clone(node);
@@ -31,7 +31,7 @@ pub(crate) fn spawn(node: &Arc<Node>, to: u64) -> mpsc::Sender<(String, Message)
         let mut batch = Vec::new();
         while queue.recv_many(&mut batch, QUEUE).await > 0 {
             // After a message, Qdrant's consensus loop waits a tenth of a tick for more before it acts (upstream
-            // consensus.rs, `advance_node`). A newcomer needs six such hops until it is promoted.
+            // consensus.rs, `advance_node`). A new peer needs six such hops until it is promoted.
             tokio::time::sleep(node.settings.tick / 10).await;
             batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(QUEUE));
             let mut uri = batch.last().map(|(uri, _)| uri.clone()).unwrap_or_default();
@@ -47,7 +47,7 @@ pub(crate) fn spawn(node: &Arc<Node>, to: u64) -> mpsc::Sender<(String, Message)
     sender
 }
 
-/// The address of an unknown peer, asked of the peer we joined through.
+/// Looks up an unknown peer's address through the bootstrap peer.
 async fn who_is(node: &Node, id: u64) -> Option<String> {
     let bootstrap = node.settings.bootstrap.as_ref()?.to_string();
     client::post(node, &bootstrap, "whois", &id, TIMEOUT)

@@ -19,7 +19,7 @@ use super::{data, rest};
 
 type Answer<T> = Result<Json<T>, Refusal>;
 
-/// An error as a peer reads it.
+/// An error response to a peer.
 pub(crate) struct Refusal(ApiError);
 
 impl From<ApiError> for Refusal {
@@ -113,7 +113,7 @@ async fn upsert(State(node): State<Arc<Node>>, Json(what): Json<UpsertRequest>) 
     Ok(Json(()))
 }
 
-/// In gRPC, as Qdrant answers.
+/// Serves an internal gRPC call in Qdrant's wire format.
 async fn grpc(
     State(node): State<Arc<Node>>,
     Path((service, method)): Path<(String, String)>,

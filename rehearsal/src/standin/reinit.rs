@@ -1,6 +1,6 @@
-//! `--reinit`: what of a peer outlives its cluster. Alone it keeps the replicated state and is its
-//! only voter; towards a bootstrap peer it keeps its id and its points and takes the state from
-//! there (upstream consensus/persistent.rs:142-176, consensus.rs:288-330, migrations/single_to_cluster.rs).
+//! `--reinit`: restarts a peer outside its old cluster. Without a bootstrap peer it keeps the replicated state and
+//! becomes the only voter. With one, it keeps its id and points and takes the state from that peer (upstream
+//! consensus/persistent.rs:142-176, consensus.rs:288-330, migrations/single_to_cluster.rs).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::raft::message::{ConfChange, Entry, Payload};
 use super::serve::Fatal;
 use super::settings::Settings;
 
-/// Bring the disk to where a start finds it re-initialised.
+/// Rewrites the on-disk state as re-initialised.
 pub(crate) fn reinit(
     settings: &Settings,
     disk: &mut Disk,
@@ -33,7 +33,7 @@ pub(crate) fn reinit(
     disk.save(state).map_err(Fatal::panic)
 }
 
-/// What had been applied when the process ended.
+/// Rebuilds the state that had been applied when the process exited.
 fn replay(log: &[Entry], held: BTreeMap<String, Collection>, state: &Persistent) -> Model {
     let id = state.this_peer_id;
     let mut model = Model {
@@ -43,7 +43,7 @@ fn replay(log: &[Entry], held: BTreeMap<String, Collection>, state: &Persistent)
     };
     for Entry { payload, .. } in log.iter().take(state.applied() as usize) {
         match payload {
-            // An entry that was refused then is refused again.
+            // An entry that was rejected originally is rejected again.
             Payload::Op(op) => drop(model.apply(op, id)),
             Payload::Conf(ConfChange::Remove { id: gone }) => drop(model.remove_peer(*gone, id)),
             _ => {}
@@ -52,7 +52,7 @@ fn replay(log: &[Entry], held: BTreeMap<String, Collection>, state: &Persistent)
     model
 }
 
-/// The indices of the log go on; what was committed and not applied is cut off.
+/// Re-initialises as the only voter. Log indices continue; committed but unapplied entries are discarded.
 fn alone(
     settings: &Settings,
     disk: &mut Disk,
@@ -74,8 +74,8 @@ fn alone(
     state.state.hard_state.vote = id;
     state.state.hard_state.commit = applied;
     state.apply_progress_queue = json!([applied + 1, applied]);
-    // Qdrant compacts its log, so that whoever joins gets a snapshot; here the last entry that was
-    // applied becomes one.
+    // Qdrant compacts its log, so that joining peers get a Raft snapshot. Here the last applied entry becomes that
+    // snapshot.
     let mut cut: Vec<Entry> = log.iter().take(applied as usize).cloned().collect();
     for entry in &mut cut {
         entry.payload = Payload::Empty;
@@ -105,8 +105,8 @@ fn join_anew(
     Ok(())
 }
 
-/// A peer without history proposes the collections that it holds, and calls its replicas Active
-/// whatever they were before, even when they had missed writes.
+/// A peer with an empty log proposes the collections it holds and declares its replicas Active, even if they had missed
+/// writes.
 pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collection>) {
     let me = node.id;
     for (name, collection) in held {
@@ -147,7 +147,7 @@ pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collect
             from: None,
         });
         for op in [create].into_iter().chain(keys).chain(states) {
-            // Refused where the cluster has the collection: Qdrant does not look at the answer.
+            // Rejected if the cluster already has the collection; Qdrant ignores the result.
             if let Err(why) = node.propose_and_wait(Payload::Op(op), None).await {
                 log("WARN", &format!("Failed to propose what is here: {why}"));
             }
@@ -156,9 +156,9 @@ pub(crate) async fn propose_held(node: Arc<Node>, held: BTreeMap<String, Collect
 }
 
 impl Model {
-    /// Take over the whole state, as from a Raft snapshot: points that we hold stay where the same
-    /// collection still lists our replica, all others go; a replica that we are said to hold and do
-    /// not is reported (upstream toc/collection_container.rs:137-292, replica_set/mod.rs:836-933).
+    /// Replaces the whole state, as from a Raft snapshot. Local points are kept only if the same collection still lists
+    /// this peer's replica. A listed replica that is missing locally is reported as Dead (upstream
+    /// toc/collection_container.rs:137-292, replica_set/mod.rs:836-933).
     pub(super) fn restore(&mut self, new: &Self, me: u64) -> Vec<Effect> {
         let mut effects = Vec::new();
         let held = |c: &Collection, shard_id: u32| c.replica(shard_id, me).is_some();

@@ -1,4 +1,4 @@
-//! Start and stop: found, join or restart, open the ports, tick, end on a signal.
+//! The process lifecycle: bootstrap, join or restart, open the ports, tick, and exit on a signal.
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
@@ -20,10 +20,10 @@ use super::{client, data, join, log, p2p, reinit, rest};
 
 /// `cluster.connection_timeout_ms`.
 const CONNECT: Duration = Duration::from_secs(2);
-/// What a graceful stop may take; actix's default.
+/// Graceful shutdown timeout; actix's default.
 const SHUTDOWN: Duration = Duration::from_secs(30);
 
-/// Why the process ends with an error.
+/// An error that terminates the process.
 #[derive(Debug)]
 pub(crate) struct Fatal {
     /// Exit code.
@@ -40,7 +40,7 @@ impl Fatal {
         }
     }
 
-    /// As a panic of Qdrant's main thread.
+    /// Imitates a panic on Qdrant's main thread.
     pub(crate) fn panic(why: impl std::fmt::Display) -> Self {
         let message = format!(
             "Panic occurred: Can't initialize consensus: Failed to initialize Consensus for new \
@@ -105,7 +105,7 @@ pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
         "INFO",
         &format!("Qdrant HTTP listening on {}", node.settings.http_port),
     );
-    // Accepted connections are closed at once: nobody here speaks gRPC.
+    // The stand-in has no public gRPC API, so accepted connections are closed immediately.
     tokio::spawn(async move { while grpc.accept().await.is_ok() {} });
     tokio::spawn(tick(Arc::clone(&node)));
     tokio::spawn(reinit::propose_held(Arc::clone(&node), held));
@@ -117,7 +117,7 @@ pub(crate) async fn run(settings: Settings) -> Result<(), Fatal> {
             log("INFO", "SIGTERM received; starting graceful shutdown");
             SHUTDOWN
         }
-        // Connections are dropped, whatever is under way on them (conformance `process`).
+        // Drops connections even with requests in flight (see the `process` conformance tests).
         _ = interrupt.recv() => {
             log("INFO", "SIGINT received; starting forced shutdown");
             Duration::ZERO
@@ -137,12 +137,12 @@ async fn bind(node: &Node, port: u16) -> std::io::Result<TcpListener> {
 }
 
 async fn wait(mut stopping: watch::Receiver<bool>) {
-    // An error means that the sender is gone, which ends us as well.
+    // An error means that the sender was dropped, which also means shutdown.
     let _ended = stopping.wait_for(|stop| *stop).await;
 }
 
-/// A lone voter elects itself without waiting, and the origin writes itself into the log
-/// (upstream consensus.rs:590-597, 875-931).
+/// A sole voter elects itself immediately, and the first peer records itself in the log (upstream consensus.rs:590-597,
+/// 875-931).
 fn lead_alone(node: &Arc<Node>) {
     node.change(|inner| inner.raft.campaign());
     node.change(|inner| {

@@ -1,5 +1,5 @@
-//! Flags and environment of the stand-in, named and refused as Qdrant's are (src/main.rs:77-139).
-//! Reads from an injected map; unknown `QDRANT__…` are ignored.
+//! The stand-in's flags and environment variables, named and validated like Qdrant's (src/main.rs:77-139). Variables
+//! come from an injected map; unknown `QDRANT__…` variables are ignored.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use axum::http::Uri;
 
-/// What to run.
+/// The stand-in's configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// Our own p2p address.
     pub uri: Option<Uri>,
-    /// The peer to join through; `None` founds or restarts.
+    /// The peer to join through; `None` bootstraps a cluster or restarts.
     pub bootstrap: Option<Uri>,
     /// `--reinit`.
     pub reinit: bool,
@@ -21,59 +21,59 @@ pub(crate) struct Settings {
     pub host: IpAddr,
     /// REST port.
     pub http_port: u16,
-    /// gRPC port; it only accepts and hangs up.
+    /// gRPC port; connections are accepted and closed.
     pub grpc_port: u16,
     /// Port between peers.
     pub p2p_port: u16,
-    /// Key of clients, also sent to peers.
+    /// The API key for clients, also sent to peers.
     pub api_key: Option<String>,
     /// Second accepted key.
     pub alt_api_key: Option<String>,
-    /// Whether peers must show a key.
+    /// Whether peers must present an API key.
     pub enforce_internal_auth: bool,
     /// Id to take when the disk has none; `None` for a random one.
     pub peer_id: Option<u64>,
     /// Storage directory.
     pub storage: PathBuf,
-    /// What is deleted at the start, whoever put it there
-    /// (upstream lib/storage/src/content_manager/toc/temp_directories.rs:17).
+    /// Directories deleted on startup, even if another process uses them (upstream
+    /// lib/storage/src/content_manager/toc/temp_directories.rs:17).
     pub temporary: Vec<PathBuf>,
     /// Where snapshots are recovered from by name.
     pub snapshots: PathBuf,
     /// `cluster.consensus.tick_period_ms`.
     pub tick: Duration,
-    /// How long the copying of a shard takes.
+    /// Simulated duration of a shard transfer.
     pub transfer: Duration,
     /// Transfers from this node never end, as if the shard were very large.
     pub endless_transfers: bool,
-    /// It asks for a copy of what is Dead here, unless its limit of incoming transfers is 0.
+    /// Whether it requests transfers for its Dead replicas; false if its incoming transfer limit is 0.
     pub recovers: bool,
     /// Whether it has the patch `write-fence`.
     pub fence: bool,
     /// Whether it has the faults of [`super::unpatched`].
     pub unpatched: bool,
-    /// What collections get that are created without a number.
+    /// Default shard and replica counts for new collections.
     pub collection: CollectionDefaults,
-    /// No more collections are created.
+    /// Maximum number of collections.
     pub max_collections: Option<u64>,
     /// No shard is loaded, and requests for points fail with this text.
     pub recovery_mode: Option<String>,
 }
 
-/// `QDRANT__STORAGE__COLLECTION__…`: what collections get that are created without a number
-/// (upstream lib/segment/src/data_types/collection_defaults.rs).
+/// `QDRANT__STORAGE__COLLECTION__…`: defaults for new collections (upstream
+/// lib/segment/src/data_types/collection_defaults.rs).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CollectionDefaults {
     /// Shards; as many as there are peers when unset.
     pub shards: Option<u64>,
-    /// Copies of each shard.
+    /// Replication factor.
     pub factor: Option<u64>,
-    /// Copies that a write must reach.
+    /// Write consistency factor.
     pub consistency: Option<u64>,
 }
 
 impl Settings {
-    /// Whether a client's or peer's key is good.
+    /// Whether a client's or peer's API key is valid.
     pub(crate) fn key_accepted(&self, given: Option<&str>) -> bool {
         let keys = [&self.api_key, &self.alt_api_key];
         keys.into_iter()
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn bootstrap_with_our_own_address_founds() {
+    fn bootstrap_with_our_own_address_starts_a_new_cluster() {
         let args = [
             "--uri",
             "http://127.0.0.1:6335",

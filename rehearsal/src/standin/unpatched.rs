@@ -14,7 +14,7 @@ pub(crate) fn deadlocks(model: &Model, payload: &Payload, me: u64) -> bool {
     collection.is_some_and(|collection| collection.transfers.iter().any(holds_lock))
 }
 
-/// What a newcomer does in addition while it replays the log. It does not know the peers' versions yet, so
+/// The extra effects on a new peer while it replays the log. It does not know the peers' versions yet, so
 /// a dropped replica aborts its peer's transfers of *all* shards (upstream `handle_replica_changes`; patch
 /// `same-layout`).
 pub(crate) fn abort_unrelated_transfers(model: &mut Model, op: &Op, me: u64) -> Vec<Effect> {
@@ -40,7 +40,7 @@ pub(crate) fn leaders_state<'e>(applied: impl Iterator<Item = &'e Entry>, me: u6
     let mut model = Model::default();
     for entry in applied {
         match &entry.payload {
-            // An entry that is refused changes nothing, here as on the leader.
+            // A rejected entry changes nothing, just as on the leader.
             Payload::Op(op) => drop(model.apply(op, me)),
             Payload::Conf(change) => drop(model.apply_conf(change, me)),
             Payload::Empty => {}

@@ -1,8 +1,7 @@
-//! `--template`: how a CloudFormation template runs its service, so that a rehearsal does it the same way.
-//! Owns: which properties count, and what is replaced on one machine. Must not: run anything.
+//! `--template`: reads how a CloudFormation template runs its service, so that a rehearsal can run it the same way.
 //!
-//! Everything in the container's environment is taken as it stands, and what is not there has the product's own default:
-//! none of the short times of other rehearsals. Replaced are only the places that do not exist here (see [`PLACES`]).
+//! The container's environment is used unchanged, and unset variables keep the product's defaults instead of the
+//! shortened timeouts of other rehearsals. Only references to stack resources are replaced (see [`PLACES`]).
 
 pub(crate) mod resolve;
 pub(crate) mod stack;
@@ -23,21 +22,21 @@ use crate::ecs::health::{Ask, HealthCheck, HealthChecks};
 use crate::ecs::rollback::Rollback;
 use crate::scenario::Setup;
 
-/// Variables whose values are places or secrets of a stack, and are the rehearsal's own instead.
+/// Variables that refer to a stack's resources or secrets. The rehearsal substitutes its own values.
 pub(crate) const PLACES: [&str; 3] = [
     "ENTRYPOINT_DNS_NAME",
     "ENTRYPOINT_STORE",
     "QDRANT__SERVICE__API_KEY",
 ];
-/// Ports of a task; on one machine they cannot be others, for each task has an address of its own.
+/// The ports that the template must use. They need no remapping, because each task has its own address.
 const PORTS: [u64; 4] = [6333, 6334, 6335, 6336];
-/// How much longer waits may take than with the short times of other rehearsals.
+/// Factor by which the harness's timeouts are extended for a template's production settings.
 pub(crate) const PATIENCE: u32 = 8;
 
-/// What a template says of its service.
+/// The service configuration in a template.
 #[derive(Debug, Clone)]
 pub(crate) struct Template {
-    /// How many tasks are wanted.
+    /// Desired task count.
     pub tasks: u16,
     /// The container's environment.
     pub environment: BTreeMap<String, String>,
@@ -55,7 +54,7 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    /// Reads a file, with its parameters' defaults but for those that are given.
+    /// Reads a template, with `given` overriding the parameter defaults.
     ///
     /// # Errors
     /// When it cannot be read, or runs its service in a way that cannot be rehearsed.
@@ -105,7 +104,7 @@ impl Template {
         Ok(Self {
             tasks: match service.get("DesiredCount") {
                 Some(_) => u16::try_from(number(&service, "/DesiredCount")?)?,
-                // What CloudFormation begins with.
+                // CloudFormation's default.
                 None => 1,
             },
             environment,
@@ -126,7 +125,7 @@ impl Template {
                 maximum: percent(&service, "MaximumPercent")?,
             },
             rebalancing: string(&service, "/AvailabilityZoneRebalancing")? == "ENABLED",
-            // Neither counts a failure while the other lasts.
+            // Failures are ignored during both the grace period and the start period.
             grace: grace.max(start),
             stop: seconds(container, "/StopTimeout")?,
             rollback: rollback(&resolver, &service)?,
@@ -134,12 +133,12 @@ impl Template {
         })
     }
 
-    /// Whether a case is about a service that is deployed with these percentages.
+    /// Whether the case uses the template's deployment percentages.
     pub(crate) fn deploys_as(&self, setup: &Setup) -> bool {
         self.percent == setup.policy.percent
     }
 
-    /// Runs the service of a case as the template does. Its faults stay, its own settings do not.
+    /// Replaces the case's settings with the template's. Its faults are unchanged.
     pub(crate) fn apply(&self, setup: &mut Setup) {
         setup.policy = Policy {
             percent: self.percent,
@@ -156,7 +155,7 @@ impl Template {
     }
 }
 
-/// The container, with a `Value` for each secret that is not a place.
+/// The container definition, with a `Value` for each secret that is not in [`PLACES`].
 fn with_secrets(resolver: &Resolver, container: &Value) -> Result<Value> {
     let mut container = container.clone();
     let secrets = container.get_mut("Secrets").and_then(Value::as_array_mut);
@@ -166,7 +165,9 @@ fn with_secrets(resolver: &Resolver, container: &Value) -> Result<Value> {
                 &resolver.properties(resource_of(&string(secret, "/ValueFrom")?))?,
                 "/SecretString",
             )?;
-            let fields = secret.as_object_mut().context("a secret is no mapping")?;
+            let fields = secret
+                .as_object_mut()
+                .context("a secret is not a mapping")?;
             fields.insert("Value".into(), value.into());
         }
     }
@@ -194,7 +195,7 @@ fn rollback(resolver: &Resolver, service: &Value) -> Result<Rollback> {
     })
 }
 
-/// The check of the load balancer's targets, where there is one, and for how long it drains one.
+/// The target group health check, if there is a load balancer, and the deregistration delay.
 fn target(resolver: &Resolver, service: &Value) -> Result<(Option<HealthCheck>, Duration)> {
     let mut found: Option<HealthCheck> = None;
     let mut drain = Duration::ZERO;
@@ -216,7 +217,7 @@ fn target(resolver: &Resolver, service: &Value) -> Result<(Option<HealthCheck>, 
             unhealthy: u32::try_from(number(&group, "/UnhealthyThresholdCount")?)?,
         };
         if found.as_ref().is_some_and(|other| *other != check) {
-            bail!("{name} is checked in another way than the other target groups");
+            bail!("{name} has a different health check from the other target groups");
         }
         found = Some(check);
         let delay = list(&group, "/TargetGroupAttributes").find(|one| {
@@ -228,14 +229,14 @@ fn target(resolver: &Resolver, service: &Value) -> Result<(Option<HealthCheck>, 
     Ok((found, drain))
 }
 
-/// What the container check asks the entrypoint.
+/// The entrypoint arguments of the container health check.
 fn command(health: &Value) -> Result<Vec<String>> {
     let words: Vec<String> = list(health, "/Command").filter_map(text).collect();
     match words.as_slice() {
         [kind, program, arguments @ ..] if kind == "CMD" && program == "/qdrant/entrypoint" => {
             Ok(arguments.to_vec())
         }
-        other => bail!("the container check is {other:?} and not CMD /qdrant/entrypoint …"),
+        other => bail!("the container check is {other:?}, expected CMD /qdrant/entrypoint …"),
     }
 }
 
@@ -249,7 +250,7 @@ fn percent(service: &Value, name: &str) -> Result<usize> {
 fn at<'v>(value: &'v Value, path: &str) -> Result<&'v Value> {
     value
         .pointer(path)
-        .with_context(|| format!("there is no {path}"))
+        .with_context(|| format!("{path} is missing"))
 }
 
 fn list<'v>(value: &'v Value, path: &str) -> impl Iterator<Item = &'v Value> + use<'v> {
@@ -261,14 +262,14 @@ fn list<'v>(value: &'v Value, path: &str) -> impl Iterator<Item = &'v Value> + u
 }
 
 fn string(value: &Value, path: &str) -> Result<String> {
-    text(at(value, path)?).with_context(|| format!("{path} is no text"))
+    text(at(value, path)?).with_context(|| format!("{path} is not a string"))
 }
 
 fn number(value: &Value, path: &str) -> Result<u64> {
     let found = string(value, path)?;
     found
         .parse()
-        .with_context(|| format!("{path} is {found} and no number"))
+        .with_context(|| format!("{path} is {found}, expected a number"))
 }
 
 fn seconds(value: &Value, path: &str) -> Result<Duration> {
@@ -283,7 +284,7 @@ mod tests {
     const SINGLE: &str = include_str!("../../../deploy/single.yaml");
 
     #[test]
-    fn a_cluster_starts_its_successors_first() {
+    fn a_cluster_starts_new_tasks_before_stopping_old_ones() {
         for tasks in [
             "3", "5", "6", "7", "9", "12", "15", "18", "21", "24", "27", "30",
         ] {
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_rehearsed_is_said() {
+    fn unsupported_templates_are_rejected() {
         let refused = |old: &str, new: &str| {
             let changed = CLUSTER.replace(old, new);
             assert_ne!(changed, CLUSTER);

@@ -1,17 +1,16 @@
-//! What a template's functions come to, with its parameters' defaults.
-//! Owns: parameters, conditions, mappings. Must not: know what a resource means.
+//! Evaluates a template's parameters, conditions, mappings and intrinsic functions.
 //!
-//! A reference to something that only a stack has is its name, and for a secret an ARN that ends with its name.
+//! A reference to a resource resolves to its logical name; a secret resolves to an ARN that ends with its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail};
 use serde_json::{Map, Value};
 
-/// Stands for the name of the stack.
+/// Placeholder for the stack name.
 const STACK: &str = "rehearsal";
 
-/// A template that can be asked for values.
+/// A template with its parameter values.
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver {
     template: Value,
@@ -19,17 +18,17 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    /// With the parameters' defaults, but for those that are given.
+    /// Uses the parameter defaults, overridden by `given`.
     ///
     /// # Errors
-    /// When one is given that the template does not have or allow.
+    /// When a given parameter is unknown or its value is not allowed.
     pub(crate) fn new(template: Value, given: &[(String, String)]) -> Result<Self> {
         let declared = template
             .get("Parameters")
             .and_then(Value::as_object)
             .cloned()
             .unwrap_or_default();
-        // One without a default is a place or a secret: its name stands for it.
+        // A parameter without a default refers to a resource or secret, so its name serves as a placeholder.
         let parameters: BTreeMap<String, Value> = declared
             .iter()
             .map(|(name, of)| {
@@ -125,7 +124,7 @@ impl Resolver {
     /// The properties of a resource.
     ///
     /// # Errors
-    /// When it is not there, or has a function that is not known here.
+    /// When the resource does not exist or uses an unsupported function.
     pub(crate) fn properties(&self, resource: &str) -> Result<Value> {
         let path = format!("/Resources/{resource}/Properties");
         let found = self.template.pointer(&path);
@@ -138,7 +137,7 @@ impl Resolver {
         match value {
             Value::Array(items) => {
                 let items = items.iter().map(|item| self.value(item));
-                // `AWS::NoValue` is as if nothing stood there.
+                // `AWS::NoValue` removes the item.
                 items
                     .filter(|item| !matches!(item, Ok(Value::Null)))
                     .collect()
@@ -196,7 +195,7 @@ impl Resolver {
             ("Fn::Sub", _, Some([Value::String(template), Value::Object(names)])) => {
                 self.substitute(template, names)?
             }
-            _ => bail!("{function} {arguments} is not known here"),
+            _ => bail!("{function} {arguments} is not supported"),
         })
     }
 
@@ -217,13 +216,13 @@ impl Resolver {
         let mut done = String::new();
         let mut rest = template;
         while let Some((before, after)) = rest.split_once("${") {
-            let (name, after) = after.split_once('}').context("a ${ without its }")?;
+            let (name, after) = after.split_once('}').context("unclosed ${")?;
             let value = match names.get(name) {
                 Some(value) => self.value(value)?,
                 None => self.reference(name),
             };
             done.push_str(before);
-            done.push_str(&text(&value).with_context(|| format!("{name} is no text"))?);
+            done.push_str(&text(&value).with_context(|| format!("{name} is not a string"))?);
             rest = after;
         }
         Ok((done + rest).into())
@@ -239,7 +238,7 @@ impl Resolver {
 
     fn holds(&self, condition: &Value) -> Result<bool> {
         let found = condition.as_object().and_then(function);
-        let (name, arguments) = found.with_context(|| format!("{condition} is no condition"))?;
+        let (name, arguments) = found.with_context(|| format!("{condition} is not a condition"))?;
         if name == "Condition" {
             return self.condition(word(arguments)?);
         }
@@ -255,7 +254,7 @@ impl Resolver {
             ("Fn::Or", all) => all
                 .iter()
                 .try_fold(false, |so_far, one| Ok(self.holds(one)? || so_far)),
-            _ => bail!("{condition} is not known here"),
+            _ => bail!("{condition} is not supported"),
         }
     }
 }
@@ -270,7 +269,7 @@ pub(super) fn resource_of(arn: &str) -> &str {
     arn.rsplit(':').next().unwrap_or(arn)
 }
 
-/// The function that an object is, when it is one.
+/// The intrinsic function's name and arguments, if the object is one.
 fn function(fields: &Map<String, Value>) -> Option<(&str, &Value)> {
     let (name, arguments) = fields.iter().next().filter(|_| fields.len() == 1)?;
     let known =
@@ -281,10 +280,10 @@ fn function(fields: &Map<String, Value>) -> Option<(&str, &Value)> {
 fn word(value: &Value) -> Result<&str> {
     value
         .as_str()
-        .with_context(|| format!("{value} is no name"))
+        .with_context(|| format!("{value} is not a name"))
 }
 
-/// A value as CloudFormation writes it where text is wanted.
+/// Converts a scalar to a string, as CloudFormation does.
 pub(crate) fn text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
@@ -326,7 +325,7 @@ Resources:
     }
 
     #[test]
-    fn functions_come_to_values() {
+    fn intrinsic_functions_are_resolved() {
         let usual = json!({"Cpu": "512", "Name": "rehearsal-Vpc-A.B", "List": [2]});
         assert_eq!(thing(&[]).unwrap(), usual);
         let large = json!({"Cpu": "1024", "Name": "rehearsal-Vpc-A.B", "List": [1, 3]});
@@ -334,7 +333,7 @@ Resources:
     }
 
     #[test]
-    fn what_the_template_does_not_have_is_refused() {
+    fn unknown_parameters_and_values_are_rejected() {
         assert!(
             thing(&[("Size", "4")])
                 .unwrap_err()

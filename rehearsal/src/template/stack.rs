@@ -1,6 +1,6 @@
 //! What CloudFormation does with a template's resources when its stack is updated or deleted.
 //!
-//! After the User Guide (aws-attribute-dependson, aws-attribute-deletionpolicy, dynamic-references-secretsmanager)
+//! Based on the User Guide (aws-attribute-dependson, aws-attribute-deletionpolicy, dynamic-references-secretsmanager)
 //! and ECS's `DeleteService`: a service counts as deleted as soon as its tasks are stopping.
 
 use std::collections::BTreeSet;
@@ -28,21 +28,21 @@ const NEEDED_AFTERWARDS: [&str; 4] = ["FileSystem", "Bucket", "ApiKey", "Logs"];
 #[derive(Debug, Clone)]
 pub(crate) struct Stack(pub(super) Resolver);
 
-/// Where tasks get the value of a secret variable.
+/// The source of a secret environment variable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Secret {
     /// The name by which the task definition refers to it.
     pub name: String,
     /// The ARN of the secret that a user maintains.
     pub origin: String,
-    /// Tasks read a copy that only a stack update changes.
+    /// Whether tasks read a copy that only a stack update changes.
     pub copied: bool,
 }
 
-/// What the deletion of a stack takes from tasks that are stopping.
+/// What stopping tasks lose when their stack is deleted.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Deletion {
-    /// Ports at which tasks accept no new connection from each other.
+    /// Ports on which tasks can no longer connect to each other.
     pub closed_ports: BTreeSet<u64>,
     /// Other resources that are deleted while they are needed.
     pub too_early: Vec<String>,
@@ -60,7 +60,7 @@ impl Stack {
     /// The stack after an update of these parameters.
     ///
     /// # Errors
-    /// When the template does not have or allow one.
+    /// When a parameter is unknown or its value is not allowed.
     pub(crate) fn updated(&self, parameters: &[(&str, &str)]) -> Result<Self> {
         let mut resolver = self.0.clone();
         for (name, value) in parameters {
@@ -94,7 +94,7 @@ impl Stack {
         }))
     }
 
-    /// Takes the worst order that the dependencies allow.
+    /// Simulates deleting the stack in the worst order that the dependencies allow.
     ///
     /// # Errors
     /// When a resource cannot be resolved.

@@ -1,5 +1,4 @@
-//! A template's text as JSON: `!Ref x` becomes `{"Ref": "x"}`, as CloudFormation itself reads it.
-//! Owns: that form. Must not: know what a resource is.
+//! Converts a YAML template to JSON as CloudFormation does: `!Ref x` becomes `{"Ref": "x"}`.
 
 use anyhow::{Context, Result, bail};
 use saphyr::{LoadableYamlNode as _, Scalar, Yaml};
@@ -8,12 +7,15 @@ use serde_json::{Map, Value, json};
 /// Reads the one document of a template.
 ///
 /// # Errors
-/// When it is no YAML, or has what JSON cannot say.
+/// When the text is not valid YAML or cannot be represented as JSON.
 pub(crate) fn read(text: &str) -> Result<Value> {
-    let documents = Yaml::load_from_str(text).context("it is no YAML")?;
+    let documents = Yaml::load_from_str(text).context("the template is not valid YAML")?;
     match documents.as_slice() {
         [document] => plain(document),
-        other => bail!("it has {} YAML documents instead of one", other.len()),
+        other => bail!(
+            "the template has {} YAML documents instead of one",
+            other.len()
+        ),
     }
 }
 
@@ -36,7 +38,7 @@ fn plain(node: &Yaml<'_>) -> Result<Value> {
         }
         Yaml::Tagged(tag, value) => long(&tag.suffix, plain(value)?),
         Yaml::Representation(..) | Yaml::Alias(_) | Yaml::BadValue => {
-            bail!("it has a value that CloudFormation does not read: {node:?}")
+            bail!("the template has a value that CloudFormation does not support: {node:?}")
         }
     })
 }
@@ -45,7 +47,7 @@ fn name(key: &Yaml<'_>) -> Result<String> {
     match plain(key)? {
         Value::String(name) => Ok(name),
         Value::Number(number) => Ok(number.to_string()),
-        other => bail!("{other} is the name of a field"),
+        other => bail!("{other} is not a valid field name"),
     }
 }
 
@@ -67,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_forms_are_long_ones() {
+    fn short_forms_are_expanded() {
         let text = "a: !Ref b\nc: !If [d, !GetAtt e.f.g, !Sub '${h}']\ni: {2: yes, 3: '4'}";
         let long = json!({
             "a": {"Ref": "b"},
@@ -78,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_template_is_refused() {
+    fn invalid_templates_are_rejected() {
         assert!(read("a: [").is_err());
         assert!(read("a: 1\n---\nb: 2").is_err());
         assert!(read("[1]: 2").is_err());

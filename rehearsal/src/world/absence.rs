@@ -1,5 +1,4 @@
-//! Tasks that are away for a time and come back with what they believed before.
-//! Owns: how they go and return. Must not: choose them, or judge what follows.
+//! Freezes or partitions tasks temporarily, so that they return with stale state.
 
 use std::sync::Arc;
 
@@ -8,28 +7,28 @@ use crate::ecs::task::{Pause, Task};
 use crate::verdict::Failure;
 use crate::world::World;
 
-/// How tasks are away.
+/// How tasks are made unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Away {
-    /// They stand still, and take connections: a frozen host.
+    /// Their processes are stopped, but the kernel still accepts connections.
     Frozen,
-    /// They go on and reach nobody but the store.
+    /// They keep running but can reach only the store.
     CutOff,
-    /// They go on and reach nobody.
+    /// They keep running but cannot even reach the store.
     CutOffFromStore,
 }
 
-/// Tasks that are away.
+/// Tasks that are currently frozen or partitioned.
 pub(crate) struct Absence {
     tasks: Vec<Arc<Task>>,
     network: Option<Cut>,
 }
 
 impl World {
-    /// Sends tasks away; those that go together reach each other.
+    /// Freezes or partitions tasks. Tasks partitioned together can still reach each other.
     ///
     /// # Errors
-    /// When the packet filter refuses.
+    /// When nftables rejects the rules.
     pub(crate) fn send_away(&self, tasks: &[Arc<Task>], how: Away) -> Result<Absence, Failure> {
         let network = match how {
             Away::Frozen => None,
@@ -49,7 +48,7 @@ impl World {
         Ok(Absence { tasks, network })
     }
 
-    /// Lets them come back.
+    /// Resumes the tasks and heals the partition.
     pub(crate) fn bring_back(&self, Absence { tasks, network }: Absence) {
         drop(network);
         self.efs.cut_off(&groups(&tasks), false);
@@ -57,7 +56,7 @@ impl World {
             self.repairing.harm(task);
             task.resume();
         }
-        self.fault(&tasks.iter().collect::<Vec<_>>(), "back again");
+        self.fault(&tasks.iter().collect::<Vec<_>>(), "reachable again");
     }
 }
 

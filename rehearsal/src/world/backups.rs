@@ -1,5 +1,4 @@
-//! The backups in the store of a world, read as anybody would who has only the directory. Owns:
-//! reading and proving them, and asking for one. Must not: decide which there should be.
+//! Requests backups, and reads and verifies them straight from the store's directory, as an outside tool would.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -22,24 +21,21 @@ use crate::ecs::task::Task;
 use crate::observe::logs::Tails;
 use crate::timing;
 
-/// What is there of one backup.
+/// The records of one backup in the store.
 #[derive(Debug)]
 pub(crate) struct Backup {
-    /// Its name.
     pub id: BackupId,
-    /// Its plan.
     pub plan: Option<BackupPlan>,
-    /// Its manifest.
     pub manifest: Option<BackupManifest>,
-    /// It is given up, or being deleted.
+    /// Whether it was abandoned or is being deleted.
     pub tombstone: bool,
     pub(super) folder: PathBuf,
 }
 
-/// Every backup of this world, the oldest first.
+/// All backups in the store, oldest first.
 ///
 /// # Errors
-/// When the store cannot be read, or a record in it is refused.
+/// When the store cannot be read or holds an invalid record.
 pub(crate) fn all(world: &World) -> Result<Vec<Backup>> {
     let root = world.efs.records().join(layout::SETS);
     let entries = match fs::read_dir(&root) {
@@ -51,7 +47,7 @@ pub(crate) fn all(world: &World) -> Result<Vec<Backup>> {
         let entry = entry.context("list the backups")?;
         let name = entry.file_name();
         let Some(id) = name.to_str().and_then(|name| name.parse().ok()) else {
-            bail!("{name:?} is no backup");
+            bail!("{name:?} is not a backup id");
         };
         let folder = entry.path();
         backups.push(Backup {
@@ -66,30 +62,28 @@ pub(crate) fn all(world: &World) -> Result<Vec<Backup>> {
     Ok(backups)
 }
 
-/// Asks a task for a backup of one collection, or of all; gives the token of the request.
-///
-/// # Errors
-/// When it is refused.
+/// Requests a backup of one collection, or of all, and returns the request's token.
 pub(crate) async fn ask(task: &Task, collection: Option<&str>) -> Result<String> {
     let client = reqwest::Client::builder()
         .timeout(timing::REST)
         .no_proxy()
         .build()
-        .context("build a client")?;
+        .context("build the HTTP client")?;
     let answer = client
         .post(format!("http://{}:6336/v1/sets", task.address))
         .header("api-key", &task.api_key)
         .json(&json!({"owner": "rehearsal", "collection": collection}))
         .send()
         .await
-        .context("ask for a backup")?;
+        .context("request a backup")?;
     let (code, text) = (answer.status(), answer.text().await?);
     if !code.is_success() {
-        bail!("{} answers {code}: {text}", task.name());
+        bail!("{} returned {code}: {text}", task.name());
     }
-    let record: serde_json::Value = serde_json::from_str(&text).context("read the request")?;
+    let record: serde_json::Value =
+        serde_json::from_str(&text).context("parse the backup request record")?;
     let token = record.get("token").and_then(serde_json::Value::as_str);
-    Ok(token.context("a request has a token")?.to_owned())
+    Ok(token.context("the backup request has no token")?.to_owned())
 }
 
 fn record<R: Record>(folder: &Path, backup: BackupId, path: &str) -> Result<Option<R>> {
@@ -100,7 +94,7 @@ fn record<R: Record>(folder: &Path, backup: BackupId, path: &str) -> Result<Opti
     }
 }
 
-/// What broken-off writes have left among the backups: hidden files of any backup, and folders without a plan.
+/// Leftovers of interrupted writes: hidden files in any backup, and directories without a plan.
 ///
 /// # Errors
 /// When the store cannot be read.
@@ -111,7 +105,7 @@ pub(crate) fn left_over(world: &World) -> Result<Vec<PathBuf>> {
     Ok(left)
 }
 
-/// The hidden files among the backups: halves of files, until they have their name.
+/// Hidden files among the backups: partial files that have not been renamed yet.
 ///
 /// # Errors
 /// When the store cannot be read.
@@ -122,10 +116,10 @@ pub(crate) fn hidden(world: &World) -> Result<Vec<PathBuf>> {
         let entries = match fs::read_dir(&folder) {
             // It has just been deleted.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            entries => entries.context("list a folder")?,
+            entries => entries.context("list a directory")?,
         };
         for entry in entries {
-            let path = entry.context("list a folder")?.path();
+            let path = entry.context("list a directory")?.path();
             let name = path.file_name().and_then(|name| name.to_str());
             if path.is_dir() {
                 ahead.push(path);
@@ -138,12 +132,15 @@ pub(crate) fn hidden(world: &World) -> Result<Vec<PathBuf>> {
 }
 
 impl Backup {
-    /// The path and hash of each file, as the manifest says.
+    /// The path and hash of each file in the manifest.
     ///
     /// # Errors
-    /// When there is none, or a collection is not complete.
+    /// When there is no manifest or a collection is incomplete.
     pub(crate) fn files(&self) -> Result<Vec<(String, Option<String>)>> {
-        let manifest = self.manifest.as_ref().context("it has no manifest")?;
+        let manifest = self
+            .manifest
+            .as_ref()
+            .context("the backup has no manifest")?;
         if let Some(there) = manifest.collections.iter().find(|there| !there.complete) {
             bail!("{} is not complete: {:?}", there.name, there.missing);
         }
@@ -152,23 +149,23 @@ impl Backup {
         Ok(files.map(file).collect())
     }
 
-    /// How long it was made, by the file system's clock: from its plan to its manifest.
+    /// The backup's duration, from the modification times of its plan and its manifest.
     ///
     /// # Errors
-    /// When it has not both.
+    /// When either is missing.
     pub(crate) fn lasted(&self) -> Result<Duration> {
         let at = |name: &str| fs::metadata(self.folder.join(name)).and_then(|it| it.modified());
-        let from = at(layout::PLAN).context("look at the plan")?;
-        let to = at(layout::MANIFEST).context("look at the manifest")?;
+        let from = at(layout::PLAN).context("read the plan's modification time")?;
+        let to = at(layout::MANIFEST).context("read the manifest's modification time")?;
         to.duration_since(from)
-            .context("the plan is younger than the manifest")
+            .context("the plan is newer than the manifest")
     }
 
-    /// The bytes that the running tasks have read from Qdrant for it, and added to the repository, as parts of
-    /// its size in percent.
+    /// The bytes that the running tasks read from Qdrant and added to the repository for this backup, each as a
+    /// percentage of its size.
     ///
     /// # Errors
-    /// When their logs do not say.
+    /// When their logs do not contain these numbers.
     pub(crate) fn cost(&self, world: &World) -> Result<(f64, f64)> {
         #[derive(serde::Deserialize)]
         struct Cost {
@@ -189,26 +186,26 @@ impl Backup {
         Ok((100.0 * read / of, 100.0 * added / of))
     }
 
-    /// It was planned for the request with this token.
+    /// Whether it was planned for the request with this token.
     pub(crate) fn answers(&self, token: &str) -> bool {
         let asked = self.plan.as_ref().and_then(|plan| plan.asked.as_ref());
         asked.is_some_and(|asked| asked.token.0 == token)
     }
 
-    /// It has none of its records.
+    /// Whether it has no records at all.
     fn is_bare(&self) -> bool {
         self.plan.is_none() && self.manifest.is_none() && !self.tombstone
     }
 
-    /// Where it lies, seen from behind the faults.
+    /// Its directory, on a path that bypasses fault injection.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// What verifications found of it so far.
+    /// Its verification results so far.
     ///
     /// # Errors
-    /// When a record cannot be read, or is refused.
+    /// When a record is unreadable or invalid.
     pub(crate) fn verifications(&self) -> Result<Vec<VerificationRecord>> {
         let entries = match fs::read_dir(self.folder.join(layout::VERIFICATIONS)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -218,7 +215,7 @@ impl Backup {
         for entry in entries {
             let name = entry.context("list the verifications")?.file_name();
             let name = name.to_string_lossy();
-            // Half a file has a name that begins with a dot.
+            // Partial files have names that start with a dot.
             if !name.starts_with('.') {
                 let path = format!("{}/{name}", layout::VERIFICATIONS);
                 verifications.extend(record(&self.folder, self.id, &path)?);
@@ -227,7 +224,7 @@ impl Backup {
         Ok(verifications)
     }
 
-    /// A file of it, wherever it lies.
+    /// Reads one of its files, from an archive or from the restic repository.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -239,9 +236,11 @@ impl Backup {
             .folder
             .ancestors()
             .nth(2)
-            .context("a backup lies in a store")?;
+            .context("the backup directory is not inside a store")?;
         let restic = BackupRepository::new(Arc::new(DirectoryStore::new(store)), OPEN);
-        let mut reader = restic.shard(tree)?.context("there is no repository")?;
+        let mut reader = restic
+            .shard(tree)?
+            .context("the restic repository does not exist")?;
         let mut bytes = Vec::new();
         let _ = read_through(reader.as_mut(), |piece| {
             bytes.extend_from_slice(piece);
@@ -250,26 +249,23 @@ impl Backup {
         Ok(bytes)
     }
 
-    /// Changes the first byte of its first file, as a disk does that lies.
-    ///
-    /// # Errors
-    /// When it has none, or it cannot be written.
+    /// Corrupts the first byte of its first file.
     pub(crate) fn spoil(&self) -> Result<()> {
-        let manifest = self.manifest.as_ref().context("it has no manifest")?;
+        let manifest = self
+            .manifest
+            .as_ref()
+            .context("the backup has no manifest")?;
         let mut files = manifest.collections.iter().flat_map(|there| &there.files);
         let path = self
             .folder
-            .join(&files.next().context("it has no file")?.path);
+            .join(&files.next().context("the backup has no files")?.path);
         let mut bytes = fs::read(&path).context("read a file")?;
-        // In the name of the first entry: what cannot be unpacked Qdrant answers with 500.
-        *bytes.first_mut().context("it is empty")? ^= 0xff;
+        // This byte is in the first tar entry's name. Qdrant returns 500 for an archive that it cannot unpack.
+        *bytes.first_mut().context("the file is empty")? ^= 0xff;
         fs::write(&path, bytes).context("write a file")
     }
 
-    /// Changes the first byte of each pack that it has added to the repository.
-    ///
-    /// # Errors
-    /// When it has added none, or they cannot be written.
+    /// Corrupts the first byte of each pack that it added to the repository. Fails if it added none.
     pub(crate) fn spoil_packs(&self) -> Result<()> {
         let written = |path: &Path| fs::metadata(path).and_then(|it| it.modified());
         let from = written(&self.folder.join(layout::PLAN))?;
@@ -290,22 +286,19 @@ impl Backup {
         Ok(())
     }
 
-    /// Gives its manifest a format that nobody reads yet.
-    ///
-    /// # Errors
-    /// When it has none, or it cannot be written.
+    /// Replaces its manifest with one in an unsupported future format.
     pub(crate) fn hide_manifest(&self) -> Result<()> {
         let path = self.folder.join(layout::MANIFEST);
         fs::write(path, r#"{"format": 1000}"#).context("write a manifest")
     }
 
-    /// Every file that the manifest names is there, of its size and hash, and a whole archive; gives
-    /// how many points all of them hold at least.
-    ///
-    /// # Errors
-    /// What is wrong with it.
+    /// Checks that every file in the manifest exists, has the recorded size and hash, and is a complete archive.
+    /// Returns a lower bound on the total number of points.
     pub(crate) fn verify(&self) -> Result<u64> {
-        let manifest = self.manifest.as_ref().context("it has no manifest")?;
+        let manifest = self
+            .manifest
+            .as_ref()
+            .context("the backup has no manifest")?;
         let mut points = 0_u64;
         for there in &manifest.collections {
             if !there.complete {

@@ -1,8 +1,7 @@
-//! A real load balancer before the tasks: HAProxy, by the rules of an application load balancer of AWS.
-//! Owns: its process, and which tasks it knows. Must not: ask for anything, or judge.
+//! Runs HAProxy in front of the tasks, configured to behave like an AWS Application Load Balancer.
 //!
-//! It repeats no request. It checks a task every 5 s, and two failures close it. A new task comes in with its
-//! first success, and one that is asked to stop is taken out before it gets SIGTERM.
+//! It never retries requests. It checks each task every 5 s and marks it unhealthy after two failures. A new task
+//! receives traffic after its first success, and a stopping task is deregistered before SIGTERM.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,14 +20,14 @@ use crate::ecs::deployment::Health;
 use crate::ecs::process::{Launch, Spawned};
 use crate::timing;
 
-/// Where Debian's package has it.
+/// The path in Debian's package.
 const PROGRAM: &str = "/usr/sbin/haproxy";
-/// So many tasks a case may launch.
-const PLACES: usize = 64;
-/// So long it may take to begin.
+/// Maximum number of tasks that a case may launch.
+const SERVER_SLOTS: usize = 64;
+/// Startup timeout.
 const START: Duration = Duration::from_secs(10);
 
-/// It runs until this is dropped.
+/// A running HAProxy, stopped on drop.
 pub(crate) struct Balancer {
     /// Where clients reach it.
     pub address: SocketAddr,
@@ -37,13 +36,13 @@ pub(crate) struct Balancer {
 }
 
 impl Balancer {
-    /// Why there can be none here.
+    /// The reason why HAProxy is unavailable, if any.
     pub(crate) fn missing() -> Option<&'static str> {
         let missing = !Path::new(PROGRAM).exists();
-        missing.then_some("there is no haproxy: install Debian's package of that name")
+        missing.then_some("requires haproxy: install the Debian package haproxy")
     }
 
-    /// Starts one before the tasks of this world, those to come included.
+    /// Starts HAProxy in front of all current and future tasks.
     ///
     /// # Errors
     /// When it does not start.
@@ -67,9 +66,9 @@ defaults
 listen tasks
     bind {address}
     use_backend status if {{ path /status }} || {{ path_beg /v1/ }}
-    server-template t 1-{PLACES} {nobody}:6333 disabled
+    server-template t 1-{SERVER_SLOTS} {nobody}:6333 disabled
 backend status
-    server-template t 1-{PLACES} {nobody}:6336 disabled
+    server-template t 1-{SERVER_SLOTS} {nobody}:6336 disabled
 ",
             socket.display()
         );
@@ -85,20 +84,20 @@ backend status
         };
         let process = world.ecs.spawner().spawn(launch).await?;
         let began = Instant::now();
-        while tell(&socket, "show info").await.is_err() {
+        while send_command(&socket, "show info").await.is_err() {
             if process.exit().is_some() || began.elapsed() > START {
                 let said = std::fs::read_to_string(&log).unwrap_or_default();
-                bail!("haproxy does not start: {said}");
+                bail!("haproxy failed to start: {said}");
             }
             tokio::time::sleep(timing::AIM).await;
         }
-        // Before anybody sends a request: without a task it answers 503.
-        let (ecs, mut told) = (world.ecs.clone(), BTreeMap::new());
-        register(&ecs, &socket, &mut told).await;
+        // Register the tasks before any request is sent: without targets HAProxy returns 503.
+        let (ecs, mut registered) = (world.ecs.clone(), BTreeMap::new());
+        register(&ecs, &socket, &mut registered).await;
         let targets = tokio::spawn(async move {
             loop {
                 tokio::time::sleep(timing::AIM).await;
-                register(&ecs, &socket, &mut told).await;
+                register(&ecs, &socket, &mut registered).await;
             }
         });
         Ok(Self {
@@ -115,10 +114,10 @@ impl Drop for Balancer {
     }
 }
 
-/// Tells it of each task what ECS tells a load balancer.
-async fn register(ecs: &Ecs, socket: &Path, told: &mut BTreeMap<usize, &'static str>) {
+/// Registers and deregisters tasks as ECS does with a target group.
+async fn register(ecs: &Ecs, socket: &Path, registered: &mut BTreeMap<usize, &'static str>) {
     for task in ecs.tasks() {
-        let before = told.get(&task.number).copied();
+        let before = registered.get(&task.number).copied();
         let state = match before {
             _ if task.ended().is_some() => "maint",
             _ if task.stopping().is_some() => "drain",
@@ -137,15 +136,15 @@ async fn register(ecs: &Ecs, socket: &Path, told: &mut BTreeMap<usize, &'static 
             )
         });
         let order = orders.join("; ");
-        // What it did not take it is told again.
-        if tell(socket, &order).await.is_ok() {
-            told.insert(task.number, state);
+        // A failed command is retried on the next pass.
+        if send_command(socket, &order).await.is_ok() {
+            registered.insert(task.number, state);
         }
     }
 }
 
-/// Gives an order on its socket.
-async fn tell(socket: &Path, order: &str) -> Result<()> {
+/// Sends a command to HAProxy's admin socket.
+async fn send_command(socket: &Path, order: &str) -> Result<()> {
     let mut stream = UnixStream::connect(socket).await?;
     stream.write_all(format!("{order}\n").as_bytes()).await?;
     let mut answer = String::new();
@@ -153,7 +152,7 @@ async fn tell(socket: &Path, order: &str) -> Result<()> {
     let refused = ["No such", "Unknown", "Invalid", "Permission"];
     ensure!(
         !refused.iter().any(|word| answer.contains(word)),
-        "haproxy refuses {order}: {answer}"
+        "haproxy rejected {order}: {answer}"
     );
     Ok(())
 }

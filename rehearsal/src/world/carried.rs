@@ -1,5 +1,4 @@
-//! How shards are carried while tasks run different releases of Qdrant.
-//! Owns: looks at transfers, and what was seen of them. Must not: contain a scenario.
+//! Monitors which transfer method is used while tasks run different Qdrant versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -17,40 +16,39 @@ use crate::observe::ask;
 use crate::verdict::Failure;
 use crate::{lock, timing};
 
-/// Qdrant itself may begin to send files to an older one; for no longer than this.
+/// How long a snapshot transfer to an older Qdrant is tolerated, since Qdrant may start one by itself.
 const MOMENT: Duration = Duration::from_secs(5);
 
 /// A transfer: shard, source and target.
 type Route = (u64, u64, u64);
 
-/// What was seen so far.
 #[derive(Debug, Default)]
 struct Seen {
-    /// The release of each peer's Qdrant, as its task says.
+    /// The Qdrant version of each peer, as its task reports it.
     runs: BTreeMap<u64, String>,
-    /// Tasks that have said it.
+    /// Tasks whose version is already known.
     asked: BTreeSet<usize>,
-    /// Transfers of files to an older Qdrant that are under way, and since when.
+    /// Running snapshot transfers to an older Qdrant, with their start times.
     files: BTreeMap<Route, Instant>,
-    /// The longest of them.
+    /// The duration of the longest such transfer.
     longest: Duration,
-    /// Transfers to an older Qdrant that went point by point.
+    /// Transfers to an older Qdrant that streamed records.
     streamed: BTreeSet<Route>,
 }
 
-/// Looks at the transfers of one collection until it is asked what it saw.
+/// Monitors the shard transfers of one collection.
 pub(crate) struct Carried {
     seen: Arc<Mutex<Seen>>,
     _looks: AbortOnDropHandle<()>,
 }
 
 impl Carried {
-    /// Begins to look.
+    /// Starts monitoring.
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
     pub(crate) fn watch(world: &World, collection: &str) -> Result<Self> {
-        let client = ask::client().context("build a client")?;
+        let client = ask::client().context("build the HTTP client")?;
         let (ecs, seen) = (world.ecs.clone(), Arc::new(Mutex::<Seen>::default()));
         let (shared, path) = (seen.clone(), format!("/collections/{collection}/cluster"));
         let looks = tokio::spawn(async move {
@@ -65,19 +63,19 @@ impl Carried {
         })
     }
 
-    /// How many shards went to an older Qdrant, each point by point.
+    /// The number of shards streamed to an older Qdrant.
     ///
     /// # Errors
-    /// Files went there for longer than a moment, or nothing did.
+    /// When a snapshot transfer to one lasted longer than [`MOMENT`], or no shard was streamed.
     pub(crate) fn sent_to_older(self) -> Result<usize, Failure> {
         let seen = lock(&self.seen);
-        let invariant = "shards go to an older Qdrant point by point";
+        let invariant = "transfers to an older Qdrant stream records";
         if seen.longest > MOMENT {
-            let detail = format!("files went there for {:?}", seen.longest);
+            let detail = format!("a snapshot transfer ran for {:?}", seen.longest);
             return Err(Failure::new(invariant, detail));
         }
         match seen.streamed.len() {
-            0 => Err(Failure::new(invariant, "none was seen to go there")),
+            0 => Err(Failure::new(invariant, "no such transfer was observed")),
             some => Ok(some),
         }
     }
@@ -93,7 +91,7 @@ async fn look(client: &reqwest::Client, ecs: &Ecs, path: &str, seen: &Mutex<Seen
             seen.runs.insert(peer, release);
         }
     }
-    // Any of them knows it, or will in a moment.
+    // Transfers are in consensus, so any task can report them.
     for task in &tasks {
         let host = task.address.to_string();
         let there = ask::qdrant(client, &host, path, &task.api_key).await;
@@ -105,7 +103,7 @@ async fn look(client: &reqwest::Client, ecs: &Ecs, path: &str, seen: &Mutex<Seen
     }
 }
 
-/// Its peer id and the release of its Qdrant.
+/// The task's peer id and Qdrant version.
 async fn said(client: &reqwest::Client, task: &Task) -> Option<(u64, String)> {
     let url = format!("http://{}:6336/v1/hello", task.address);
     let answer = client.get(url).header("api-key", &task.api_key).send();
@@ -151,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_goes_to_an_older_one_counts() {
+    fn only_transfers_to_an_older_version_count() {
         let runs = [(1, "1.19.0".to_owned()), (2, "1.18.3".to_owned())];
         let mut seen = Seen {
             runs: runs.into(),

@@ -1,5 +1,4 @@
-//! What can become of a file of a backup: a disk that lies, a write that was cut off, a deletion, another
-//! file in its place. Owns: doing it. Must not: say what is to be found.
+//! Damages backup files: bit flips, truncation, deletion, or the wrong contents.
 
 use std::fs;
 
@@ -14,30 +13,39 @@ use super::backups::Backup;
 /// What is done to the first file of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Damage {
-    /// One bit in its middle is another one.
+    /// Flips one bit in the middle.
     Flip,
-    /// Its second half is not there.
+    /// Removes the second half.
     Truncate,
-    /// It is not there.
+    /// Deletes the file.
     Remove,
-    /// It holds another shard, and every record says that this is the right file.
+    /// Substitutes another shard's contents and updates all records to match.
     Exchange,
 }
 
 impl Backup {
-    /// Has its manifest say that nobody could copy a shard of this collection.
+    /// Rewrites the manifest to report one shard of this collection as missing.
     ///
     /// # Errors
     /// When it has no such file, or the manifest cannot be written.
     pub(crate) fn leave_out_a_shard(&self, collection: &str) -> Result<()> {
-        let mut manifest = self.manifest.clone().context("it has no manifest")?;
+        let mut manifest = self
+            .manifest
+            .clone()
+            .context("the backup has no manifest")?;
         let there = manifest
             .collections
             .iter_mut()
             .find(|it| it.name.0 == collection);
-        let there = there.context("it lacks the collection")?;
+        let there = there.context("the backup does not contain the collection")?;
         there.complete = false;
-        let shard = Some(there.files.pop().context("it has no file")?.shard);
+        let shard = Some(
+            there
+                .files
+                .pop()
+                .context("the collection has no files")?
+                .shard,
+        );
         there.missing.push(Missing {
             shard,
             why: MissingReason::NoSource,
@@ -54,10 +62,16 @@ impl Backup {
     /// # Errors
     /// When it has no such file, or it cannot be written.
     pub(crate) fn damage(&self, how: Damage) -> Result<()> {
-        let manifest = self.manifest.as_ref().context("it has no manifest")?;
-        let there = manifest.collections.first().context("it has nothing")?;
+        let manifest = self
+            .manifest
+            .as_ref()
+            .context("the backup has no manifest")?;
+        let there = manifest
+            .collections
+            .first()
+            .context("the backup has no collections")?;
         let [first, rest @ ..] = &there.files[..] else {
-            bail!("it has no file");
+            bail!("the collection has no files");
         };
         let path = self.folder.join(&first.path);
         if how == Damage::Remove {
@@ -66,10 +80,10 @@ impl Backup {
         let mut bytes = fs::read(&path).context("read a file")?;
         let middle = bytes.len() / 2;
         match how {
-            Damage::Flip => *bytes.get_mut(middle).context("it is empty")? ^= 1,
+            Damage::Flip => *bytes.get_mut(middle).context("the file is empty")? ^= 1,
             Damage::Truncate => bytes.truncate(middle),
             Damage::Exchange | Damage::Remove => {
-                let other = rest.first().context("it has one file")?;
+                let other = rest.first().context("the collection has only one file")?;
                 bytes = fs::read(self.folder.join(&other.path)).context("read a file")?;
             }
         }
@@ -81,7 +95,7 @@ impl Backup {
         let mut manifest = manifest.clone();
         let file = manifest.collections.first_mut();
         let file = file.and_then(|there| there.files.first_mut());
-        let file = file.context("it has no file")?;
+        let file = file.context("the collection has no files")?;
         (file.bytes, file.sha256) = (size, sum);
         let text = serde_json::to_vec(&manifest).context("write a manifest")?;
         fs::write(self.folder.join(layout::MANIFEST), text).context("write a manifest")?;
@@ -90,7 +104,7 @@ impl Backup {
         let text = fs::read(&part).context("read a part")?;
         let mut record: PartRecord = serde_json::from_slice(&text).context("read a part")?;
         let PartOutcome::Taken(taken) = &mut record.outcome else {
-            bail!("it was not taken");
+            bail!("the part record lists no file");
         };
         (taken.bytes, taken.sha256) = (size, sum);
         let text = serde_json::to_vec(&record).context("write a part")?;

@@ -1,6 +1,5 @@
-//! Points that come and go beside those that stay: written through one task, then deleted by a filter through
-//! another one. None of them may be there in the end, and nothing else may be gone.
-//! Owns: those requests. Must not: judge; the audit of the points that stay does.
+//! A workload that writes batches of points through one task and deletes them by filter through another. The main
+//! workload's audit then checks that none of them remain and that no other point was deleted.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,14 +16,14 @@ use crate::ecs::task::Task;
 use crate::verdict::Failure;
 use crate::{lock, timing};
 
-/// Nobody else writes points from here on.
+/// First point id; no other workload uses ids this high.
 const FIRST: u64 = 1_000_000_000;
 /// Points of one batch.
 const BATCH: u64 = 20;
-/// How long one request may take, and the last batch.
+/// Timeout of one request, and of the final batch.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// Runs until it is ended.
+/// The running workload.
 pub(crate) struct Deletions {
     shared: Arc<Shared>,
     stop: CancellationToken,
@@ -36,19 +35,19 @@ struct Shared {
     ecs: Arc<Ecs>,
     path: String,
     batches: AtomicU64,
-    /// Batches of which a request was repeated: the lost one may come to life after the deletion.
+    /// Batches with a retried request: the unanswered attempt may be applied after the delete.
     repeated: Mutex<Vec<u64>>,
 }
 
 impl Deletions {
-    /// Begins in this collection.
+    /// Starts the workload on this collection.
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
     pub(crate) fn start(world: &World, collection: &str) -> Result<Self> {
         let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
         let shared = Arc::new(Shared {
-            client: client.build().context("build a client")?,
+            client: client.build().context("build the HTTP client")?,
             ecs: world.ecs.clone(),
             path: format!("/collections/{collection}/points"),
             batches: AtomicU64::new(0),
@@ -69,13 +68,13 @@ impl Deletions {
         })
     }
 
-    /// Ends when the last batch is deleted; gives how many points were.
+    /// Stops after the current batch is deleted and returns the number of deleted points.
     ///
     /// # Errors
     /// When that takes too long.
     pub(crate) async fn end(self) -> Result<u64, Failure> {
         self.stop.cancel();
-        let late = |_| Failure::new("points can be deleted", "the last batch is not");
+        let late = |_| Failure::new("points can be deleted", "deleting the last batch timed out");
         let ended = tokio::time::timeout(timing::REST, self.work).await;
         ended.map_err(late)?.context("delete points")?;
         let again = std::mem::take(&mut *lock(&self.shared.repeated));
@@ -111,7 +110,7 @@ impl Shared {
         self.batches.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Asks one task after the other until one has done it; says whether the first did.
+    /// Retries on successive tasks until one succeeds. Returns whether the first attempt did.
     async fn done(&self, what: &str, body: &Value, turn: usize) -> bool {
         let mut asked = 0;
         loop {

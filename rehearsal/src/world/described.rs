@@ -1,5 +1,4 @@
-//! What the collections of a cluster are, apart from what is in them: configuration, payload indexes, shard
-//! keys, aliases. Owns: giving a collection some of that, and reading all of it. Must not: judge.
+//! Sets and reads collection definitions: configuration, payload indexes, shard keys and aliases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,59 +10,54 @@ use super::World;
 use crate::timing;
 
 impl World {
-    /// Gives a collection a payload index of this field.
-    ///
-    /// # Errors
-    /// When Qdrant refuses it.
+    /// Creates a payload index on this field.
     pub(crate) async fn index(&self, collection: &str, field: &str) -> Result<()> {
         let index = json!({"field_name": field, "field_schema": "keyword"});
         let path = format!("/collections/{collection}/index?wait=true");
-        self.leader_says(Method::PUT, &path, Some(index)).await?;
-        self.step(format!("{collection} has an index of {field}"));
+        self.request_leader(Method::PUT, &path, Some(index)).await?;
+        self.step(format!(
+            "created a payload index on {field} in {collection}"
+        ));
         Ok(())
     }
 
-    /// Limits what clients may ask of a collection, so that it refuses exact counts and long waits.
-    ///
-    /// # Errors
-    /// When Qdrant refuses it.
+    /// Enables strict mode on a collection, so that it rejects exact counts and long timeouts.
     pub(crate) async fn limit(&self, collection: &str) -> Result<()> {
         let limits = json!({"enabled": true, "search_allow_exact": false, "max_timeout": 10});
         let path = format!("/collections/{collection}");
         let change = json!({"strict_mode_config": limits});
-        self.leader_says(Method::PATCH, &path, Some(change)).await?;
-        self.step(format!("{collection} refuses exact counts"));
+        self.request_leader(Method::PATCH, &path, Some(change))
+            .await?;
+        self.step(format!(
+            "enabled strict mode on {collection}: exact counts are rejected"
+        ));
         Ok(())
     }
 
-    /// Gives a collection another name.
-    ///
-    /// # Errors
-    /// When Qdrant refuses it.
+    /// Creates an alias for a collection.
     pub(crate) async fn alias(&self, collection: &str, alias: &str) -> Result<()> {
         let create = json!({"create_alias": {"alias_name": alias, "collection_name": collection}});
         let actions = json!({"actions": [create]});
-        self.leader_says(Method::POST, "/collections/aliases", Some(actions))
+        self.request_leader(Method::POST, "/collections/aliases", Some(actions))
             .await?;
-        self.step(format!("{collection} has the alias {alias}"));
+        self.step(format!("created the alias {alias} for {collection}"));
         Ok(())
     }
 
-    /// Every collection as the leader describes it, and all aliases.
-    ///
-    /// # Errors
-    /// When Qdrant does not say it.
+    /// The definitions of all collections and aliases, as the leader reports them.
     pub(crate) async fn described(&self) -> Result<Value> {
-        let all = self.leader_says(Method::GET, "/collections", None).await?;
+        let all = self
+            .request_leader(Method::GET, "/collections", None)
+            .await?;
         let mut collections = BTreeMap::new();
         for named in list(&all, "collections") {
             let name = named
                 .get("name")
                 .and_then(Value::as_str)
-                .context("a collection has a name")?;
+                .context("a collection has no name")?;
             collections.insert(name.to_owned(), self.described_one(name).await?);
         }
-        let aliases = self.leader_says(Method::GET, "/aliases", None).await?;
+        let aliases = self.request_leader(Method::GET, "/aliases", None).await?;
         let aliases: BTreeSet<String> = list(&aliases, "aliases")
             .iter()
             .map(Value::to_string)
@@ -73,14 +67,14 @@ impl World {
 
     async fn described_one(&self, name: &str) -> Result<Value> {
         let there = self
-            .leader_says(Method::GET, &format!("/collections/{name}"), None)
+            .request_leader(Method::GET, &format!("/collections/{name}"), None)
             .await?;
         let indexes = there
             .get("payload_schema")
             .and_then(Value::as_object)
             .cloned()
             .unwrap_or_default();
-        // How many points it has is what is in it.
+        // An index's point count is data, not part of the definition.
         let indexes = indexes.into_iter().map(|(field, mut index)| {
             if let Some(index) = index.as_object_mut() {
                 index.remove("points");
@@ -88,7 +82,7 @@ impl World {
             (field, index)
         });
         let placed = self
-            .leader_says(Method::GET, &format!("/collections/{name}/cluster"), None)
+            .request_leader(Method::GET, &format!("/collections/{name}/cluster"), None)
             .await?;
         let local = list(&placed, "local_shards");
         let shards = local.iter().chain(list(&placed, "remote_shards"));
@@ -97,7 +91,7 @@ impl World {
             let id = shard
                 .get("shard_id")
                 .and_then(Value::as_u64)
-                .context("a shard has a number")?;
+                .context("a shard has no id")?;
             keys.entry(
                 shard
                     .get("shard_key")
@@ -114,13 +108,18 @@ impl World {
     }
 
     /// The `result` of a request to the leader's Qdrant.
-    async fn leader_says(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value> {
-        let leader = self.leader().context("look for the leader")?;
+    async fn request_leader(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<Value> {
+        let leader = self.leader().context("find the leader")?;
         let client = reqwest::Client::builder()
             .timeout(timing::REST)
             .no_proxy()
             .build()
-            .context("build a client")?;
+            .context("build the HTTP client")?;
         let mut request = client
             .request(method, format!("http://{}:6333{path}", leader.address))
             .header("api-key", &leader.api_key);
@@ -130,7 +129,7 @@ impl World {
         let answer = request
             .send()
             .await
-            .with_context(|| format!("ask {path}"))?;
+            .with_context(|| format!("request {path}"))?;
         let status = answer.status();
         if !status.is_success() {
             let said = answer.text().await.unwrap_or_default();

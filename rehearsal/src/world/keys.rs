@@ -1,5 +1,4 @@
-//! Collections with custom sharding, whose shards their user makes, key by key.
-//! Owns: those steps. Must not: contain a scenario, or say what repaired means.
+//! Steps for collections with custom sharding, whose shards are created per shard key.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,33 +13,33 @@ use crate::verdict::Failure;
 use crate::verdict::repaired::Wanted;
 
 impl World {
-    /// Creates a collection with custom sharding through a task, however often that has to be asked.
+    /// Creates a collection with custom sharding through a task, with retries.
     ///
     /// # Errors
-    /// The last refusal, when it cannot be had in time.
+    /// The last error, if the timeout expires.
     pub(crate) async fn create_custom(
         &self,
         through: &Arc<Task>,
         name: &str,
         copies: usize,
     ) -> Result<(), Failure> {
-        let rest = Rest::new().context("build a client")?;
+        let rest = Rest::new().context("build the HTTP client")?;
         let limit = Instant::now() + timing::REST;
-        while !is_there(name, limit, rest.create_custom(through, name, copies).await)? {
+        while !was_created(name, limit, rest.create_custom(through, name, copies).await)? {
             tokio::time::sleep(timing::LOOK).await;
         }
         self.repairing.want(name, Wanted { shards: 0, copies });
         self.step(format!(
-            "{name} has no shards yet, and wants {copies} copies"
+            "created {name} with custom sharding and replication factor {copies}"
         ));
         Ok(())
     }
 
-    /// Creates a key, with as many copies as are asked for. At rest its shards should have those that
-    /// the collection wants.
+    /// Creates a shard key with the requested number of replicas. Once the cluster is stable, its shards must have the
+    /// collection's replication factor.
     ///
     /// # Errors
-    /// The last refusal, when it cannot be had in time.
+    /// The last error, if the timeout expires.
     pub(crate) async fn create_key(
         &self,
         through: &Arc<Task>,
@@ -48,13 +47,13 @@ impl World {
         shards: usize,
         copies: Option<usize>,
     ) -> Result<(), Failure> {
-        let rest = Rest::new().context("build a client")?;
-        // While a dead peer is listed it may be placed there: then it is made and all the same refused
-        // when the time is over (408), or it is not made because the peer was removed meanwhile (400).
+        let rest = Rest::new().context("build the HTTP client")?;
+        // While a dead peer is listed, Qdrant may place a replica on it. The key is then created but the request times
+        // out (408), or it is not created because the peer was removed in the meantime (400).
         let (limit, name) = (Instant::now() + timing::REST, target.to_string());
         loop {
             let answer = rest.create_key(through, target, shards, copies).await;
-            if is_there(&name, limit, answer)? {
+            if was_created(&name, limit, answer)? {
                 break;
             }
             tokio::time::sleep(timing::LOOK).await;
@@ -68,20 +67,22 @@ impl World {
         };
         self.repairing.want(&target.collection, wanted);
         let copies = copies.unwrap_or(wanted.copies);
-        self.step(format!("{target} has {shards} shards in {copies} copies"));
+        self.step(format!(
+            "created {target} with {shards} shards of {copies} replicas each"
+        ));
         Ok(())
     }
 }
 
-/// Whether it is there: made, or refused because of that.
-fn is_there(what: &str, limit: Instant, answer: Result<(), RestError>) -> Result<bool, Failure> {
+/// Whether the request succeeded or failed with "already exists".
+fn was_created(what: &str, limit: Instant, answer: Result<(), RestError>) -> Result<bool, Failure> {
     match answer {
         Ok(()) => Ok(true),
         Err(RestError::Refused(_, why)) if why.contains("already exists") => Ok(true),
         Err(error) if Instant::now() > limit => {
             let why = anyhow::Error::from(error);
             let detail = format!("{what}: {why:#}");
-            Err(Failure::new("shards can be made", detail))
+            Err(Failure::new("shards can be created", detail))
         }
         Err(_) => Ok(false),
     }

@@ -1,5 +1,4 @@
-//! A write load: points upserted through every task until told to stop.
-//! Owns: the writers and their count. Must not: judge.
+//! A simple write load that upserts points through every task.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,8 +18,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Creates a collection and starts one writer for each task. `None` when this Qdrant refuses
-    /// the collection or the first point (the stand-in may model no points).
+    /// Creates a collection and starts one writer per task. Returns `None` if Qdrant rejects the collection or the
+    /// first point.
     pub(crate) async fn start(tasks: &[Arc<Task>]) -> Option<Self> {
         let first = tasks.first()?;
         let limit = Duration::from_secs(20);

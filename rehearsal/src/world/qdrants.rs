@@ -1,6 +1,4 @@
-//! Faults of the Qdrants themselves, while the entrypoints above them live on.
-//! Owns: the program that can be made to fail at start, signals to Qdrants, and what must stay as it
-//! was meanwhile. Must not: contain a scenario.
+//! Injects faults into Qdrant while its entrypoint keeps running, and checks that the tasks survive.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -18,19 +16,19 @@ use crate::observe::sample::{Generation, Sample};
 use crate::timing;
 use crate::verdict::Failure;
 
-/// Among Qdrant's own files, so that it goes wherever they go.
+/// A marker file kept among Qdrant's data, so that it moves wherever the data is moved.
 const POISON: &str = "poisoned";
 
-/// A program in Qdrant's place that becomes Qdrant, or ends with its exit code for a panic.
+/// A wrapper that either execs Qdrant or exits with Qdrant's panic exit code.
 #[derive(Debug)]
 pub(crate) struct Breakable {
-    /// What entrypoints are told to start.
+    /// The wrapper's path, which entrypoints run instead of Qdrant.
     pub program: PathBuf,
     flag: PathBuf,
 }
 
 impl Breakable {
-    /// Puts it into `folder`; it works until it is broken.
+    /// Writes the wrapper into `folder`. It starts Qdrant normally until a fault is enabled.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -42,13 +40,13 @@ impl Breakable {
             flag.display(),
             qdrant.display()
         );
-        std::fs::write(&program, text).context("write the program in Qdrant's place")?;
+        std::fs::write(&program, text).context("write the Qdrant wrapper")?;
         let all = std::fs::Permissions::from_mode(0o755);
-        std::fs::set_permissions(&program, all).context("make it executable")?;
+        std::fs::set_permissions(&program, all).context("make the Qdrant wrapper executable")?;
         Ok(Self { program, flag })
     }
 
-    /// From now on every start of Qdrant upon what this task's disk holds now ends with 101.
+    /// Makes every start of Qdrant on this task's current data exit with 101.
     ///
     /// # Errors
     /// When the disk cannot be written.
@@ -57,10 +55,10 @@ impl Breakable {
         std::fs::write(poison, "").context("poison a disk")
     }
 
-    /// From now on every start of Qdrant ends with 101, or goes well again.
+    /// Makes every start of Qdrant exit with 101, or clears that fault.
     ///
     /// # Errors
-    /// When the flag cannot be set or taken away.
+    /// When the flag file cannot be created or removed.
     pub(crate) fn set(&self, broken: bool) -> Result<()> {
         match broken {
             true => std::fs::write(&self.flag, "").context("break Qdrant"),
@@ -69,10 +67,10 @@ impl Breakable {
     }
 }
 
-/// Which Qdrant each task runs: its number, peer id and generation.
+/// The identity of each task's Qdrant: task number, peer id and generation.
 pub(crate) type Who = Vec<(usize, Option<u64>, Option<Generation>)>;
 
-/// Which Qdrant each running task runs.
+/// The identity of each running task's Qdrant.
 pub(crate) fn who(sample: &Sample) -> Who {
     let of = |view: &crate::observe::sample::View| {
         let peer = view.raft.as_ref().map(|raft| raft.peer_id);
@@ -82,7 +80,7 @@ pub(crate) fn who(sample: &Sample) -> Who {
 }
 
 impl World {
-    /// Sends a signal to the Qdrants of these tasks and to nothing else.
+    /// Signals only the Qdrant processes of these tasks.
     pub(crate) fn signal_qdrants(&self, tasks: &[Arc<Task>], signal: Signal, why: &str) {
         for task in tasks {
             self.repairing.harm(task);
@@ -93,11 +91,11 @@ impl World {
         }
     }
 
-    /// Watches for a while that no container health check fails and no task ends, whatever its
-    /// Qdrant does: ECS would kill it, and its disk with it.
+    /// Checks for a while that no container health check fails and no task exits, whatever Qdrant does. Otherwise ECS
+    /// would replace the task and its data would be lost.
     ///
     /// # Errors
-    /// The first task that is not healthy.
+    /// When a task is unhealthy or was replaced.
     pub(crate) async fn nobody_is_replaced(&self, during: Duration) -> Result<(), Failure> {
         let before: Vec<usize> = self.ecs.running().iter().map(|task| task.number).collect();
         let end = Instant::now() + during;
@@ -105,12 +103,12 @@ impl World {
             let tasks = self.ecs.running();
             let now: Vec<usize> = tasks.iter().map(|task| task.number).collect();
             if now != before {
-                let detail = format!("{before:?} ran, {now:?} run");
+                let detail = format!("running before: {before:?}, now: {now:?}");
                 return Err(Failure::new("no task is replaced", detail));
             }
             for task in &tasks {
                 if !ask::healthy(&self.client, task).await {
-                    let detail = format!("{} is not", task.name());
+                    let detail = format!("{} is unhealthy", task.name());
                     return Err(Failure::new("every task is healthy", detail));
                 }
             }
@@ -120,10 +118,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether every task runs the Qdrant that it ran before, with its disk.
-    ///
-    /// # Errors
-    /// The difference.
+    /// Checks that every task still has the same peer id and generation.
     pub(crate) fn same_as(&self, before: &Who) -> Result<(), Failure> {
         let after = who(&self.observer.latest());
         if after == *before {
@@ -131,7 +126,7 @@ impl World {
         }
         let detail = format!("before {before:?}, after {after:?}");
         Err(Failure::new(
-            "the same cluster comes back on its disks",
+            "the same cluster restarts from its disks",
             detail,
         ))
     }

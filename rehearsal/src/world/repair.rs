@@ -1,5 +1,4 @@
-//! What repair scenarios do: create collections, harm tasks, wait until all is whole again.
-//! Owns: those steps and their figures. Must not: contain a scenario, or say what repaired means.
+//! Steps for repair scenarios: create collections, inject faults, wait for full repair, and record how long it took.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -28,37 +27,35 @@ use crate::verdict::{Failure, Judge, at_rest};
 /// How long one fault took to repair, in seconds from the fault.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Repaired {
-    /// What was done.
+    /// Description of the fault.
     pub fault: String,
-    /// No dead peer is listed any more.
+    /// Until no dead peer is listed.
     pub removed_s: Option<f64>,
-    /// The voters are exactly the live tasks, as many as wanted.
+    /// Until the voters are exactly the live tasks, at the expected count.
     pub joined_s: Option<f64>,
-    /// Every shard has its copies, in their zones.
+    /// Until every shard has all its replicas in the right zones.
     pub copies_s: Option<f64>,
-    /// All of that, everybody ready, and nothing changed afterwards.
+    /// Until all of the above hold, every task is ready, and nothing changes any more.
     pub rest_s: f64,
 }
 
-/// The figures of a case about repair.
+/// The measurements of a repair case.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct RepairFigures {
-    /// Every fault.
     #[serde(rename = "healed")]
     pub repaired: Vec<Repaired>,
     /// What writers and readers saw, by collection.
     pub points: BTreeMap<String, Tally>,
-    /// What came of each kind of fault, where they are chosen at random.
+    /// Results by kind of fault, in cases that choose faults at random.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tried: BTreeMap<String, Tried>,
-    /// Every rollout.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rollouts: Vec<Rollout>,
-    /// Copies on living tasks that Qdrant took out of service, over all views.
+    /// Replicas on live tasks that Qdrant deactivated, across all views.
     pub deactivated: usize,
 }
 
-/// The part of a world that repair scenarios have besides.
+/// The additional state that repair scenarios keep in the world.
 pub(crate) struct Repairing {
     watcher: Option<Watcher>,
     wanted: Mutex<BTreeMap<String, Wanted>>,
@@ -67,7 +64,7 @@ pub(crate) struct Repairing {
 }
 
 impl Repairing {
-    /// With a watcher where copies are what it is about.
+    /// Starts a replica watcher if the case tests repair.
     ///
     /// # Errors
     /// When the watcher cannot start.
@@ -84,31 +81,31 @@ impl Repairing {
         })
     }
 
-    /// Notes that a task is about to be harmed.
+    /// Records that a fault is about to be injected into a task.
     pub(crate) fn harm(&self, task: &Task) {
         if let Some(watcher) = &self.watcher {
             watcher.harm(task.number);
         }
     }
 
-    /// From now on copies may be missing: everything is taken down.
+    /// Stops requiring a minimum replica count, because all tasks are about to be stopped.
     pub(crate) fn over(&self) {
         if let Some(watcher) = &self.watcher {
             watcher.require(None);
         }
     }
 
-    /// The collections that were created, and how.
+    /// The expected shard and replica counts of the created collections.
     pub(crate) fn wanted(&self) -> BTreeMap<String, Wanted> {
         lock(&self.wanted).clone()
     }
 
-    /// From now on a collection should be so at rest.
+    /// Sets the shard and replica counts that a collection must have once the cluster is stable.
     pub(crate) fn want(&self, name: &str, wanted: Wanted) {
         lock(&self.wanted).insert(name.into(), wanted);
     }
 
-    /// Waits for a repair no longer include this collection: its shards come and go.
+    /// Excludes a collection from waits for repair, because its shards are being created and deleted.
     pub(crate) fn forget(&self, name: &str) {
         lock(&self.wanted).remove(name);
     }
@@ -120,27 +117,27 @@ impl Repairing {
         }
     }
 
-    /// Keeps the figures of a rollout.
+    /// Records the measurements of a rolling update.
     pub(crate) fn rollout(&self, rollout: Rollout) {
         lock(&self.figures).rollouts.push(rollout);
     }
 
-    /// Changes the figures of one kind of fault.
+    /// Updates the results for one kind of fault.
     pub(crate) fn try_one(&self, kind: &str, change: impl FnOnce(&mut Tried)) {
         change(lock(&self.figures).tried.entry(kind.into()).or_default());
     }
 
-    /// What came of each kind of fault so far.
+    /// The results so far, by kind of fault.
     pub(crate) fn tried(&self) -> BTreeMap<String, Tried> {
         lock(&self.figures).tried.clone()
     }
 
-    /// Keeps what the writers and the reader of a collection saw.
+    /// Records the write and read statistics of a collection.
     pub(crate) fn tally(&self, collection: &str, tally: Tally) {
         lock(&self.figures).points.insert(collection.into(), tally);
     }
 
-    /// The figures so far; nothing where copies are not watched.
+    /// The measurements so far; `None` if the case does not monitor replicas.
     pub(crate) fn figures(&self) -> Option<RepairFigures> {
         let watcher = self.watcher.as_ref()?;
         let mut figures = lock(&self.figures).clone();
@@ -149,12 +146,12 @@ impl Repairing {
     }
 }
 
-/// The shards and replicas of a collection that is created.
+/// The shard and replica counts of a new collection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NewCollection {
-    /// What the request says; without it, the defaults apply.
+    /// The values in the create request; `None` uses the defaults.
     pub asked: Option<Wanted>,
-    /// What the collection must have at rest.
+    /// The values expected once the cluster is stable.
     pub wanted: Wanted,
 }
 
@@ -166,31 +163,25 @@ impl From<Wanted> for NewCollection {
 }
 
 impl World {
-    /// The watcher of copies.
-    ///
-    /// # Errors
-    /// In a case that did not ask for one.
+    /// The replica watcher. Fails if the case's setup did not enable one.
     pub(crate) fn watcher(&self) -> Result<&Watcher, Failure> {
         let watcher = self.repairing.watcher.as_ref();
-        watcher.ok_or_else(|| anyhow::anyhow!("this case watches no copies").into())
+        watcher.ok_or_else(|| anyhow::anyhow!("this case does not monitor replicas").into())
     }
 
-    /// One of these, by the seed.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Picks one of `tasks` using the seeded generator. Fails if there are none.
     pub(crate) fn any(&self, tasks: &[Arc<Task>]) -> Result<Arc<Task>, Failure> {
         let at = self.draw(tasks.len());
         tasks
             .get(at)
             .cloned()
-            .ok_or_else(|| Failure::new("a task runs", "none that would do does"))
+            .ok_or_else(|| Failure::new("a task is running", "no suitable task was found"))
     }
 
-    /// Creates a collection through a task, however often that has to be asked.
+    /// Creates a collection through a task, with retries.
     ///
     /// # Errors
-    /// The last refusal, when it cannot be had in time.
+    /// The last error, if the timeout expires.
     pub(crate) async fn create(
         &self,
         through: &Arc<Task>,
@@ -198,11 +189,11 @@ impl World {
         collection: impl Into<NewCollection>,
     ) -> Result<(), Failure> {
         let NewCollection { asked, wanted } = collection.into();
-        let rest = Rest::new().context("build a client")?;
+        let rest = Rest::new().context("build the HTTP client")?;
         let limit = Instant::now() + self.patience(timing::REST);
         loop {
             match rest.create(through, name, asked, self.setup.least).await {
-                // It is there: an attempt without an answer was carried out.
+                // 409 means that an earlier attempt succeeded although its response was lost.
                 Ok(()) | Err(RestError::Refused(409, _)) => break,
                 Err(error) if Instant::now() > limit => {
                     let why = anyhow::Error::from(error);
@@ -214,14 +205,16 @@ impl World {
         }
         self.repairing.want(name, wanted);
         let Wanted { shards, copies } = asked.unwrap_or(wanted);
-        self.step(format!("{name} has {shards} shards in {copies} copies"));
+        self.step(format!(
+            "created {name} with {shards} shards and replication factor {copies}"
+        ));
         Ok(())
     }
 
     /// SIGKILL to several tasks at once.
     ///
     /// # Errors
-    /// When the Qdrant of one outlives it.
+    /// When a task's Qdrant outlives its entrypoint.
     pub(crate) async fn kill_all(&self, tasks: &[Arc<Task>], why: &str) -> Result<(), Failure> {
         for task in tasks {
             self.repairing.harm(task);
@@ -230,32 +223,32 @@ impl World {
         futures::future::try_join_all(killed).await.map(drop)
     }
 
-    /// Has a task stopped as an operator or a retired host does it.
+    /// Stops a task gracefully, as an operator or a host retirement does.
     pub(crate) fn stop(&self, task: &Arc<Task>, why: &str) {
         self.repairing.harm(task);
         self.fault(&[task], format!("StopTask: {why}"));
         self.ecs.stop(task);
     }
 
-    /// A number below `bound`, by the seed.
+    /// A seeded random number below `bound`.
     pub(crate) fn draw(&self, bound: usize) -> usize {
         lock(&self.repairing.random).random_range(0..bound.max(1))
     }
 
-    /// Stops the clock of a task for so long.
+    /// Freezes all processes of a task for `time`.
     pub(crate) async fn freeze(&self, task: &Arc<Task>, time: Duration) {
         self.repairing.harm(task);
-        self.fault(&[task], format!("it stands still for {time:?}"));
+        self.fault(&[task], format!("frozen for {time:?}"));
         task.pause(Pause::Whole);
         tokio::time::sleep(time).await;
         task.resume();
-        self.fault(&[task], "it goes on");
+        self.fault(&[task], "resumed");
     }
 
-    /// Waits until a look at the copies fulfils a condition.
+    /// Waits until a sample of the replica placement satisfies a condition.
     ///
     /// # Errors
-    /// The name of the wait and the condition's last complaint when `bound` is over.
+    /// When `bound` expires, with the name of the wait and the condition's last error.
     pub(crate) async fn until_copies(
         &self,
         what: &str,
@@ -275,14 +268,16 @@ impl World {
         let bound = self.patience(bound);
         let limit = Instant::now() + bound;
         let mut looks = self.watcher()?.looks();
-        let mut last = anyhow!("nothing was seen");
+        let mut last = anyhow!("no sample was taken");
         loop {
             let left = limit.saturating_duration_since(Instant::now());
             if tokio::time::timeout(left, looks.changed()).await.is_err() {
                 let state = self.observer.latest().describe();
                 let bound = bound.as_secs_f64();
-                let detail = format!("{what} not within {bound:.0} s: {last:#} [{state}]");
-                return Err(Failure::new("bounded time to rest", detail));
+                let detail = format!(
+                    "timed out after {bound:.0} s waiting for `{what}`: {last:#} [{state}]"
+                );
+                return Err(Failure::new("the cluster stabilizes in time", detail));
             }
             let look = looks.borrow_and_update().clone();
             match condition(&look) {
@@ -293,11 +288,11 @@ impl World {
         }
     }
 
-    /// Waits until every shard has all of its copies on live tasks. Who is away may still be a voter: it may give signs
-    /// of life in the store, and then nobody removes it.
+    /// Waits until every shard has all its replicas on live tasks. An absent task may remain a voter, because it is not
+    /// removed while it still writes heartbeats to the store.
     ///
     /// # Errors
-    /// What is still missing when `bound` is over.
+    /// When `bound` expires, with the unmet condition.
     pub(crate) async fn copied_elsewhere(
         &self,
         fault: &str,
@@ -305,21 +300,21 @@ impl World {
         bound: Duration,
     ) -> Result<(), Failure> {
         let wanted = self.repairing.wanted();
-        let what = format!("the copies are elsewhere after {fault}");
+        let what = format!("replicas on the remaining tasks after {fault}");
         let condition = |look: &Look| match look.at > since {
             true => elsewhere(look, &wanted),
-            false => bail!("nobody has looked since"),
+            false => bail!("no sample was taken since the fault"),
         };
         let look = self.until_copies(&what, bound, condition).await?;
         self.step(format!("{what}: {:.1} s", look.at - since));
         Ok(())
     }
 
-    /// Waits until so many members are one cluster without a dead voter, every shard has its
-    /// copies in their zones, and stays so for a moment. `since` is the time of the fault.
+    /// Waits until `members` tasks form one cluster with no dead voter, every shard has its replicas in the right
+    /// zones, and this state is stable. `since` is the time of the fault.
     ///
     /// # Errors
-    /// What is still missing when the time is over.
+    /// When the timeout expires, with the unmet condition.
     pub(crate) async fn repaired(
         &self,
         fault: &str,
@@ -330,10 +325,7 @@ impl World {
             .await
     }
 
-    /// The same with another bound.
-    ///
-    /// # Errors
-    /// What is still missing when the time is over.
+    /// Like [`World::repaired`], with a custom timeout.
     pub(crate) async fn repaired_within(
         &self,
         fault: &str,
@@ -353,8 +345,8 @@ impl World {
         let what = format!("{members} members repaired after {fault}");
         self.until_copies(&what, bound, |look| {
             let after = look.at - since;
-            ensure!(after >= 0.0, "nobody has looked since");
-            // What does not last was not reached.
+            ensure!(after >= 0.0, "no sample was taken since the fault");
+            // A milestone is reset if its condition stops holding.
             let mark = |time: &mut Option<f64>, now: bool| {
                 *time = now.then(|| time.unwrap_or(after));
             };
@@ -370,7 +362,7 @@ impl World {
             repaired.rest_s = *still.get_or_insert(after);
             ensure!(
                 after - repaired.rest_s >= timing::STILL.as_secs_f64(),
-                "repaired, but only just"
+                "repaired, but not yet stable"
             );
             Ok(())
         })
@@ -378,7 +370,7 @@ impl World {
         self.watcher()?.repaired();
         let shown = |time: Option<f64>| time.map_or("never".into(), |time| format!("{time:.1} s"));
         self.step(format!(
-            "repaired {:.1} s after {fault}: the dead out after {}, all in after {}, copies after {}",
+            "repaired {:.1} s after {fault}: dead peers removed after {}, all joined after {}, replicas complete after {}",
             repaired.rest_s,
             shown(repaired.removed_s),
             shown(repaired.joined_s),
@@ -389,7 +381,7 @@ impl World {
     }
 }
 
-/// Whether the newest view lists nobody but running tasks, also those that are still joining.
+/// Whether the most up-to-date view lists only running tasks, including those still joining.
 fn only_living(look: &Look) -> bool {
     let raft = look.newest().and_then(|view| view.raft.as_ref());
     let runs = |uri: &String| {

@@ -1,5 +1,4 @@
-//! Rollouts as scenarios wait for them, and what they cost.
-//! Owns: that wait and its figures. Must not: contain a scenario.
+//! Waits for rolling updates and measures them.
 
 use std::time::Duration;
 
@@ -11,24 +10,24 @@ use crate::report::figures::Spread;
 use crate::timing;
 use crate::verdict::Failure;
 
-/// What a rollout took, in seconds.
+/// The measurements of a rolling update; times are in seconds.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Rollout {
-    /// What was rolled out, and how.
+    /// Description of the update.
     pub what: String,
-    /// From the call to the steady state, all copies in their places.
+    /// From the start until the service is steady and all replicas are in place.
     pub total_s: f64,
-    /// From the call to the steady state that ECS sees.
+    /// From the start until ECS reports a steady state.
     pub steady_s: f64,
-    /// Between the ends of one replaced task and the next.
+    /// Intervals between the exits of replaced tasks.
     pub task_s: Option<Spread>,
-    /// Tasks that were launched meanwhile.
+    /// Number of tasks launched during the update.
     pub launched: usize,
-    /// Share of the total during which a copy was on its way.
+    /// Fraction of the total time during which a shard transfer was running.
     pub transfer_share: f64,
 }
 
-/// Where a rollout began.
+/// The state at the start of a rolling update.
 #[derive(Debug, Clone)]
 pub(crate) struct Begun {
     what: String,
@@ -37,10 +36,10 @@ pub(crate) struct Begun {
 }
 
 impl World {
-    /// Notes that a rollout begins now. From here on at most one copy of any shard may be missing.
+    /// Marks the start of a rolling update. From now on, a shard may be missing at most one replica.
     ///
     /// # Errors
-    /// In a case that watches no copies.
+    /// When the case does not monitor replicas.
     pub(crate) fn rolls(&self, what: &str) -> Result<Begun, Failure> {
         let watcher = self.watcher()?;
         let copies = self
@@ -56,10 +55,10 @@ impl World {
         })
     }
 
-    /// Waits until a rollout is over: the state that ECS calls steady, and everything whole.
+    /// Waits until ECS reports a steady state and the cluster is fully repaired.
     ///
     /// # Errors
-    /// What is still missing when the time is over.
+    /// When the timeout expires, with the unmet condition.
     pub(crate) async fn rolled(&self, begun: Begun, members: usize) -> Result<(), Failure> {
         let Begun {
             what,
@@ -98,8 +97,8 @@ impl World {
             .task_s
             .map_or("no task".into(), |spread| spread.to_string());
         self.step(format!(
-            "{}: {total_s:.1} s in all, steady after {steady_s:.1} s; from task to task {each}; {} \
-             launched; {:.0} % of the time copies were on their way",
+            "{}: {total_s:.1} s in total, steady after {steady_s:.1} s; per task {each}; {} \
+             launched; shard transfers ran {:.0} % of the time",
             rollout.what,
             rollout.launched,
             rollout.transfer_share * 100.0,
@@ -108,21 +107,20 @@ impl World {
         Ok(())
     }
 
-    /// Waits until every task that runs now has ended by itself or been stopped, and returns how
-    /// long that took.
+    /// Waits until all currently running tasks have exited, and returns how long that took.
     ///
     /// # Errors
-    /// Who is left when the time is over.
+    /// When `bound` expires, with the tasks that are still running.
     pub(crate) async fn all_end(&self, bound: Duration) -> Result<f64, Failure> {
         let since = self.timeline.now();
-        self.until("the end of every task", bound, |_| {
+        self.until("all tasks have exited", bound, |_| {
             let left = self
                 .ecs
                 .tasks()
                 .into_iter()
                 .filter(|task| task.ended().is_none());
             let names: Vec<String> = left.map(|task| task.name()).collect();
-            ensure!(names.is_empty(), "{} run", names.join(", "));
+            ensure!(names.is_empty(), "still running: {}", names.join(", "));
             Ok(())
         })
         .await?;

@@ -1,5 +1,4 @@
-//! What came of the faults of one kind.
-//! Owns: those figures. Must not: make faults.
+//! Results aggregated by kind of fault.
 
 use std::time::Duration;
 
@@ -7,20 +6,20 @@ use serde::Serialize;
 
 use super::points::ledger::{Difference, Wrong};
 
-/// All faults of one kind together.
+/// The combined results of all faults of one kind.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Tried {
-    /// How many there were.
+    /// Number of faults injected.
     pub faults: usize,
-    /// Acknowledged writes while they lasted and were repaired.
+    /// Writes acknowledged during the faults and their repair.
     pub acknowledged: u64,
-    /// Points that were acknowledged and are not on every copy.
+    /// Acknowledged points that are missing from some replica.
     pub lost: usize,
-    /// … that a copy has as they were before they were overwritten.
+    /// Points of which some replica has an outdated version.
     pub stale: usize,
-    /// … that were deleted and that a copy has.
+    /// Deleted points that some replica still has.
     pub resurrected: usize,
-    /// … that a copy has as nobody ever wrote them.
+    /// Points of which some replica has a version that was never written.
     pub foreign: usize,
     /// The longest time from the end of a fault until everything was repaired, in seconds.
     pub healed_s: f64,
@@ -52,8 +51,8 @@ impl std::fmt::Display for Tried {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{} faults, {} acknowledged, {} lost, {} stale, {} resurrected, {} foreign; repaired after \
-             {:.1} s at the latest, {:.1} s the longest gap without a write",
+            "{} faults, {} acknowledged, {} lost, {} stale, {} resurrected, {} foreign; longest repair \
+             {:.1} s, longest write outage {:.1} s",
             self.faults,
             self.acknowledged,
             self.lost,

@@ -46,7 +46,7 @@ async fn rest_asks_for_the_key(lab: Lab) {
     assert_eq!(answer.status, 401);
 }
 
-/// With enforcement a newcomer without the key, or with another one, is not taken in.
+/// With enforcement, a new peer with a missing or wrong key cannot join.
 async fn peers_ask_for_the_key(lab: Lab) {
     let enforce =
         |spec: crate::subject::Spec| spec.env("QDRANT__SERVICE__ENFORCE_INTERNAL_AUTH", "true");
@@ -72,7 +72,7 @@ async fn peers_ask_for_the_key(lab: Lab) {
     second.is_voter_among(2).await;
 }
 
-/// Without enforcement the port between peers asks for nothing, even when a key is set.
+/// Without enforcement the p2p port is unauthenticated, even when a key is set.
 async fn peers_do_not_ask_by_default(lab: Lab) {
     let first = lab.node(1).key("right").start();
     first.leads_itself().await;

@@ -1,4 +1,4 @@
-//! Reading `/cluster` and `/collections/{c}/cluster`, and waiting for what they should say.
+//! Helpers that read `/cluster` and `/collections/{c}/cluster` and wait for expected states.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,7 +72,7 @@ impl Node {
         .await
     }
 
-    /// Wait until this node is a voter in a cluster of so many, with a leader.
+    /// Wait until this node is a voter in a cluster of `n` peers that has a leader.
     pub async fn is_voter_among(&self, n: usize) -> View {
         let wanted = |v: &View| {
             v.is_voter && v.peers.len() == n && v.leader.is_some_and(|l| v.peers.contains_key(&l))
@@ -80,18 +80,18 @@ impl Node {
         self.until_view("voter", 30, wanted).await
     }
 
-    /// Wait until this node has founded.
+    /// Wait until this node has bootstrapped a cluster and is its leader.
     pub async fn leads_itself(&self) -> View {
         let wanted = |v: &View| {
             v.leader == Some(v.id) && v.commit >= 2 && v.peers.contains_key(&v.id) && v.is_voter
         };
-        self.until_view("leads itself", 20, wanted).await
+        self.until_view("becomes leader", 20, wanted).await
     }
 
     /// Wait until this node has applied and persisted every entry that is committed now. It commits an entry
     /// that changes nothing, so it needs a quorum.
     pub async fn catch_up(&self) {
-        // Qdrant joins a proposal to an equal pending one, which an election may have lost.
+        // Use a unique value: Qdrant merges a proposal with an identical pending one, which an election may have lost.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         until("a commit", s(60), async || {
             let n = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -75,8 +75,8 @@ async fn contended_writes_leave_equal_replicas(lab: Lab) {
     assert_eq!((&replicas[0], &replicas[0]), (&replicas[1], &replicas[2]));
 }
 
-/// Clients see no error, and what the frozen node still has in its socket changes no replica alone.
-async fn writes_go_on_when_the_first_replica_freezes(lab: Lab) {
+/// Clients see no error, and requests queued in the frozen node's socket do not make replicas diverge.
+async fn writes_continue_when_the_first_replica_freezes(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;
     }
@@ -97,7 +97,7 @@ async fn writes_go_on_when_the_first_replica_freezes(lab: Lab) {
     }
 }
 
-/// One replica is too few for a write, so one sender's word must not leave only that one.
+/// A write needs more than one replica, so a single sender's report must not leave only one Active.
 async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;
@@ -123,7 +123,7 @@ async fn a_first_replica_stays_active_if_too_few_others_answer(lab: Lab) {
     assert!(write.await);
 }
 
-/// To each node it looks as if it were cut off while the two others are frozen.
+/// Freezing the other two nodes simulates a partition of the remaining one.
 async fn a_node_that_reaches_no_other_deactivates_none(lab: Lab) {
     if lacks(&lab, "ordered-writes") {
         return;
@@ -169,7 +169,7 @@ async fn a_node_in_a_minority_deactivates_none(lab: Lab) {
     assert!(states.values().all(|state| state == "Active"), "{states:?}");
 }
 
-/// Leaves point 0 as an upsert does that has reached only `holders`. Returns the status of a payload change.
+/// Simulates an upsert of point 0 that reached only `holders` replicas. Returns the status of a payload update.
 async fn change_a_point_of(nodes: &[Node], holders: usize) -> u16 {
     nodes[0].create(1, 3, 10).await;
     let internal = |node: &Node| client(node, 6335);
@@ -306,7 +306,7 @@ async fn only_a_recorded_canary_is_left_out_of_the_list(lab: Lab) {
 
 crate::behaviours!(
     contended_writes_leave_equal_replicas,
-    writes_go_on_when_the_first_replica_freezes,
+    writes_continue_when_the_first_replica_freezes,
     a_first_replica_stays_active_if_too_few_others_answer,
     a_node_that_reaches_no_other_deactivates_none,
     a_node_in_a_minority_deactivates_none,

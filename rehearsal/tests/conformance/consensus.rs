@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cluster::leader_first;
 use crate::subject::{Lab, SLACK, assert_took, holds, s};
 
-/// A leader that hears of nobody keeps its role; what it is asked to decide fails after 10 s.
+/// An isolated leader keeps its role, and its proposals fail after 10 s.
 async fn isolated_leader_keeps_its_role(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     leader_first(&mut nodes).await;
@@ -29,7 +29,7 @@ async fn isolated_leader_keeps_its_role(lab: Lab) {
     assert_eq!(view.leader, Some(view.id));
 }
 
-/// Without a leader a proposal is refused after the time-out, in other words.
+/// Without a leader, a proposal fails after the timeout with a different message.
 async fn no_leader_no_proposal(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     leader_first(&mut nodes).await;
@@ -50,7 +50,7 @@ async fn no_leader_no_proposal(lab: Lab) {
     assert_took(start, 3);
 }
 
-/// The leader is killed: another one after an election timeout of 2 to 4 s, and it decides.
+/// A killed leader is replaced after an election timeout of 2 to 4 s, and the new leader commits.
 async fn killed_leader_is_replaced(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     leader_first(&mut nodes).await;
@@ -102,13 +102,13 @@ async fn second_change_is_dropped(lab: Lab) {
     assert!(!nodes[0].view().await.peers.contains_key(&second));
 }
 
-/// A peer that never heard of its removal disturbs the others with elections, unless our patch makes it ask first.
-async fn expelled_absentee_disturbs(lab: Lab) {
+/// A peer that missed its removal disrupts the others with elections, unless our patch enables pre-vote.
+async fn a_peer_removed_while_down_disrupts_elections(lab: Lab) {
     let patched = lab.has_patch("steady-leader");
     let mut nodes = lab.cluster(3).await;
     leader_first(&mut nodes).await;
     let gone = nodes[2].view().await.id;
-    // Not paused: what was sent to a paused process waits in its sockets.
+    // Killed, not paused: a paused process would later read the messages queued in its sockets.
     nodes[2].kill();
     assert_eq!(
         nodes[0]
@@ -124,8 +124,10 @@ async fn expelled_absentee_disturbs(lab: Lab) {
     let back = nodes[2].spec.start();
     if patched {
         // It has lost its leader, and will not find another.
-        back.until_view("it asks", 30, |v| v.role.as_deref() == Some("PreCandidate"))
-            .await;
+        back.until_view("pre-vote starts", 30, |v| {
+            v.role.as_deref() == Some("PreCandidate")
+        })
+        .await;
         holds("undisturbed", s(5), async || {
             let now = nodes[0].cluster().await?;
             ensure!(now.term == before, "{now:?}");
@@ -145,5 +147,5 @@ crate::behaviours!(
     no_leader_no_proposal,
     killed_leader_is_replaced,
     second_change_is_dropped,
-    expelled_absentee_disturbs,
+    a_peer_removed_while_down_disrupts_elections,
 );

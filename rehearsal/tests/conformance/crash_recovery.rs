@@ -47,7 +47,7 @@ async fn a_point_survives_the_deletion_of_its_named_vector(lab: Lab) {
     assert_eq!(count_after_a_crash(&lab, node, json!({})).await, 1);
 }
 
-async fn a_large_update_survives_flushes_beside_it(lab: Lab) {
+async fn a_large_update_survives_concurrent_flushes(lab: Lab) {
     const POINTS: u64 = 30_000;
     if lacks(&lab, "durable-writes") {
         return;
@@ -78,5 +78,5 @@ async fn a_large_update_survives_flushes_beside_it(lab: Lab) {
 
 crate::behaviours!(
     a_point_survives_the_deletion_of_its_named_vector,
-    a_large_update_survives_flushes_beside_it,
+    a_large_update_survives_concurrent_flushes,
 );

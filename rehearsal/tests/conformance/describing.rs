@@ -1,5 +1,4 @@
-//! What a collection is said to be, and that an equal one can be made from it: configuration,
-//! payload indexes, other names.
+//! A collection's description (configuration, payload indexes, aliases) is enough to recreate it.
 
 use anyhow::{Context, bail, ensure};
 use qdrant_api::{Alias, AliasChange, Client, Description, ShardKey, UpdateStatus};
@@ -15,13 +14,13 @@ impl Node {
         Client::new(address.try_into().unwrap(), None, s(60)).unwrap()
     }
 
-    /// Counts what a name means, and gives the status of a refusal.
+    /// Counts the points of a collection or alias, or returns the error status.
     async fn count_in(&self, name: &str) -> Result<u64, Option<u16>> {
         let counted = self.api().count(name, true, None).await;
         counted.map_err(|why| why.code())
     }
 
-    /// A collection of that name with so many points.
+    /// Creates a collection with this many points.
     async fn filled(&self, name: &str, points: u64) {
         let body = json!({"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 1});
         let path = format!("/collections/{name}");
@@ -48,7 +47,7 @@ impl Node {
         self.post("/collections/aliases", request).await
     }
 
-    /// What `payload_schema` says of `c`, once it is this.
+    /// Waits until the `payload_schema` of `c` equals `wanted`.
     async fn until_indexes(&self, wanted: Value) {
         until("the indexes", s(20), async || {
             let answer = self.call("GET", "/collections/c", None).await?;
@@ -97,7 +96,7 @@ fn everything() -> Value {
     })
 }
 
-/// Make `d` from what `c` is said to be, and say what differs.
+/// Creates `d` from the description of `c` and returns the differences.
 async fn again(node: &Node) -> (Description, Vec<String>) {
     let client = node.api();
     let described = client.describe_collection("c").await.unwrap();
@@ -115,8 +114,8 @@ async fn again(node: &Node) -> (Description, Vec<String>) {
     (described, differences)
 }
 
-/// Described and made again under another name, a collection is described equal, by every node.
-async fn a_described_collection_is_made_again_equal(lab: Lab) {
+/// A collection recreated from its description has an equal description on every node.
+async fn a_collection_is_recreated_from_its_description(lab: Lab) {
     let nodes = lab.cluster(2).await;
     let made = nodes[0].put("/collections/c", everything()).await;
     assert_eq!(made.result(), json!(true));
@@ -167,9 +166,8 @@ async fn a_described_collection_is_made_again_equal(lab: Lab) {
     assert_eq!(described.differences(&there), [""; 0]);
 }
 
-/// The same of a collection that leaves all it can open, and of a node that holds nothing of it and
-/// has to ask.
-async fn a_plain_collection_is_made_again_equal(lab: Lab) {
+/// The same holds for a collection with default settings, and on a node that has none of its replicas.
+async fn a_default_collection_is_recreated_from_its_description(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
     for node in &nodes {
@@ -191,7 +189,7 @@ async fn a_plain_collection_is_made_again_equal(lab: Lab) {
     }
 }
 
-/// With custom sharding the keys are listed, and a key gets the indexes that are there already.
+/// With custom sharding the keys are listed, and a new key inherits the existing indexes.
 async fn a_key_gets_the_indexes(lab: Lab) {
     let node = lab.founder().await;
     let body = json!({
@@ -202,7 +200,7 @@ async fn a_key_gets_the_indexes(lab: Lab) {
     assert_eq!(client.shard_keys("c").await.unwrap(), Some(Vec::new()));
     let schema = json!("keyword");
     let made = client.create_index("c", "a", &schema, true, 10).await;
-    // There is nobody who could complete it.
+    // There is no shard yet that could complete the operation.
     assert_eq!(made.unwrap().status, UpdateStatus::Acknowledged);
     let shown = json!({"a": {"data_type": "keyword", "points": 0}});
     node.until_indexes(shown.clone()).await;
@@ -226,8 +224,7 @@ async fn a_key_gets_the_indexes(lab: Lab) {
     assert_eq!(client.shard_keys("plain").await.unwrap(), None);
 }
 
-/// An index is shown with its parameters and the points it has, by old replicas and new ones, after
-/// a restart too.
+/// Old and new replicas report an index with its parameters and point count, also after a restart.
 async fn an_index_outlives_restarts_and_moves(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].create(1, 2, 10).await;
@@ -267,12 +264,12 @@ async fn an_index_outlives_restarts_and_moves(lab: Lab) {
     for node in nodes.iter().chain([&third]) {
         node.until_indexes(left.clone()).await;
     }
-    // One that is not there is no error.
+    // Deleting a missing index is not an error.
     assert_eq!(third.delete(&path).await.result()["status"], "completed");
 }
 
-/// An index of another kind takes the place of the one that its field had.
-async fn an_index_is_made_anew(lab: Lab) {
+/// An index of another type replaces the field's existing index.
+async fn an_index_is_replaced(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
     node.write(0..10).await;
@@ -291,7 +288,7 @@ async fn an_index_is_made_anew(lab: Lab) {
     }
 }
 
-/// What is no index is refused, and nothing is left behind.
+/// An invalid index is rejected and leaves nothing behind.
 async fn refused_indexes(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
@@ -318,9 +315,8 @@ async fn refused_indexes(lab: Lab) {
     node.until_indexes(json!({})).await;
 }
 
-/// An alias is listed everywhere and goes from one collection to the next at one moment: whoever
-/// reads meanwhile finds the one or the other.
-async fn aliases_move_at_one_moment(lab: Lab) {
+/// An alias is listed on every node and switches collections atomically: concurrent reads see one or the other.
+async fn aliases_switch_atomically(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].filled("old", 10).await;
     nodes[0].filled("new", 20).await;
@@ -372,7 +368,7 @@ async fn aliases_move_at_one_moment(lab: Lab) {
     assert_eq!(nodes[0].count_in("now").await, Err(Some(404)));
 }
 
-/// Where an alias stands for its collection.
+/// An alias can be used in place of its collection's name.
 async fn an_alias_is_a_name(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
@@ -396,12 +392,12 @@ async fn an_alias_is_a_name(lab: Lab) {
     let placed = node.api().collection_cluster("a").await.unwrap();
     assert_eq!(placed.local_shards.len(), 1, "{placed:?}");
     assert_eq!(node.api().collections().await.unwrap(), ["c"]);
-    // Not where collections are deleted.
+    // Deleting a collection does not resolve aliases.
     assert!(!node.api().delete_collection("a").await.unwrap());
     assert_eq!(node.count_in("a").await, Ok(7));
 }
 
-/// What is refused; the steps before a refused one stay.
+/// Invalid alias changes are rejected; earlier steps of the same request remain applied.
 async fn refused_aliases(lab: Lab) {
     let node = lab.founder().await;
     node.filled("c", 0).await;
@@ -417,7 +413,7 @@ async fn refused_aliases(lab: Lab) {
             404,
             "doesn't exist",
         ),
-        // An alias is no collection that another one could stand for.
+        // An alias cannot point to another alias.
         (json!([give("b", "a")]), 404, "doesn't exist"),
     ] {
         let refused = node.alias(actions.clone()).await;
@@ -442,8 +438,8 @@ async fn refused_aliases(lab: Lab) {
     assert_eq!(of["aliases"], json!([]));
 }
 
-/// Aliases outlive restarts, reach who joins later, and vanish with their collection.
-async fn aliases_vanish_with_their_collection(lab: Lab) {
+/// Aliases survive restarts, reach peers that join later, and are deleted with their collection.
+async fn aliases_are_deleted_with_their_collection(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].filled("c", 3).await;
     nodes[0].filled("d", 4).await;
@@ -475,14 +471,14 @@ async fn aliases_vanish_with_their_collection(lab: Lab) {
         assert_eq!(node.count_in("a").await, Err(Some(404)));
         assert_eq!(node.count_in("of_d").await, Ok(4));
     }
-    // The names are free.
+    // The names can be reused.
     nodes[0].filled("a", 1).await;
     assert_eq!(nodes[0].count_in("a").await, Ok(1));
 }
 
-/// A collection has a uuid that every node knows and that its successor of the same name does not have,
-/// and carries what was written into its metadata from its creation on, until that is taken off.
-async fn a_collection_is_told_from_its_successor(lab: Lab) {
+/// A collection has a uuid that all nodes agree on and that a later collection of the same name does not share.
+/// Metadata set at creation stays until it is removed.
+async fn a_recreated_collection_has_a_new_uuid(lab: Lab) {
     let nodes = lab.cluster(2).await;
     let create = async |mark: &str| {
         let body = json!({"vectors": {"size": 1, "distance": "Dot"}, "shard_number": 1,
@@ -510,7 +506,7 @@ async fn a_collection_is_told_from_its_successor(lab: Lab) {
     for node in &nodes {
         assert_eq!(seen(node, &json!({"theirs": 7})).await, first);
     }
-    // Once more, and what was never there.
+    // Removing a key again, or one that never existed, succeeds.
     unmark("mark").await.unwrap();
     unmark("other").await.unwrap();
     assert!(nodes[0].api().delete_collection("c").await.unwrap());
@@ -523,15 +519,15 @@ async fn a_collection_is_told_from_its_successor(lab: Lab) {
 }
 
 crate::behaviours!(
-    a_collection_is_told_from_its_successor,
-    a_described_collection_is_made_again_equal,
-    a_plain_collection_is_made_again_equal,
+    a_recreated_collection_has_a_new_uuid,
+    a_collection_is_recreated_from_its_description,
+    a_default_collection_is_recreated_from_its_description,
     a_key_gets_the_indexes,
     an_index_outlives_restarts_and_moves,
-    an_index_is_made_anew,
+    an_index_is_replaced,
     refused_indexes,
-    aliases_move_at_one_moment,
+    aliases_switch_atomically,
     an_alias_is_a_name,
     refused_aliases,
-    aliases_vanish_with_their_collection,
+    aliases_are_deleted_with_their_collection,
 );

@@ -1,8 +1,8 @@
-//! The first peer.
+//! Bootstrapping the first peer.
 
 use crate::subject::{Lab, assert_took, s};
 
-/// It leads itself at once, with two entries committed, and prints addresses with a slash.
+/// The first peer is leader immediately with two committed entries, and reports addresses with a trailing slash.
 async fn first_peer_leads_itself(lab: Lab) {
     let node = lab.node(1).start();
     let view = node.leads_itself().await;
@@ -23,14 +23,14 @@ async fn first_peer_leads_itself(lab: Lab) {
     );
 }
 
-/// Without an address it refuses.
+/// The first peer refuses to start without its URI.
 async fn first_peer_needs_its_uri(lab: Lab) {
     let mut node = lab.node(1).without_uri().start();
     assert_eq!(node.exit(s(10)).await.code(), Some(101));
 }
 
-/// A bootstrap address that is our own makes us the first peer.
-async fn bootstrap_with_own_uri_founds(lab: Lab) {
+/// A peer whose bootstrap address is its own becomes the first peer.
+async fn bootstrap_with_own_uri_starts_a_cluster(lab: Lab) {
     let node = lab.node(1).join(&lab.uri(1)).start();
     node.leads_itself().await;
     assert!(
@@ -41,9 +41,9 @@ async fn bootstrap_with_own_uri_founds(lab: Lab) {
     );
 }
 
-/// An empty disk and nobody to join through, or itself: a plain one founds, and one with our patch refuses
-/// before it has a Raft state, with one line, unless it was told to.
-async fn an_accident_founds_only_without_the_patch(lab: Lab) {
+/// With an empty disk and no bootstrap peer other than itself, an unpatched Qdrant bootstraps a cluster. With our patch
+/// it exits with a one-line error before writing Raft state, unless `QDRANT_FOUNDER` is set.
+async fn the_patch_prevents_an_accidental_bootstrap(lab: Lab) {
     let patched = lab.has_patch("no-accidental-founder");
     let itself = lab.node(2).join(&lab.uri(2));
     for spec in [lab.node(1), itself] {
@@ -83,8 +83,8 @@ async fn uri_from_the_environment(lab: Lab) {
     node.leads_itself().await;
 }
 
-/// Two nodes that were both started as first never notice each other (nobody merges them).
-async fn two_founders_stay_two_clusters(lab: Lab) {
+/// Two nodes that both bootstrap remain separate clusters.
+async fn two_first_peers_stay_two_clusters(lab: Lab) {
     let first = lab.founder().await;
     let second = lab.node(2).start();
     let a = first.view().await;
@@ -93,7 +93,7 @@ async fn two_founders_stay_two_clusters(lab: Lab) {
     assert_eq!((first.view().await.peers.len(), b.peers.len()), (1, 1));
 }
 
-/// `--version` names itself and ends.
+/// `--version` prints the name and version and exits.
 async fn version_is_printed(lab: Lab) {
     let mut node = lab.node(1).without_uri().arg("--version").start();
     assert_eq!(node.exit(s(10)).await.code(), Some(0));
@@ -104,10 +104,10 @@ async fn version_is_printed(lab: Lab) {
 crate::behaviours!(
     first_peer_leads_itself,
     first_peer_needs_its_uri,
-    an_accident_founds_only_without_the_patch,
-    bootstrap_with_own_uri_founds,
+    the_patch_prevents_an_accidental_bootstrap,
+    bootstrap_with_own_uri_starts_a_cluster,
     empty_variables_are_usage_errors,
     uri_from_the_environment,
-    two_founders_stay_two_clusters,
+    two_first_peers_stay_two_clusters,
     version_is_printed,
 );

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::subject::{Lab, Node, assert_took, s, until};
 
-/// Three nodes that ask for it, with a copy of ten points each; none without the patch.
+/// Three nodes with fresh reads enabled, each with a replica of ten points; `None` without the patch.
 async fn fresh(lab: &Lab) -> Option<[Node; 3]> {
     if !lab.has_patch("fresh-reads") {
         return None;
@@ -27,8 +27,8 @@ async fn fresh(lab: &Lab) -> Option<[Node; 3]> {
     Some(nodes)
 }
 
-/// The first answers of a node that was suspended show what was acknowledged meanwhile.
-async fn who_was_suspended_shows_what_was_written(lab: Lab) {
+/// A resumed node's first reads include the writes acknowledged while it was suspended.
+async fn a_resumed_node_reads_acknowledged_writes(lab: Lab) {
     let Some([first, _second, third]) = fresh(&lab).await else {
         return;
     };
@@ -45,7 +45,7 @@ async fn who_was_suspended_shows_what_was_written(lab: Lab) {
     }
 }
 
-/// Without a majority a read is refused after ten seconds, and one of the node's own copy is answered.
+/// Without a quorum a read fails after ten seconds, but a shard-local read succeeds.
 async fn without_a_majority_reads_are_refused(lab: Lab) {
     let Some([first, second, third]) = fresh(&lab).await else {
         return;
@@ -64,6 +64,6 @@ async fn without_a_majority_reads_are_refused(lab: Lab) {
 }
 
 crate::behaviours!(
-    who_was_suspended_shows_what_was_written,
+    a_resumed_node_reads_acknowledged_writes,
     without_a_majority_reads_are_refused,
 );

@@ -1,4 +1,4 @@
-//! Newcomers (traps T2, T3).
+//! Joining a cluster (traps T2, T3).
 
 use anyhow::{bail, ensure};
 use futures::future::join_all;
@@ -15,7 +15,7 @@ async fn second_joins_and_becomes_voter(lab: Lab) {
     assert_eq!(view.peers[&view.id], format!("{}/", lab.uri(2)));
 }
 
-/// Five at once, through different peers; whoever is refused tries again on its disk.
+/// Five peers join at once through different members; a rejected one retries on the same disk.
 async fn five_join_at_once(lab: Lab) {
     let first = lab.founder().await;
     let specs: Vec<_> = (2..=6).map(|n| lab.node(n).join(&lab.uri(1))).collect();
@@ -26,7 +26,7 @@ async fn five_join_at_once(lab: Lab) {
     }
 }
 
-/// Any live member takes a newcomer in, not only the leader.
+/// Any live member can admit a new peer, not only the leader.
 async fn join_through_a_follower(lab: Lab) {
     let nodes = lab.cluster(2).await;
     let third = lab.node(3).join(&lab.uri(2)).start_joined().await;
@@ -34,7 +34,7 @@ async fn join_through_a_follower(lab: Lab) {
     nodes[0].is_voter_among(3).await;
 }
 
-/// Nobody listens: 101 at once, the peer id stays, the term is 0, and the next try on the same
+/// If the connection is refused, it exits with 101 immediately and keeps its peer id at term 0. A retry on the same
 /// disk succeeds with the same id.
 async fn failed_join_keeps_id_and_can_be_repeated(lab: Lab) {
     let spec = lab.node(2).join(&lab.uri(1));
@@ -57,7 +57,7 @@ async fn failed_join_keeps_id_and_can_be_repeated(lab: Lab) {
 }
 
 /// Until the join has succeeded no port is open.
-async fn silent_until_joined(lab: Lab) {
+async fn no_port_is_open_until_joined(lab: Lab) {
     let first = lab.founder().await;
     first.pause();
     let mut second = lab.node(2).join(&lab.uri(1)).start();
@@ -74,7 +74,7 @@ async fn silent_until_joined(lab: Lab) {
     second.is_voter_among(2).await;
 }
 
-/// Nobody answers: 101 after 15 s.
+/// If the bootstrap peer never responds, it exits with 101 after 15 s.
 async fn join_into_a_black_hole_ends_after_15_s(lab: Lab) {
     let first = lab.founder().await;
     first.pause();
@@ -83,7 +83,7 @@ async fn join_into_a_black_hole_ends_after_15_s(lab: Lab) {
     assert_took(second.started, 15);
 }
 
-/// The member that is asked knows no leader: 101 after 10 s.
+/// If the bootstrap peer knows no leader, it exits with 101 after 10 s.
 async fn join_without_a_leader_ends_after_10_s(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].kill();
@@ -100,7 +100,7 @@ async fn join_without_a_leader_ends_after_10_s(lab: Lab) {
     );
 }
 
-/// The address of a known peer without replicas: the old id goes first.
+/// Joining with the address of a known peer that has no replicas removes that peer first.
 async fn reused_address_replaces_an_empty_peer(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     let old = nodes[2].view().await.id;
@@ -111,8 +111,8 @@ async fn reused_address_replaces_an_empty_peer(lab: Lab) {
     assert!(!new.peers.contains_key(&old), "{new:?}");
 }
 
-/// The address of a known peer that is listed with a replica: refused.
-async fn reused_address_of_a_holder_is_refused(lab: Lab) {
+/// Joining with the address of a known peer that has a replica is rejected.
+async fn reused_address_of_a_peer_with_replicas_is_rejected(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     nodes[2].kill();
@@ -122,7 +122,7 @@ async fn reused_address_of_a_holder_is_refused(lab: Lab) {
     assert!(new.log().contains("still has shards"), "{}", new.tail());
 }
 
-/// After the first peer is gone for good newcomers still come in, and no "/" stays.
+/// New peers can still join after the first peer was removed, and no placeholder address "/" remains.
 async fn join_after_the_first_peer_was_removed(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     let first = nodes[0].view().await.id;
@@ -152,8 +152,8 @@ async fn join_after_the_first_peer_was_removed(lab: Lab) {
     assert!(!view.peers.contains_key(&first), "{view:?}");
 }
 
-/// An id that comes back with an empty disk is taken in and never catches up: the leader believes
-/// that it holds what it once held (trap T12). It costs the cluster a voter.
+/// A peer id that returns with an empty disk is admitted but never catches up, because the leader assumes that it still
+/// has its old log (trap T12). The cluster effectively loses a voter.
 async fn reused_id_with_an_empty_disk_never_catches_up(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     let third = lab
@@ -179,11 +179,11 @@ crate::behaviours!(
     five_join_at_once,
     join_through_a_follower,
     failed_join_keeps_id_and_can_be_repeated,
-    silent_until_joined,
+    no_port_is_open_until_joined,
     join_into_a_black_hole_ends_after_15_s,
     join_without_a_leader_ends_after_10_s,
     reused_address_replaces_an_empty_peer,
-    reused_address_of_a_holder_is_refused,
+    reused_address_of_a_peer_with_replicas_is_rejected,
     join_after_the_first_peer_was_removed,
     reused_id_with_an_empty_disk_never_catches_up,
 );

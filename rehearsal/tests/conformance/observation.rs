@@ -1,4 +1,4 @@
-//! What can be seen from outside, and what it does not prove (traps T11, T14, T15).
+//! What Qdrant's status endpoints report, and what they do not prove (traps T11, T14, T15).
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cluster::leader_first;
 use crate::subject::{Lab, assert_took, s, until};
 
-/// A restarted member that is alone shows `null` first and 0 once it has asked for votes in vain.
+/// A member restarted alone reports its leader as `null`, then as 0 after a failed election.
 async fn leader_is_null_then_zero(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes.iter_mut().for_each(|node| node.kill());
@@ -34,7 +34,7 @@ async fn leader_is_null_then_zero(lab: Lab) {
     assert_eq!(later.role.as_deref(), Some(role), "{later:?}");
 }
 
-/// Metadata: waits for our own copy only, is late elsewhere, null for what is not there.
+/// A metadata write waits only for the local node and reaches others later. A missing key reads as null.
 async fn metadata_keys(lab: Lab) {
     let nodes = lab.cluster(3).await;
     let path = "/cluster/metadata/keys/generation";
@@ -73,7 +73,7 @@ async fn metadata_keys(lab: Lab) {
     );
 }
 
-/// Ready once, ready for ever: a lost quorum does not show.
+/// Once ready, `/readyz` stays ready, even after quorum loss.
 async fn readyz_is_a_latch(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     let ready = async || {
@@ -119,9 +119,9 @@ async fn failures_outlive_the_peer(lab: Lab) {
     assert!(failure["latest_error"].is_string(), "{view:?}");
 }
 
-/// What collections were created with, and where their copies are, is said at once while most holders
-/// of a shard hang and the description of the collection waits for them (T9).
-async fn parameters_are_told_beside_holders_that_hang(lab: Lab) {
+/// Telemetry reports collection parameters and placement immediately, even while most replicas of a shard hang and the
+/// collection info request blocks on them (T9).
+async fn telemetry_responds_while_replicas_hang(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(2, 2, 10).await;
     nodes[0].write(0..10).await;
@@ -157,7 +157,7 @@ async fn parameters_are_told_beside_holders_that_hang(lab: Lab) {
 
 crate::behaviours!(
     leader_is_null_then_zero,
-    parameters_are_told_beside_holders_that_hang,
+    telemetry_responds_while_replicas_hang,
     metadata_keys,
     readyz_is_a_latch,
     failures_outlive_the_peer,

@@ -1,4 +1,4 @@
-//! The internal port reads and overwrites the points of one replica, which content verification repairs with.
+//! The internal API can read and overwrite the points of a single replica. Content verification uses it for repairs.
 
 use std::num::NonZeroU32;
 

@@ -1,10 +1,10 @@
-//! The process: how it ends.
+//! How the process exits on signals.
 
 use anyhow::bail;
 
 use crate::subject::{Lab, s};
 
-/// SIGTERM: says so, ends with 0, soon.
+/// On SIGTERM it logs the shutdown and promptly exits with 0.
 async fn sigterm_ends_cleanly(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[1].term();
@@ -13,7 +13,7 @@ async fn sigterm_ends_cleanly(lab: Lab) {
     assert!(log.contains("SIGTERM received"), "{}", nodes[1].tail());
 }
 
-/// What was acknowledged before SIGKILL is there afterwards.
+/// Writes acknowledged before SIGKILL survive.
 async fn sigkill_loses_nothing(lab: Lab) {
     let mut node = lab.founder().await;
     node.create(1, 1, 10).await;
@@ -30,8 +30,8 @@ async fn sigkill_loses_nothing(lab: Lab) {
     .await;
 }
 
-/// SIGINT while a client writes without a pause over one connection: ends with 0 at once (SIGTERM
-/// would wait half a minute for that connection), and every acknowledged write is there afterwards.
+/// On SIGINT under continuous writes over one connection, it exits with 0 immediately (SIGTERM would wait 30 s for that
+/// connection), and every acknowledged write survives.
 async fn sigint_under_load_loses_nothing(lab: Lab) {
     let mut node = lab.founder().await;
     node.create(1, 1, 10).await;
@@ -53,7 +53,7 @@ async fn sigint_under_load_loses_nothing(lab: Lab) {
     assert!(node.log().contains("SIGINT received"), "{}", node.tail());
     let again = lab.node(1).start();
     again.leads_itself().await;
-    // The last one may be there without its answer.
+    // The last write may have been applied without being acknowledged.
     crate::subject::until("all acknowledged points", s(10), async || {
         match again.count().await? {
             n if n == acknowledged || n == acknowledged + 1 => Ok(()),

@@ -1,5 +1,4 @@
-//! The newest writes that a copy has seen tell whether it lacks some, and such a copy can be replaced while
-//! it is Active.
+//! A replica's recovery point shows whether it is missing writes, and such a replica can be replaced while Active.
 
 use std::fs;
 use std::time::Duration;
@@ -12,14 +11,14 @@ use crate::cluster::points;
 use crate::replicas::copy_all;
 use crate::subject::{Lab, Node, s, until};
 
-/// What this node's copy has seen, over the port of the peers.
+/// The recovery point of this node's replica, read over the p2p port.
 async fn seen(node: &Node) -> Result<RecoveryPoint> {
     let base = format!("http://{}:6335", node.spec.ip).parse().unwrap();
     let client = Client::new(base, None, Duration::from_secs(5)).unwrap();
     Ok(client.recovery_point("c", 0).await?)
 }
 
-/// Until the copies of these have seen the same.
+/// Waits until these nodes' replicas have equal recovery points.
 async fn until_equal(nodes: &[Node]) -> RecoveryPoint {
     until("equal recovery points", s(10), async || {
         let first = seen(&nodes[0]).await?;
@@ -32,11 +31,11 @@ async fn until_equal(nodes: &[Node]) -> RecoveryPoint {
     .await
 }
 
-/// Equal copies have seen the same, also one that was just made, whichever way.
-async fn equal_copies_have_seen_the_same(lab: Lab) {
+/// Equal replicas have equal recovery points, including a new replica created by any transfer method.
+async fn equal_replicas_have_equal_recovery_points(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(1, 2, 10).await;
-    // Each writes through itself, so there are three writers, and the last has no copy perhaps.
+    // Write through each node to get three writers; the last one may hold no replica.
     for (nth, node) in (0..).zip(&nodes) {
         node.write(nth * 10..nth * 10 + 10).await;
     }
@@ -47,7 +46,7 @@ async fn equal_copies_have_seen_the_same(lab: Lab) {
     }
     let free = ids.iter().position(|id| !holders.contains_key(&(0, *id)));
     let free = free.unwrap();
-    assert!(seen(&nodes[free]).await.is_err(), "it has no copy");
+    assert!(seen(&nodes[free]).await.is_err(), "it has no replica");
     let from = ids[(free + 1) % 3];
     for method in ["snapshot", "stream_records"] {
         let route =
@@ -76,9 +75,9 @@ async fn equal_copies_have_seen_the_same(lab: Lab) {
     }
 }
 
-/// A copy that lacks writes shows it until their writer writes again: then only the points differ. Replaced
-/// from another copy while it is Active, it has everything.
-async fn an_incomplete_copy_is_replaced(lab: Lab) {
+/// Missed writes show in the recovery point only until the same writer writes again; after that only the points differ.
+/// Replacing the Active replica from another one restores everything.
+async fn an_incomplete_replica_is_replaced(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     nodes[0].write(0..10).await;
@@ -99,7 +98,7 @@ async fn an_incomplete_copy_is_replaced(lab: Lab) {
     fs::remove_dir_all(&copy).unwrap();
     fs::rename(&older, &copy).unwrap();
     nodes[2] = lab.node(3).start();
-    until("the older copy", s(20), async || {
+    until("the outdated replica", s(20), async || {
         match nodes[2].local_points().await? {
             10 => Ok(()),
             n => bail!("{n}"),
@@ -126,7 +125,7 @@ async fn an_incomplete_copy_is_replaced(lab: Lab) {
     let change = json!({"replicate_shard": route});
     let answer = nodes[0].post("/collections/c/cluster", change).await;
     assert_eq!(answer.result(), json!(true));
-    // What is written meanwhile arrives as well.
+    // Writes made during the transfer arrive too.
     let answer = nodes[1]
         .put("/collections/c/points?wait=true", points(30..35))
         .await;
@@ -143,6 +142,6 @@ async fn an_incomplete_copy_is_replaced(lab: Lab) {
 }
 
 crate::behaviours!(
-    equal_copies_have_seen_the_same,
-    an_incomplete_copy_is_replaced
+    equal_replicas_have_equal_recovery_points,
+    an_incomplete_replica_is_replaced
 );

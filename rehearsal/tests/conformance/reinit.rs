@@ -1,4 +1,4 @@
-//! `--reinit`: what outlives a lost quorum, what stays behind, and what it must not be trusted with.
+//! `--reinit` after quorum loss: what is kept, what is lost, and what is unsafe.
 
 use anyhow::{bail, ensure};
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::cluster::View;
 use crate::subject::{Lab, Node, Spec, holds, s, until};
 
-/// Four peers with a key, and a collection of one shard with a copy on each; all killed.
+/// Starts four peers with a metadata key and a collection, then kills them all.
 async fn wreck(lab: &Lab, shards: u64, factor: u64) -> Vec<View> {
     let mut nodes = lab.cluster(4).await;
     nodes[0].create(shards, factor, 10).await;
@@ -66,8 +66,8 @@ fn joining(lab: &Lab, n: u8, through: u8) -> Spec {
     lab.node(n).arg("--reinit").join(&lab.uri(through))
 }
 
-/// A survivor that starts alone leads itself with its id, its key map and its points, its commit
-/// index goes on from where it was, and the cluster takes changes again.
+/// A survivor re-initialised alone becomes leader with its id, cluster metadata and points. Its commit index continues,
+/// and the cluster accepts changes again.
 async fn a_survivor_alone_keeps_all(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     let node = alone(lab.node(3)).start();
@@ -83,7 +83,7 @@ async fn a_survivor_alone_keeps_all(lab: Lab) {
     until_count(&node, 30).await;
 }
 
-/// The flag again, and then a start without it, change nothing.
+/// Restarting with the flag again, and then without it, changes nothing.
 async fn alone_twice_then_without_the_flag(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     for spec in [alone(lab.node(3)), alone(lab.node(3)), lab.node(3)] {
@@ -124,9 +124,9 @@ async fn the_second_survivor_keeps_its_points(lab: Lab) {
     }
 }
 
-/// Copies on the vanished stay listed although their peers are not. They cannot be dropped; their
-/// peer can be removed by force although nobody lists it, and takes just its own copies with it.
-async fn copies_of_the_vanished(lab: Lab) {
+/// Replicas on lost peers stay listed although the peers are not. They cannot be dropped, but force-removing the
+/// unlisted peer removes exactly its replicas.
+async fn replicas_on_lost_peers_stay_listed(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     let node = alone(lab.node(3)).start();
     node.leads_itself().await;
@@ -147,9 +147,9 @@ async fn copies_of_the_vanished(lab: Lab) {
     until_count(&node, 20).await;
 }
 
-/// Removing the holder of the only copy, vanished or not, leaves a shard that nobody can read,
-/// write or copy. Hence never.
-async fn the_last_holder_is_removed_without_a_word(lab: Lab) {
+/// Removing the peer with the only replica, lost or not, leaves a shard that cannot be read, written or replicated. The
+/// entrypoint must never do this.
+async fn the_peer_with_the_last_replica_is_removed_silently(lab: Lab) {
     let views = wreck(&lab, 4, 1).await;
     let node = alone(lab.node(3)).start();
     node.leads_itself().await;
@@ -168,8 +168,8 @@ async fn the_last_holder_is_removed_without_a_word(lab: Lab) {
     assert_eq!(answer.status, 400, "{answer:?}");
 }
 
-/// An empty newcomer joins the re-initialised, gets the state, and can take a copy.
-async fn a_newcomer_joins_the_reinitialised(lab: Lab) {
+/// An empty peer can join the re-initialised cluster, receive its state and take a replica.
+async fn a_new_peer_joins_the_reinitialised_cluster(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     let node = alone(lab.node(3)).start();
     node.leads_itself().await;
@@ -189,9 +189,9 @@ async fn a_newcomer_joins_the_reinitialised(lab: Lab) {
     until_local(&newcomer, 20).await;
 }
 
-/// A copy that is Dead is called Active by its own node when that joins anew: a trap, because what
-/// it missed is missing until somebody copies it.
-async fn a_stale_copy_is_called_active(lab: Lab) {
+/// A node that rejoins with `--reinit` declares its Dead replica Active. This is a trap: the missed writes stay missing
+/// until the replica is replaced.
+async fn a_stale_replica_is_declared_active(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     nodes[0].write(0..10).await;
@@ -203,7 +203,7 @@ async fn a_stale_copy_is_called_active(lab: Lab) {
     let first = alone(lab.node(1)).start();
     first.leads_itself().await;
     assert_eq!(first.replicas().await.unwrap()[&(0, id)], "Dead");
-    // Its own recovery, which begins if it sees the copy Dead first, would race with what is tested.
+    // Disable its own recovery, which would race with the behaviour under test if it saw the replica Dead first.
     let third = joining(&lab, 3, 1).without_recovery().start();
     third.is_voter_among(2).await;
     third.until_replica(0, id, "Active", 60).await;
@@ -217,8 +217,8 @@ async fn a_stale_copy_is_called_active(lab: Lab) {
     .await;
 }
 
-/// The first survivor's own copy stays what it was: Dead, until a second brings an Active one.
-async fn a_stale_copy_of_the_first_stays_dead(lab: Lab) {
+/// The first survivor's Dead replica stays Dead until a second survivor brings an Active one.
+async fn a_stale_replica_of_the_first_survivor_stays_dead(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     nodes[0].write(0..10).await;
@@ -242,10 +242,9 @@ async fn a_stale_copy_of_the_first_stays_dead(lab: Lab) {
     until_local(&third, 20).await;
 }
 
-/// The flag with a bootstrap peer is for once: a voter that starts with it again needs the consent of
-/// a quorum to which it is needed itself, and with others it would be an old id with an empty log
-/// (trap T12). Without the flag it is a member as before.
-async fn joining_anew_twice_ends_the_second(lab: Lab) {
+/// The flag must be used with a bootstrap peer only once. A voter that repeats it needs a quorum that includes itself,
+/// and in a larger cluster it would be an old id with an empty log (trap T12). Without the flag it rejoins normally.
+async fn a_second_reinit_join_fails(lab: Lab) {
     wreck(&lab, 1, 4).await;
     let first = alone(lab.node(3)).start();
     first.leads_itself().await;
@@ -258,9 +257,9 @@ async fn joining_anew_twice_ends_the_second(lab: Lab) {
     assert!(first.view().await.peers.contains_key(&id));
 }
 
-/// Peers of the former cluster that come back know the addresses of the survivors, and nothing in
-/// a Raft message says which cluster it belongs to. A term far ahead of theirs shuts them out.
-async fn a_term_ahead_shuts_out_the_former_peers(lab: Lab) {
+/// Returning peers of the old cluster know the survivors' addresses, and Raft messages carry no cluster id. A term far
+/// ahead of theirs fences them out.
+async fn a_higher_term_fences_out_the_former_peers(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     lab.node(3).raise_term(1 << 32);
     let node = alone(lab.node(3)).start();
@@ -287,7 +286,7 @@ async fn a_term_ahead_shuts_out_the_former_peers(lab: Lab) {
     );
 }
 
-/// The same without that: the former peers take the survivor's leadership away with their votes.
+/// Without that term jump, the old peers' vote requests depose the survivor.
 async fn former_peers_disturb(lab: Lab) {
     let views = wreck(&lab, 1, 4).await;
     let node = alone(lab.node(3)).start();
@@ -300,8 +299,7 @@ async fn former_peers_disturb(lab: Lab) {
         .await;
 }
 
-/// A survivor shows how far it is: one that missed entries has a lower commit index, also after a
-/// restart without anybody else there.
+/// A survivor that missed entries reports a lower commit index, even when restarted alone.
 async fn a_survivor_that_lags_shows_a_lower_commit(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[2].kill();
@@ -327,13 +325,13 @@ crate::behaviours!(
     a_survivor_alone_keeps_all,
     alone_twice_then_without_the_flag,
     the_second_survivor_keeps_its_points,
-    copies_of_the_vanished,
-    the_last_holder_is_removed_without_a_word,
-    a_newcomer_joins_the_reinitialised,
-    a_stale_copy_is_called_active,
-    a_stale_copy_of_the_first_stays_dead,
-    joining_anew_twice_ends_the_second,
-    a_term_ahead_shuts_out_the_former_peers,
+    replicas_on_lost_peers_stay_listed,
+    the_peer_with_the_last_replica_is_removed_silently,
+    a_new_peer_joins_the_reinitialised_cluster,
+    a_stale_replica_is_declared_active,
+    a_stale_replica_of_the_first_survivor_stays_dead,
+    a_second_reinit_join_fails,
+    a_higher_term_fences_out_the_former_peers,
     former_peers_disturb,
     a_survivor_that_lags_shows_a_lower_commit,
 );

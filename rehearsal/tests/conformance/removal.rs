@@ -1,4 +1,4 @@
-//! Removing peers: what is checked and what is not (traps T5, T6).
+//! Peer removal and the checks that Qdrant does and does not make (traps T5, T6).
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::subject::{Lab, until};
 
 /// A peer with replicas is not removed without force; an unknown id is "removed" with 200.
-async fn removal_refuses_holders_only(lab: Lab) {
+async fn removal_is_rejected_only_for_peers_with_replicas(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 2, 10).await;
     let id = nodes[1].view().await.id;
@@ -25,9 +25,8 @@ async fn removal_refuses_holders_only(lab: Lab) {
     assert_eq!(nodes[0].view().await.peers.len(), 2);
 }
 
-/// A live peer that is removed stays up. When it hears of its removal its consensus stops; the leader
-/// may forget it before that, and then it campaigns for ever (both seen on v1.19.0, the second under
-/// load). Either way it commits nothing any more.
+/// A removed live peer keeps running. If it learns of its removal, its consensus stops. If the leader forgets it first,
+/// it campaigns forever (both seen on v1.19.0, the second under load). Either way it commits nothing more.
 async fn removed_live_peer_stops_or_campaigns(lab: Lab) {
     let nodes = lab.cluster(3).await;
     let id = nodes[2].view().await.id;
@@ -58,8 +57,8 @@ async fn removed_live_peer_stops_or_campaigns(lab: Lab) {
     assert_ne!(answer.status, 200, "{answer:?}");
 }
 
-/// Force takes the last copy of a shard without a word.
-async fn force_drops_the_last_copy(lab: Lab) {
+/// Forced removal silently drops the last replica of a shard.
+async fn force_drops_the_last_replica(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(3, 1, 10).await;
     let id = nodes[2].view().await.id;
@@ -91,8 +90,8 @@ async fn last_voter_can_be_removed(lab: Lab) {
     assert_eq!(view.id, id);
 }
 
-/// The leader can be asked to remove itself: that is applied, its consensus stops, the others elect
-/// another one, and the copies that it held are gone from its disk and from the lists.
+/// The leader can remove itself: its consensus stops, the others elect a new leader, and its replicas disappear from
+/// its disk and from the cluster state.
 async fn leader_removes_itself(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -129,8 +128,8 @@ async fn leader_removes_itself(lab: Lab) {
     }
 }
 
-/// A holder that is removed by force while it lives deletes its points.
-async fn removed_live_holder_deletes_its_points(lab: Lab) {
+/// A live peer that is removed by force deletes its points.
+async fn removed_live_peer_deletes_its_points(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     nodes[0].write(0..10).await;
@@ -150,15 +149,15 @@ async fn removed_live_holder_deletes_its_points(lab: Lab) {
             v.thread.contains("stopped") || v.leader == Some(0)
         })
         .await;
-    // One that never heard of it keeps them (see removed_live_peer_stops_or_campaigns).
+    // A peer that never learns of its removal keeps them (see removed_live_peer_stops_or_campaigns).
     if view.thread.contains("stopped") {
         assert_eq!(nodes[at].local_points().await.unwrap(), 0);
     }
     assert_eq!(nodes[by.unwrap()].count().await.unwrap(), 10);
 }
 
-/// Every peer has a directory for every collection, also one that never held a replica, and keeps it
-/// when it is removed: what is on a disk does not tell whether anything is lost with it.
+/// Every peer has a directory for every collection, even without a replica, and keeps it after removal. A directory
+/// therefore does not prove that the disk holds data.
 async fn a_removed_peer_keeps_the_directories_of_collections(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(1, 1, 10).await;
@@ -195,9 +194,9 @@ async fn a_removed_peer_keeps_the_directories_of_collections(lab: Lab) {
 crate::behaviours!(
     a_removed_peer_keeps_the_directories_of_collections,
     leader_removes_itself,
-    removed_live_holder_deletes_its_points,
-    removal_refuses_holders_only,
+    removed_live_peer_deletes_its_points,
+    removal_is_rejected_only_for_peers_with_replicas,
     removed_live_peer_stops_or_campaigns,
-    force_drops_the_last_copy,
+    force_drops_the_last_replica,
     last_voter_can_be_removed,
 );

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::cluster::points;
 use crate::subject::{Lab, Node, assert_took, holds, s, until};
 
-/// Writes go everywhere, and any node answers for all.
+/// Writes reach all replicas, and any node can serve all points.
 async fn points_are_served_by_all(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(2, 1, 10).await;
@@ -50,8 +50,8 @@ async fn points_are_served_by_all(lab: Lab) {
     assert_eq!(nodes[0].get("/collections/c").await.status, 404);
 }
 
-/// Each node counts the copy that it holds, and nobody else's.
-async fn a_copy_is_counted_where_it_is(lab: Lab) {
+/// A shard-local count covers only the node's own replica.
+async fn a_local_count_covers_only_the_local_replica(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
     nodes[0].write(0..30).await;
@@ -65,8 +65,8 @@ async fn a_copy_is_counted_where_it_is(lab: Lab) {
     assert_eq!(answers, [(200, Some(30)), (500, None)]);
 }
 
-/// A disk on which a copy is older than it was loses nobody's trust: it is Active as before, with
-/// fewer points, and nobody brings it up to date.
+/// Qdrant does not detect a replica whose disk was rolled back: it stays Active with fewer points and is never
+/// repaired.
 async fn an_older_copy_stays_active(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].create(1, 2, 10).await;
@@ -95,7 +95,7 @@ async fn an_older_copy_stays_active(lab: Lab) {
     fs::remove_dir_all(&copy).unwrap();
     fs::rename(&older, &copy).unwrap();
     nodes[1] = lab.node(2).start();
-    until("the older copy", s(20), async || {
+    until("the outdated replica", s(20), async || {
         match nodes[1].local_points().await? {
             10 => Ok(()),
             n => bail!("{n}"),
@@ -132,16 +132,18 @@ async fn collection_is_created_once(lab: Lab) {
     assert_eq!(node.put("/collections/c", body).await.status, 409);
 }
 
-/// More copies wanted than peers there: fewer copies, and nobody adds them later.
-async fn missing_copies_are_never_added(lab: Lab) {
+/// With a replication factor above the peer count, fewer replicas are created and none are added later.
+async fn missing_replicas_are_never_added(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 2, 10).await;
     assert_eq!(node.replicas().await.unwrap().len(), 1);
     let second = lab.node(2).join(&lab.uri(1)).start_joined().await;
     second.is_voter_among(2).await;
-    holds("one copy", s(3), async || match node.replicas().await? {
-        replicas if replicas.len() == 1 => Ok(()),
-        replicas => bail!("{replicas:?}"),
+    holds("one replica", s(3), async || {
+        match node.replicas().await? {
+            replicas if replicas.len() == 1 => Ok(()),
+            replicas => bail!("{replicas:?}"),
+        }
     })
     .await;
 }
@@ -157,8 +159,7 @@ async fn placement_counts_the_dead(lab: Lab) {
     assert_eq!(replicas[&(0, dead)], "Initializing", "{replicas:?}");
 }
 
-/// A replica that misses a write becomes Dead; a write that is not sent changes nothing. Back
-/// again, it fetches what it missed by itself.
+/// A replica becomes Dead only when it misses a write. When its node returns, it recovers automatically.
 async fn missed_writes_and_recovery(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -176,18 +177,19 @@ async fn missed_writes_and_recovery(lab: Lab) {
 
     let again = lab.node(3).start();
     nodes[0].until_replica(0, id, "Active", 60).await;
-    until("its own copy is complete", s(20), async || {
-        match again.local_points().await? {
+    until(
+        "the local replica is complete",
+        s(20),
+        async || match again.local_points().await? {
             30 => Ok(()),
             n => bail!("{n}"),
-        }
-    })
+        },
+    )
     .await;
 }
 
-/// A replica that is Dead fetches what it missed from a holder that is there, not from one that is
-/// only listed as Active.
-async fn recovery_asks_a_holder_that_answers(lab: Lab) {
+/// A Dead replica recovers from a reachable peer, not from one that is merely listed as Active.
+async fn recovery_uses_a_reachable_source(lab: Lab) {
     let mut nodes = lab.cluster(5).await;
     nodes[0].create(1, 3, 10).await;
     nodes[0].write(0..10).await;
@@ -203,7 +205,7 @@ async fn recovery_asks_a_holder_that_answers(lab: Lab) {
         ids.push(node.view().await.id);
     }
     let at = |id: u64| ids.iter().position(|known| *known == id).unwrap();
-    // The lowest holder is down once and the highest once, so that no order among them helps.
+    // Take down the lowest and the highest peer in turn, so that no fixed order passes by luck.
     for (gone, late) in [(holders[0], holders[2]), (holders[2], holders[0])] {
         let (gone, late) = (at(gone), at(late));
         nodes[late].kill();
@@ -227,9 +229,9 @@ async fn recovery_asks_a_holder_that_answers(lab: Lab) {
     }
 }
 
-/// Without a majority a write that misses a replica is not confirmed, and whether it was written
-/// cannot be known: the first write that a process coordinates for a shard is not (its clock
-/// starts at tick 0, which replicas refuse, and the retry is never reached), a later one is.
+/// Without a quorum, a write that misses a replica is not acknowledged and its outcome is unknown. The first write that
+/// a process coordinates for a shard is lost (replicas reject its clock tick 0, and the retry is never reached); a
+/// later one is applied.
 async fn unconfirmed_first_write_is_lost(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -239,7 +241,7 @@ async fn unconfirmed_first_write_is_lost(lab: Lab) {
     assert_eq!(nodes[0].count().await.unwrap(), 0);
 }
 
-/// The other half: after a write that went well the unconfirmed one is there.
+/// The complementary case: after one successful write, an unacknowledged write is applied.
 async fn unconfirmed_later_write_is_kept(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
@@ -250,12 +252,12 @@ async fn unconfirmed_later_write_is_kept(lab: Lab) {
     assert_eq!(nodes[0].count().await.unwrap(), 10);
 }
 
-/// A write that reaches fewer replicas than the collection asks for is refused, and takes none out
-/// of service: it is refused again and again, until the collection asks for less.
+/// A write that reaches fewer replicas than the write consistency factor fails and deactivates none, so writes keep
+/// failing until the factor is lowered.
 async fn too_few_replicas_refuse_a_write(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
-    // Every node has coordinated a write, so that the first-write rule plays no part.
+    // Have every node coordinate a write first, so that the clock tick 0 rule does not interfere.
     nodes[0].write(0..10).await;
     let needs = async |node: &Node, copies: u64| {
         let body = json!({"params": {"write_consistency_factor": copies}});
@@ -276,18 +278,17 @@ async fn too_few_replicas_refuse_a_write(lab: Lab) {
         assert_eq!(answer.status, 500, "{answer:?}");
         assert_eq!(nodes[0].replicas().await.unwrap()[&(0, id)], "Active");
     }
-    // Refused, and there all the same.
+    // The write failed but was still applied.
     assert_eq!(nodes[0].count().await.unwrap(), 20);
     needs(&nodes[0], 2).await;
     nodes[0].write(20..30).await;
     nodes[0].until_replica(0, id, "Dead", 10).await;
-    // One that is out of service is not asked, so it cannot fail.
+    // A Dead replica receives no writes, so it cannot make one fail.
     needs(&nodes[0], 3).await;
     nodes[0].write(30..40).await;
 }
 
-/// What a collection does not say of its copies comes from the configuration of the node that was
-/// asked to create it.
+/// Replication settings that a create request omits come from the configuration of the node that receives it.
 async fn defaults_of_collections(lab: Lab) {
     let node = lab
         .node(1)
@@ -317,7 +318,7 @@ async fn defaults_of_collections(lab: Lab) {
         let seen = names.map(|name| params[name].as_u64().unwrap());
         assert_eq!(seen, expected, "{info}");
     }
-    // There is one copy of each: a write needs no more than there are.
+    // Each shard has one replica, and a write never needs more replicas than exist.
     let one = json!({"points": [{"id": 1, "vector": [0.5]}]});
     for name in ["plain", "said"] {
         let path = format!("/collections/{name}/points?wait=true");
@@ -325,8 +326,8 @@ async fn defaults_of_collections(lab: Lab) {
     }
 }
 
-/// A higher factor is a number: nothing is copied.
-async fn a_raised_factor_copies_nothing(lab: Lab) {
+/// Raising the replication factor creates no replicas.
+async fn raising_the_factor_creates_no_replicas(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
     let body = json!({"params": {"replication_factor": 2}});
@@ -340,7 +341,7 @@ async fn a_raised_factor_copies_nothing(lab: Lab) {
         }
     })
     .await;
-    holds("one copy", s(3), async || {
+    holds("one replica", s(3), async || {
         match nodes[0].replicas().await? {
             replicas if replicas.len() == 1 => Ok(()),
             replicas => bail!("{replicas:?}"),
@@ -364,16 +365,16 @@ async fn unconfirmed(node: &Node, ids: std::ops::Range<u64>) {
 
 crate::behaviours!(
     points_are_served_by_all,
-    a_copy_is_counted_where_it_is,
+    a_local_count_covers_only_the_local_replica,
     an_older_copy_stays_active,
     collection_is_created_once,
-    missing_copies_are_never_added,
+    missing_replicas_are_never_added,
     placement_counts_the_dead,
     missed_writes_and_recovery,
-    recovery_asks_a_holder_that_answers,
+    recovery_uses_a_reachable_source,
     unconfirmed_first_write_is_lost,
     unconfirmed_later_write_is_kept,
     too_few_replicas_refuse_a_write,
-    a_raised_factor_copies_nothing,
+    raising_the_factor_creates_no_replicas,
     defaults_of_collections,
 );

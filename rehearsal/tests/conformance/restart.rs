@@ -1,11 +1,11 @@
-//! Restarts on a disk that holds something.
+//! Restarts with existing data.
 
 use anyhow::{bail, ensure};
 use serde_json::json;
 
 use crate::subject::{Lab, s, until};
 
-/// A member that restarts does not ask its bootstrap peer.
+/// A member that restarts does not contact its bootstrap peer.
 async fn restart_with_data_ignores_bootstrap(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     let id = nodes[2].view().await.id;
@@ -14,7 +14,7 @@ async fn restart_with_data_ignores_bootstrap(lab: Lab) {
     assert_eq!(again.is_voter_among(3).await.id, id);
 }
 
-/// All killed, all restarted on their disks: the same cluster with what it knew.
+/// After all nodes are killed and restarted on their disks, the cluster has its previous state.
 async fn all_restart(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     let peers = nodes[0].view().await.peers;
@@ -35,7 +35,7 @@ async fn all_restart(lab: Lab) {
     }
 }
 
-/// A lone peer that restarts leads itself again at once, with its points.
+/// A single peer becomes leader immediately after a restart and keeps its points.
 async fn lone_restart_keeps_points(lab: Lab) {
     let mut node = lab.founder().await;
     node.create(2, 1, 10).await;
@@ -50,7 +50,7 @@ async fn lone_restart_keeps_points(lab: Lab) {
     .await;
 }
 
-/// A lone peer under a new address has nobody to tell and gives up.
+/// A single peer that restarts with a new address has no peer to announce it to, and exits.
 async fn lone_restart_under_a_new_address_ends(lab: Lab) {
     let mut node = lab.founder().await;
     node.kill();
@@ -67,7 +67,7 @@ async fn lone_restart_under_a_new_address_ends(lab: Lab) {
     );
 }
 
-/// The way out of a lost quorum: one survivor starts anew alone, the next joins it with its id.
+/// Recovery from quorum loss: one survivor is re-initialised alone, and the next joins it with its old id.
 async fn reinit_one_survivor_then_the_other(lab: Lab) {
     let mut nodes = lab.cluster(4).await;
     nodes[0].create(1, 4, 10).await;
@@ -97,7 +97,7 @@ async fn reinit_one_survivor_then_the_other(lab: Lab) {
         })
         .await;
     }
-    // Replicas of the vanished stay listed.
+    // Replicas on the lost peers stay listed.
     assert_eq!(third.replicas().await.unwrap().len(), 4);
 }
 

@@ -1,4 +1,4 @@
-//! Custom sharding: shards that a user's key makes, at any time.
+//! Custom sharding: shards are created per shard key, at any time.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ impl Node {
         assert_eq!(answer.result(), json!(true));
     }
 
-    /// Ask for a key.
+    /// Request a shard key and return the response.
     async fn ask_key(&self, request: Value) -> Answer {
         self.put(SHARDS, request).await
     }
@@ -51,7 +51,7 @@ impl Node {
         self.post("/collections/c/points/count", request).await
     }
 
-    /// The number of shards that `/collections/c/cluster` gives, and the key of each one listed.
+    /// The shard count from `/collections/c/cluster`, and the key of each listed shard.
     async fn keys_of_shards(&self) -> (u64, BTreeMap<u64, Value>) {
         let result = self.get("/collections/c/cluster").await.result();
         let lists = ["local_shards", "remote_shards"];
@@ -60,7 +60,7 @@ impl Node {
         (result["shard_count"].as_u64().unwrap(), keys.collect())
     }
 
-    /// The same, as soon as this node has applied what gives so many shards.
+    /// Wait until this node reports `wanted` shards, and return their keys.
     async fn until_shards(&self, wanted: u64) -> BTreeMap<u64, Value> {
         until("so many shards", s(10), async || {
             match self.keys_of_shards().await {
@@ -72,7 +72,7 @@ impl Node {
     }
 }
 
-/// A collection begins without a shard; each key has shards, points and copies of its own.
+/// A collection starts without shards; each key has its own shards, points and replicas.
 async fn a_key_has_its_own_shards(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create_custom(1).await;
@@ -126,7 +126,7 @@ async fn a_key_has_its_own_shards(lab: Lab) {
     }
 }
 
-/// What is refused, and how.
+/// Invalid shard key operations and their errors.
 async fn refused_keys(lab: Lab) {
     let node = lab.founder().await;
     node.create_custom(1).await;
@@ -183,8 +183,8 @@ async fn refused_keys(lab: Lab) {
     check(&unknown, &answer, "Shard key \"b\" not found");
 }
 
-/// A key takes its shards with it. Ids go on after the highest that is left: one that was deleted can
-/// come back with another key, and is empty then.
+/// Deleting a key deletes its shards. New ids continue after the highest remaining one, so a deleted id can be reused,
+/// empty, by another key.
 async fn ids_of_a_deleted_key_come_back(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create_custom(2).await;
@@ -209,9 +209,9 @@ async fn ids_of_a_deleted_key_come_back(lab: Lab) {
     }
 }
 
-/// Copies go where `placement` says, as many as there are peers in it. Without a number a key gets
-/// what its collection wants at that moment, and keeps it.
-async fn copies_of_a_key(lab: Lab) {
+/// Replicas follow `placement`, limited to the number of peers in it. Without a replication factor a key takes the
+/// collection's current one and keeps it.
+async fn replicas_of_a_key(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create_custom(1).await;
     let mut ids = Vec::new();
@@ -237,13 +237,13 @@ async fn copies_of_a_key(lab: Lab) {
     assert_eq!([of(2).len(), of(3).len()], [1, 3], "{replicas:?}");
 }
 
-/// A key that is created while a dead peer is listed may be placed on it. The answer is a failure when
-/// the time is over, and the key is there all the same; the first write takes the dead copy out.
-async fn a_key_beside_a_dead_peer(lab: Lab) {
+/// A new key may be placed on a dead peer that is still listed. The request times out although the key is created, and
+/// the first write deactivates the dead replica.
+async fn a_key_may_be_placed_on_a_dead_peer(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create_custom(3).await;
     let dead = nodes[2].view().await.id;
-    // Until then the copies of a new key are Active from the first moment.
+    // Until all versions are known, the replicas of a new key start as Active.
     versions_known(&nodes[0], 3).await;
     nodes[2].kill();
     let path = format!("{SHARDS}?timeout=4");
@@ -258,7 +258,7 @@ async fn a_key_beside_a_dead_peer(lab: Lab) {
     written_without(&nodes, dead).await;
 }
 
-/// Wait until so many peers have made their version known.
+/// Wait until `wanted` peers have published their version.
 async fn versions_known(node: &Node, wanted: usize) {
     until("all versions known", s(90), async || {
         match &node.spec.raft_state()["peer_metadata_by_id"] {
@@ -269,7 +269,7 @@ async fn versions_known(node: &Node, wanted: usize) {
     .await;
 }
 
-/// A write to key `a`, whose only shard is 1, takes the dead copy out of service.
+/// A write to key `a`, whose only shard is 1, deactivates the dead replica.
 async fn written_without(nodes: &[Node], dead: u64) {
     let written = nodes[1].write_to(json!("a"), 0..10).await;
     assert_eq!(written.result()["status"], "completed");
@@ -278,8 +278,7 @@ async fn written_without(nodes: &[Node], dead: u64) {
     assert_eq!(counted["count"], 10);
 }
 
-/// Shards of a key are copied and dropped by their number as any other, and come back with their key
-/// after a restart.
+/// A key's shards are replicated and dropped by id like any others, and keep their key across a restart.
 async fn shards_of_a_key_are_like_any_other(lab: Lab) {
     let mut nodes = lab.cluster(2).await;
     nodes[0].create_custom(1).await;
@@ -316,9 +315,9 @@ async fn shards_of_a_key_are_like_any_other(lab: Lab) {
     }
 }
 
-/// A shard whose last copy is gone stays in the number of shards and is listed nowhere. Questions to
-/// all shards leave it out in silence, those to its key get no answer, and deleting the key ends it.
-async fn a_key_without_any_copy(lab: Lab) {
+/// A shard that has lost its last replica is still counted but not listed. Reads across all shards silently skip it,
+/// reads of its key fail, and deleting the key removes it.
+async fn a_key_without_any_replica(lab: Lab) {
     let mut nodes = lab.cluster(3).await;
     nodes[0].create_custom(1).await;
     let (here, gone) = (nodes[0].view().await.id, nodes[2].view().await.id);
@@ -348,8 +347,8 @@ crate::behaviours!(
     a_key_has_its_own_shards,
     refused_keys,
     ids_of_a_deleted_key_come_back,
-    copies_of_a_key,
-    a_key_beside_a_dead_peer,
+    replicas_of_a_key,
+    a_key_may_be_placed_on_a_dead_peer,
     shards_of_a_key_are_like_any_other,
-    a_key_without_any_copy,
+    a_key_without_any_replica,
 );

@@ -1,4 +1,4 @@
-//! Streaming a shard and recovering replicas from the stream: what a backup is made of and restored by.
+//! Streaming shard snapshots and recovering replicas from them, the basis of backup and restore.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -10,7 +10,7 @@ use tar::Archive;
 
 use crate::subject::{Lab, Node, s, until};
 
-/// The stream of a shard, whole.
+/// Downloads a shard's complete snapshot stream.
 async fn streamed(node: &Node, shard: u64) -> Vec<u8> {
     let path = format!("/collections/c/shards/{shard}/snapshot");
     let (status, bytes) = node.bytes(&path).await;
@@ -18,7 +18,7 @@ async fn streamed(node: &Node, shard: u64) -> Vec<u8> {
     bytes
 }
 
-/// One file on a loopback address, until the test ends.
+/// Serves one file on a loopback address until the test ends.
 async fn served(bytes: Vec<u8>) -> String {
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await
@@ -35,8 +35,8 @@ async fn recover(node: &Node, shard: u64, body: serde_json::Value) -> crate::sub
     node.put(&path, body).await
 }
 
-/// The archive has an end, and the files that a restore needs.
-async fn a_stream_is_a_whole_archive(lab: Lab) {
+/// The archive is properly terminated and has the files that a restore needs.
+async fn a_stream_is_a_complete_archive(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
     node.write(0..100).await;
@@ -66,7 +66,7 @@ async fn a_stream_is_a_whole_archive(lab: Lab) {
     );
 }
 
-/// A shard that is not here, one that does not exist, and no collection.
+/// Streaming fails for a non-local shard, an unknown shard and an unknown collection.
 async fn streams_are_refused(lab: Lab) {
     let nodes = lab.cluster(2).await;
     let status = nodes[0]
@@ -80,16 +80,16 @@ async fn streams_are_refused(lab: Lab) {
     let other = &nodes[usize::from(holder == first)];
     let refused = other.get("/collections/c/shards/0/snapshot").await;
     assert_eq!(refused.status, 400, "{refused:?}");
-    // Plain text, unlike every other refusal.
+    // Plain text, unlike every other error response.
     let text = refused.body.as_str().unwrap_or_default();
     assert!(text.contains("not a local"), "{refused:?}");
     let refused = other.get("/collections/c/shards/7/snapshot").await;
     assert_eq!(refused.status, 404, "{refused:?}");
 }
 
-/// The same file on every holder with `no_sync`: all Active, all with what the file holds, nothing
-/// is transferred.
-async fn one_file_restores_every_holder(lab: Lab) {
+/// Recovering every replica from the same file with `no_sync` leaves all of them Active with the file's contents,
+/// without any transfer.
+async fn one_file_restores_every_replica(lab: Lab) {
     let nodes = lab.cluster(3).await;
     nodes[0].create(1, 3, 10).await;
     nodes[0].write(0..100).await;
@@ -118,7 +118,7 @@ async fn one_file_restores_every_holder(lab: Lab) {
     }
 }
 
-/// What is in a stream is what was acknowledged before it began; later writes are not.
+/// A stream contains the writes acknowledged before it began, and no later ones.
 async fn a_stream_is_the_state_at_its_start(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
@@ -137,8 +137,7 @@ async fn a_stream_is_the_state_at_its_start(lab: Lab) {
     .await;
 }
 
-/// A wrong checksum, an archive that was cut off, a place where nothing is: refused, and the replica
-/// is as it was.
+/// A wrong checksum, a truncated archive or a missing file is rejected, and the replica is unchanged.
 async fn a_bad_file_is_refused(lab: Lab) {
     let node = lab.founder().await;
     node.create(1, 1, 10).await;
@@ -158,9 +157,8 @@ async fn a_bad_file_is_refused(lab: Lab) {
     }
 }
 
-/// On a peer that holds no replica a file fetched by URL makes one: a restore must ask the holders
-/// alone.
-async fn a_file_makes_a_holder(lab: Lab) {
+/// Recovering by URL on a peer without a replica creates one, so a restore must target only existing replicas.
+async fn recovery_by_url_creates_a_replica(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
     nodes[0].write(0..20).await;
@@ -176,9 +174,8 @@ async fn a_file_makes_a_holder(lab: Lab) {
     assert_eq!(other.local_points().await.unwrap(), 20);
 }
 
-/// Every start deletes `tmp` of the snapshots directory, also where temporary files have a directory of
-/// their own and though others may be at work in there; what lies beside it stays. With our patch it leaves that
-/// directory alone then.
+/// Every start deletes `tmp` in the snapshots directory, even if a separate temp directory is configured and other
+/// nodes are using it. Other files are kept. With our patch and a separate temp directory, it is left alone.
 async fn a_start_deletes_what_is_temporary_in_its_directories(lab: Lab) {
     let shared = lab.node(1).dir.with_file_name("shared");
     let there = |path: &str| {
@@ -206,10 +203,10 @@ async fn a_start_deletes_what_is_temporary_in_its_directories(lab: Lab) {
 
 crate::behaviours!(
     a_start_deletes_what_is_temporary_in_its_directories,
-    a_stream_is_a_whole_archive,
+    a_stream_is_a_complete_archive,
     streams_are_refused,
-    one_file_restores_every_holder,
+    one_file_restores_every_replica,
     a_stream_is_the_state_at_its_start,
     a_bad_file_is_refused,
-    a_file_makes_a_holder,
+    recovery_by_url_creates_a_replica,
 );

@@ -1,4 +1,4 @@
-//! The thing under test: processes on loopback addresses of their own, killed on drop.
+//! Runs the program under test: each process has its own loopback address and is killed on drop.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,16 +16,16 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Clusters at once in this test process.
+/// Limits the number of concurrent clusters in this test process.
 static ROOM: Semaphore = Semaphore::const_new(2);
 static NEXT: AtomicU8 = AtomicU8::new(0);
 
-/// A place for one test: a block of addresses, a directory, a program.
+/// The environment of one test: an address block, a directory and a program.
 pub struct Lab {
     program: PathBuf,
     block: u8,
     dir: tempfile::TempDir,
-    // Nobody else on this machine uses the block while we hold its socket.
+    // Holding this socket reserves the address block against other tests on this machine.
     _block: UdpSocket,
     _room: SemaphorePermit<'static>,
 }
@@ -67,7 +67,7 @@ impl Lab {
         }
     }
 
-    /// Whether this patch of ours is in the program, as it says itself.
+    /// Whether the program's `--version` output lists this patch.
     pub fn has_patch(&self, name: &str) -> bool {
         let answer = Command::new(&self.program).arg("--version").output();
         let said = String::from_utf8(answer.unwrap().stdout).unwrap();
@@ -93,7 +93,7 @@ impl Lab {
             ("QDRANT__TELEMETRY_DISABLED", "true"),
             ("QDRANT__LOG_LEVEL", "INFO"),
             ("QDRANT__STORAGE__WAL__WAL_CAPACITY_MB", "1"),
-            // Only a patched one asks for it.
+            // Only a patched Qdrant requires this variable.
             ("QDRANT_FOUNDER", "true"),
         ];
         Spec {
@@ -111,14 +111,14 @@ impl Lab {
         format!("http://127.77.{}.{n}:6335", self.block)
     }
 
-    /// Start node 1 as the founder and wait until it leads itself.
+    /// Start node 1 as the first peer and wait until it is the leader.
     pub async fn founder(&self) -> Node {
         let node = self.node(1).start();
         node.leads_itself().await;
         node
     }
 
-    /// Start nodes 1..=n as one cluster of voters. A join that fails is repeated.
+    /// Start nodes 1..=n as one cluster of voters. A join that fails is retried.
     pub async fn cluster(&self, n: u8) -> Vec<Node> {
         let mut nodes = vec![self.founder().await];
         for at in 2..=n {
@@ -183,7 +183,7 @@ impl Spec {
         self
     }
 
-    /// With an API key, which our own requests show as well.
+    /// With an API key, which the test's requests also send.
     pub fn key(mut self, key: &str) -> Self {
         self.key = Some(key.into());
         self.env("QDRANT__SERVICE__API_KEY", key)
@@ -201,7 +201,7 @@ impl Spec {
         serde_json::from_slice(&text).unwrap()
     }
 
-    /// Put the Raft term on disk so far ahead.
+    /// Raise the Raft term on disk by `by`.
     pub fn raise_term(&self, by: u64) {
         let mut state = self.raft_state();
         let term = &mut state["state"]["hard_state"]["term"];
@@ -271,7 +271,7 @@ impl Spec {
     }
 }
 
-/// An answer: status and body (JSON, or a string).
+/// A response: status and body (JSON, or a string).
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
@@ -352,7 +352,7 @@ impl Node {
         self.spec.dir.join("storage/collections/c").is_dir()
     }
 
-    /// Everything it has printed in all its runs on this disk.
+    /// Its output from all runs on this disk.
     pub fn log(&self) -> String {
         fs::read_to_string(self.spec.dir.join("log")).unwrap_or_default()
     }
@@ -427,7 +427,7 @@ impl Node {
         Ok(Answer { status, body })
     }
 
-    /// GET of what is no JSON: status and body.
+    /// GET a non-JSON response: status and body.
     pub async fn bytes(&self, path: &str) -> (u16, Vec<u8>) {
         let url = format!("http://{}:6333{path}", self.spec.ip);
         let answer = self.client.get(url).send().await.unwrap();
@@ -464,7 +464,7 @@ impl Node {
     }
 }
 
-/// Try until it succeeds; the last refusal is part of the panic.
+/// Retry until it succeeds. On timeout, panic with the last error.
 pub async fn until<T>(
     what: &str,
     limit: Duration,
@@ -483,7 +483,7 @@ pub async fn until<T>(
     }
 }
 
-/// Look again and again for so long: it must stay true all the time.
+/// Assert that `check` keeps succeeding for the whole of `time`.
 pub async fn holds(what: &str, time: Duration, mut check: impl AsyncFnMut() -> Result<()>) {
     let end = Instant::now() + time;
     while Instant::now() < end {
@@ -498,7 +498,7 @@ pub async fn holds(what: &str, time: Duration, mut check: impl AsyncFnMut() -> R
 /// still fails a test that expects none.
 pub const SLACK: Duration = s(6);
 
-/// Asserts that what started at `start` took Qdrant's timeout of so many seconds, or none for 0.
+/// Asserts that the time since `start` matches a Qdrant timeout of `seconds`; 0 means that no timeout was hit.
 #[track_caller]
 pub fn assert_took(start: Instant, seconds: u64) {
     let (took, least) = (start.elapsed(), s(seconds.saturating_sub(1)));

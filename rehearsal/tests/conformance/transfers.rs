@@ -1,4 +1,4 @@
-//! Copying and moving shards (trap T9).
+//! Replicating and moving shards (trap T9).
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use crate::subject::{Lab, Node, holds, s, until};
 
 const CLUSTER: &str = "/collections/c/cluster";
 
-/// A copy is made, then one of the two may go, the last may not.
+/// After replication one of the two replicas can be dropped, but not the last.
 async fn replicate_then_drop(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
@@ -43,7 +43,7 @@ async fn replicate_then_drop(lab: Lab) {
     );
 }
 
-/// A move leaves one copy, on the target.
+/// A move leaves one replica, on the target.
 async fn move_takes_the_source_away(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
@@ -71,7 +71,7 @@ async fn move_takes_the_source_away(lab: Lab) {
     }
 }
 
-/// What is refused, and how.
+/// Invalid shard operations and their errors.
 async fn refused_changes(lab: Lab) {
     let nodes = lab.cluster(2).await;
     nodes[0].create(1, 1, 10).await;
@@ -116,7 +116,7 @@ async fn refused_changes(lab: Lab) {
     assert_eq!(answer.status, 404, "{answer:?}");
 }
 
-/// A listed peer that cannot be reached costs a transfer ten seconds.
+/// An unreachable listed peer delays a transfer by ten seconds.
 async fn dead_address_delays_a_transfer(lab: Lab) {
     let mut nodes = lab.cluster(4).await;
     nodes[0].create(1, 1, 10).await;
@@ -141,7 +141,7 @@ async fn dead_address_delays_a_transfer(lab: Lab) {
     assert!((s(8)..s(40)).contains(&took), "took {took:?}");
 }
 
-/// A transfer of files can be begun anew point by point, while it is under way.
+/// A running snapshot transfer can be restarted as `stream_records`.
 async fn restart_by_another_method(lab: Lab) {
     let mut nodes = lab.cluster(4).await;
     nodes[0].create(1, 1, 10).await;
@@ -151,7 +151,7 @@ async fn restart_by_another_method(lab: Lab) {
     for node in &nodes {
         ids.push(node.view().await.id);
     }
-    // A listed peer that is dead keeps the transfer under way for ten seconds.
+    // A dead listed peer keeps the transfer running for ten seconds.
     let dead = (1..4).rev().find(|at| ids[*at] != from).unwrap();
     let to = (1..4).find(|at| *at != dead && ids[*at] != from).unwrap();
     nodes[dead].kill();
@@ -176,8 +176,8 @@ async fn restart_by_another_method(lab: Lab) {
     assert_eq!(over.status, 404, "{over:?}");
 }
 
-/// A source that is frozen for a moment at the end of a move says on its return that it is finished. Without
-/// `write-fence` that ends a later move to the same peer, which has a part of the points, and deletes the only copy.
+/// A source that is briefly frozen at the end of a move reports completion when it resumes. Without `write-fence`, that
+/// report finishes a later, incomplete move to the same peer and deletes the only complete replica.
 async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
     const POINTS: u64 = 3000;
     if !lab.fences_writes() {
@@ -193,7 +193,7 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
     }
     let holder = nodes[0].replicas().await.unwrap().keys().next().unwrap().1;
     let route = |from: u64, to: u64| json!({"shard_id": 0, "from_peer_id": from, "to_peer_id": to, "method": "stream_records"});
-    // The founder leads, and goes on while the source is frozen.
+    // The first node is the leader and keeps running while the source is frozen.
     if holder != ids[1] {
         let first = json!({"move_shard": route(holder, ids[1])});
         nodes[0].post(CLUSTER, first).await.result();
@@ -216,8 +216,8 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
         points => bail!("{points} points"),
     };
     until("all points have arrived", s(60), has_all).await;
-    // The moment to hit, and for less than makes the source forget its leader. A busy machine may miss it: then the
-    // move is over and both are refused.
+    // Freeze the source in this window, briefly enough that it keeps its leader. A busy machine may miss the window;
+    // the move has then finished and both requests are rejected.
     holds("they stay", s(9), has_all).await;
     source.pause();
     let answers = [ask("abort_transfer").await, ask("move_shard").await];
@@ -228,7 +228,7 @@ async fn a_late_finish_ends_no_later_transfer(lab: Lab) {
     assert_eq!(target.count().await.unwrap(), POINTS, "{answers:?}");
 }
 
-/// Whether this node lists so many transfers.
+/// Succeeds if this node lists exactly `transfers` transfers.
 async fn under_way(node: &Node, transfers: usize) -> Result<()> {
     let listed = &node.get(CLUSTER).await.result()["shard_transfers"];
     ensure!(

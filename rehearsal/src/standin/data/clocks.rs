@@ -1,14 +1,14 @@
-//! The newest write of every writer that a replica has seen, kept beside its points.
+//! The latest clock tick that a replica has seen from each writer, stored with its points.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// The newest tick of each writer. Ours are moments, so that they never go back.
+/// The latest tick of each writer. The stand-in uses timestamps as ticks, so that they never decrease.
 pub(crate) type Ticks = BTreeMap<u64, u64>;
 
-/// Those of one replica.
+/// The clocks of one replica.
 #[derive(Debug)]
 pub(crate) struct Clocks {
     newest: Ticks,
@@ -16,7 +16,7 @@ pub(crate) struct Clocks {
 }
 
 impl Clocks {
-    /// As the replica's directory has them; a last line cut off by a kill is dropped.
+    /// Loads the clocks from the replica's directory, dropping a last line truncated by a kill.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join("clocks.jsonl");
         let text = match path.exists() {
@@ -37,13 +37,13 @@ impl Clocks {
         Ok(Self { newest, file })
     }
 
-    /// A write with these ticks, or a copy that has seen as much, has arrived.
+    /// Advances the clocks to the ticks of a write or a transfer.
     pub(crate) fn advance(&mut self, ticks: &Ticks) -> io::Result<()> {
         advance(&mut self.newest, ticks);
         write(&mut self.file, ticks)
     }
 
-    /// What has been seen.
+    /// The latest tick of each writer.
     pub(crate) fn newest(&self) -> &Ticks {
         &self.newest
     }

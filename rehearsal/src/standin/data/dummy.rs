@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use crate::standin::error::ApiError;
 use crate::standin::node::Node;
 
-/// The file that says that a shard was not fully initialized (upstream shards/mod.rs).
+/// The marker file of a shard that was not fully initialized (upstream shards/mod.rs).
 fn flag(node: &Node, collection: &str, shard_id: u32) -> PathBuf {
     let collection = node.settings.storage.join("collections").join(collection);
     collection.join(format!("shard_{shard_id}.initializing"))

@@ -1,4 +1,4 @@
-//! Shards of this peer: what committed operations make it do, and what it does by itself.
+//! Manages the local replicas: runs the effects of committed operations and background recovery.
 
 pub(crate) mod clocks;
 pub(crate) mod dummy;
@@ -28,12 +28,12 @@ use store::Shards;
 
 pub(crate) use transfer::sync_peers;
 
-/// How long a holder may take to say that it is there, before it is asked for a copy.
-const THERE: Duration = Duration::from_secs(1);
-/// Pause before we ask consensus for the same thing about our own replica again.
+/// Timeout for probing a peer before requesting a transfer from it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Minimum interval between identical proposals about a local replica.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
-/// Open every replica that the replicated state gives us, and make the directory of every collection.
+/// Opens every local replica in the replicated state and creates each collection's directory.
 pub(crate) fn open_own(shards: &Shards, model: &Model, me: u64) -> io::Result<()> {
     for (name, collection) in &model.collections {
         shards.make_folder(name)?;
@@ -46,7 +46,7 @@ pub(crate) fn open_own(shards: &Shards, model: &Model, me: u64) -> io::Result<()
     Ok(())
 }
 
-/// Do what a committed operation asks of this peer.
+/// Runs the effect of a committed operation on this peer.
 pub(crate) fn run(node: &Arc<Node>, effect: Effect) {
     let done = match effect {
         Effect::MakeFolder { collection } => node.shards.make_folder(&collection),
@@ -69,7 +69,7 @@ pub(crate) fn run(node: &Arc<Node>, effect: Effect) {
             shard_id,
         } => {
             let key = (collection, shard_id, node.id);
-            // Reported when we are idle, as every replica that missed something.
+            // Reported when consensus is next idle, like any replica that missed a write.
             node.change(|inner| inner.disabled.insert(key, Instant::now()));
             Ok(())
         }
@@ -86,7 +86,7 @@ pub(crate) fn run(node: &Arc<Node>, effect: Effect) {
     }
 }
 
-/// After a start: our transfers of the last run are over (upstream main.rs:631-644).
+/// On startup, aborts the transfers left from the previous run (upstream main.rs:631-644).
 pub(crate) fn abort_own_transfers(node: &Arc<Node>) {
     let me = node.id;
     let aborts = node.read(|inner| {
@@ -111,8 +111,8 @@ pub(crate) fn abort_own_transfers(node: &Arc<Node>) {
     }
 }
 
-/// What a peer does about its own replicas whenever it is idle: report new ones as Active, ask
-/// for a copy for Dead ones; and repeat what it reported about replicas that missed a write.
+/// Runs whenever the peer is idle: reports new local replicas as Active, requests transfers for Dead ones, and repeats
+/// pending reports of replicas that missed a write.
 pub(crate) fn sync_own_replicas(node: &Arc<Node>) {
     let me = node.id;
     let (ops, dead) = node.read(|inner| {
@@ -159,7 +159,7 @@ pub(crate) fn sync_own_replicas(node: &Arc<Node>) {
     });
     for (key, holders) in dead {
         node.change(|inner| inner.asked.insert(key.clone(), Instant::now()));
-        tokio::spawn(ask_for_copy(Arc::clone(node), key, holders));
+        tokio::spawn(request_transfer(Arc::clone(node), key, holders));
     }
     if ops.is_empty() {
         return;
@@ -183,8 +183,8 @@ pub(crate) fn sync_own_replicas(node: &Arc<Node>) {
     });
 }
 
-/// Ask for a copy from the first holder that is there (upstream collection/mod.rs:856-908).
-async fn ask_for_copy(
+/// Requests a transfer from the first reachable peer with a replica (upstream collection/mod.rs:856-908).
+async fn request_transfer(
     node: Arc<Node>,
     (name, shard_id): (String, u32),
     holders: Vec<(u64, Option<String>)>,
@@ -192,7 +192,7 @@ async fn ask_for_copy(
     for (from, uri) in holders {
         let uri = uri.unwrap_or_default();
         let there: Result<CommitReply, _> =
-            client::post(&node, &uri, "commit", &None::<u64>, THERE).await;
+            client::post(&node, &uri, "commit", &None::<u64>, PROBE_TIMEOUT).await;
         if there.is_ok() {
             let op = recovery(&name, shard_id, from, node.id);
             node.change(|inner| inner.raft.propose(Payload::Op(op)));
@@ -233,7 +233,7 @@ fn recovery(name: &str, shard_id: u32, from: u64, to: u64) -> Op {
     }
 }
 
-/// Write to our own replica, and pass the write on when the shard is being copied from here.
+/// Writes to the local replica, and forwards the write to the targets of outgoing transfers.
 pub(crate) async fn upsert_local(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), ApiError> {
     let UpsertRequest {
         collection,

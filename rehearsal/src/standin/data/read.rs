@@ -1,4 +1,4 @@
-//! Reads of clients: each shard from one readable replica, our own first.
+//! Client reads. Each shard is read from one readable replica, preferring the local one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ pub(crate) async fn retrieve(
         }
         return Ok(found);
     }
-    // Any key may have a point with this id, and more than one: each id is answered once.
+    // Several shard keys may hold a point with this id; return each id only once.
     let mut by_id: BTreeMap<PointId, Value> = BTreeMap::new();
     for shard_id in shards {
         let select = Select::Ids(ids.clone());
@@ -82,7 +82,7 @@ pub(crate) async fn retrieve(
     Ok(found)
 }
 
-/// The points with these ids that exist, each with its version in the copy that answered.
+/// The points with these ids that exist, each with its version in the replica that served it.
 pub(crate) async fn versioned(
     node: &Arc<Node>,
     name: &str,
@@ -98,7 +98,7 @@ pub(crate) async fn versioned(
     Ok(found)
 }
 
-/// Says with a point which key its shard has.
+/// Adds the shard key to a returned point.
 pub(crate) fn mark(point: &mut Value, key: Option<&ShardKey>) {
     if let (Some(key), Some(fields)) = (key, point.as_object_mut()) {
         fields.insert("shard_key".into(), serde_json::json!(key));

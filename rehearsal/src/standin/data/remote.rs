@@ -1,4 +1,4 @@
-//! What peers ask each other about shards. Data only.
+//! Peer-to-peer requests and replies for shard data.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -9,7 +9,6 @@ use super::clocks::Ticks;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum PointId {
-    /// A number.
     Number(u64),
     /// A UUID; not checked here.
     Text(String),
@@ -18,15 +17,13 @@ pub(crate) enum PointId {
 /// Points for one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct UpsertRequest {
-    /// Collection.
     pub collection: String,
-    /// Shard.
     pub shard_id: u32,
     /// Points as the client sent them.
     pub points: Vec<Value>,
-    /// True for the copying of a transfer: existing points are newer and stay.
+    /// True for the points of a transfer, which must not overwrite existing, newer points.
     pub copy: bool,
-    /// What the replica has seen with it of each writer.
+    /// The writers' clocks that the replica advances to with this write.
     #[serde(default)]
     pub clocks: Ticks,
     /// Index the receiver must have applied first.
@@ -36,11 +33,8 @@ pub(crate) struct UpsertRequest {
 /// What to read of one replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReadRequest {
-    /// Collection.
     pub collection: String,
-    /// Shard.
     pub shard_id: u32,
-    /// What.
     pub select: Select,
 }
 
@@ -49,9 +43,9 @@ pub(crate) struct ReadRequest {
 pub(crate) enum Select {
     /// Only how many there are.
     Count,
-    /// From this id on, so many.
+    /// Up to this many points, starting at this id.
     Range(Option<PointId>, usize),
-    /// These.
+    /// The points with these ids.
     Ids(Vec<PointId>),
 }
 

@@ -1,6 +1,6 @@
-//! A replica as an archive, and a replica from one. The archive is a tar with the files that Qdrant's
-//! own shard stream has (upstream local_shard/snapshot.rs, replica_set/snapshots.rs: segments, clocks,
-//! an empty log, the replica's state, the shard's configuration), the points in one segment.
+//! Packs a replica into a shard snapshot and unpacks it. The tar has the same files as Qdrant's shard stream (upstream
+//! local_shard/snapshot.rs, replica_set/snapshots.rs: segments, clocks, an empty WAL, the replica state, the shard
+//! configuration), with all points in one segment.
 
 use std::io::{self, Read as _};
 
@@ -10,18 +10,18 @@ use tar::{Archive, Builder, Header};
 use super::store;
 use crate::standin::error::ApiError;
 
-/// Where the points are. A real segment is a folder of binary files.
+/// The file with the points. A real segment is a directory of binary files.
 const POINTS: &str = "segments/00000000-0000-4000-8000-000000000000/files/points.jsonl";
-/// What every segment has beside them, its state as the last.
+/// The other files of every segment; the segment state comes last.
 const FORMAT: &str = "segments/00000000-0000-4000-8000-000000000000/files/version.info";
 const STATE: &str = "segments/00000000-0000-4000-8000-000000000000/files/segment.json";
-/// Only in a partial snapshot. Files of version 0 are in each of those.
+/// Present only in partial snapshots. Files with version 0 are always included in those.
 const MANIFEST: &str = "segments/00000000-0000-4000-8000-000000000000/files/segment_manifest.json";
 const VERSIONS: &[u8] =
     br#"{"segment_id":"00000000-0000-4000-8000-000000000000","segment_version":0,
     "file_versions":{"points.jsonl":null}}"#;
 
-/// The archive of a replica that holds these points, with its end.
+/// Builds the complete archive of a replica with these points.
 ///
 /// # Errors
 /// An error of the tar writer; none is expected when it writes to memory.
@@ -61,7 +61,7 @@ pub(crate) fn archive(points: &[Value], replica: &Value, partial: bool) -> io::R
 /// The points of an archive.
 ///
 /// # Errors
-/// One that cannot be read as such; like Qdrant, what ends early is one as soon as a file is missing.
+/// When the archive is invalid. As in Qdrant, truncation is detected only if a required file is missing.
 pub(crate) fn unpack(bytes: &[u8]) -> Result<Vec<Value>, ApiError> {
     let mut found = None;
     let mut is_replica = false;

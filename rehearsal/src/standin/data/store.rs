@@ -1,4 +1,4 @@
-//! Points of our replicas: in memory, and appended to one file per shard.
+//! The points of the local replicas, held in memory and appended to one file per shard.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, OpenOptions};
@@ -27,7 +27,7 @@ struct Entry {
     text: Box<str>,
     /// The operation that last changed it.
     version: u64,
-    /// Kept, so that an older copy of the point does not bring it back while the replica is filled.
+    /// A tombstone, so that a running transfer cannot resurrect the point.
     deleted: bool,
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn id_of(point: &Value) -> Result<PointId, ApiError> {
         .map_err(|_| ApiError::bad_request("Format error in JSON body: a point needs an id"))
 }
 
-/// What is written in place of a point to delete it.
+/// The record that deletes a point.
 pub(crate) fn deletion(id: &PointId) -> Value {
     json!({"id": id, "deleted": true})
 }
@@ -55,7 +55,7 @@ fn deletes(point: &Value) -> bool {
 }
 
 impl Shards {
-    /// Nothing is opened yet.
+    /// Creates the store without opening any replica.
     pub(crate) fn new(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
@@ -67,7 +67,7 @@ impl Shards {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Open a replica with what its file holds; a last line cut off by a kill is dropped.
+    /// Loads a replica from its file, dropping a last line truncated by a kill.
     pub(crate) fn open(&self, collection: &str, shard_id: u32) -> io::Result<()> {
         let path = Disk::shard_path(&self.root, collection, shard_id);
         fs::create_dir_all(&path)?;
@@ -110,7 +110,7 @@ impl Shards {
         Ok(())
     }
 
-    /// Begin a replica anew.
+    /// Resets a replica to empty.
     pub(crate) fn clear(&self, collection: &str, shard_id: u32) -> io::Result<()> {
         self.remove(collection, shard_id)?;
         self.open(collection, shard_id)
@@ -146,7 +146,7 @@ impl Shards {
         Ok(shard.clocks.newest().clone())
     }
 
-    /// A replica has seen these.
+    /// Advances a replica's clocks.
     pub(crate) fn advance(
         &self,
         collection: &str,
@@ -159,7 +159,7 @@ impl Shards {
         shard.clocks.advance(clocks).map_err(ApiError::service)
     }
 
-    /// Write points; `keep` leaves those that exist.
+    /// Writes points. With `keep`, existing points are not overwritten.
     pub(crate) fn upsert(
         &self,
         collection: &str,
@@ -194,7 +194,7 @@ impl Shards {
             .map_err(ApiError::service)
     }
 
-    /// Read from a replica that is here.
+    /// Reads from a local replica.
     pub(crate) fn read(&self, what: &ReadRequest) -> Result<ReadReply, ApiError> {
         let open = self.lock();
         let shard = open.get(&(what.collection.clone(), what.shard_id));
@@ -223,7 +223,7 @@ impl Shards {
         })
     }
 
-    /// Points in a replica, 0 when it is not here.
+    /// The number of points in a replica; 0 if it is not local.
     pub(crate) fn count(&self, collection: &str, shard_id: u32) -> usize {
         self.lock()
             .get(&(collection.to_owned(), shard_id))

@@ -1,5 +1,5 @@
-//! The source's side of a transfer: copy, let everybody know, finish. Writes that arrive meanwhile
-//! are passed on to the target before they are acknowledged.
+//! The source side of a shard transfer: send the points, sync consensus with all peers, finish. Concurrent writes are
+//! forwarded to the target before they are acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +28,7 @@ fn is_running(node: &Node, collection: &str, transfer: &Transfer) -> bool {
     })
 }
 
-/// Carry out a transfer of which we are the source: three attempts, then give up
-/// (upstream shards/transfer/driver.rs:23-24).
+/// Runs an outgoing transfer, and aborts it after three failed attempts (upstream shards/transfer/driver.rs:23-24).
 pub(crate) async fn drive(node: Arc<Node>, collection: String, transfer: Transfer) {
     for attempt in 1..=TRIES {
         if !is_running(&node, &collection, &transfer) {
@@ -61,7 +60,7 @@ async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), A
         return std::future::pending().await;
     }
     tokio::time::sleep(node.settings.transfer).await;
-    // Whatever had been seen by now is in what is read from now on.
+    // Read the clocks first: the points read afterwards include every write that they cover.
     let clocks = node.shards.clocks(name, shard_id)?;
     let mut from: Option<PointId> = None;
     loop {
@@ -72,7 +71,7 @@ async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), A
             select,
         };
         let mut points = node.shards.read(&what)?.points;
-        // One more than a batch is read: it is where the next one begins.
+        // The extra point is the offset of the next batch.
         let next = (points.len() > BATCH).then(|| points.pop()).flatten();
         from = next.as_ref().map(store::id_of).transpose()?;
         let batch = UpsertRequest {
@@ -88,8 +87,8 @@ async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), A
         let partial = set_state(name, shard_id, to, ReplicaState::Partial, None);
         node.propose_and_wait(Payload::Op(partial), None).await?;
     }
-    // From now on every peer writes to the target itself; one that cannot be asked costs the
-    // whole wait (upstream shards/mod.rs:100-122).
+    // From now on every peer writes to the target directly. An unreachable peer makes this wait for the full timeout
+    // (upstream shards/mod.rs:100-122).
     sync_peers(node, META_OP_WAIT).await;
     let done = Op::FinishTransfer {
         collection: name.to_owned(),
@@ -101,7 +100,7 @@ async fn copy(node: &Arc<Node>, name: &str, transfer: &Transfer) -> Result<(), A
     Ok(())
 }
 
-/// Wait until every listed peer has applied what we have, or the time is up.
+/// Waits until every listed peer has caught up with this one, or `limit` expires.
 pub(crate) async fn sync_peers(node: &Arc<Node>, limit: Duration) {
     let until = Instant::now() + limit;
     let (at, peers) = node.read(|inner| (inner.raft.applied, inner.model.peers.clone()));
@@ -125,8 +124,8 @@ pub(crate) async fn sync_peers(node: &Arc<Node>, limit: Duration) {
     }
 }
 
-/// Pass a write on to every peer that is copying this shard from us. An error: we are behind, and do not
-/// know who has to have it.
+/// Forwards a write to the target of every outgoing transfer of this shard. Fails if this peer is behind and so may not
+/// know all replicas that need the write.
 pub(crate) async fn pass_on(node: &Arc<Node>, what: &UpsertRequest) -> Result<(), ApiError> {
     let targets: Vec<Transfer> = node.read(|inner| {
         let of = |t: &&Transfer| t.shard_id == what.shard_id && t.from == node.id;

@@ -1,6 +1,6 @@
-//! Writes of clients: to every replica that *this* peer lists and that takes updates; one that fails is
-//! marked Dead by consensus before a waiting client hears success (upstream
-//! shards/replica_set/update.rs:541-619). With the fence (`standin::fence`) no other replica is left out.
+//! Client writes. A write goes to every updatable replica that *this* peer knows of. A replica that fails is marked
+//! Dead through consensus before a waiting client gets success (upstream shards/replica_set/update.rs:541-619). The
+//! write fence (`standin::fence`) ensures that no other replica is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::standin::raft::message::Payload;
 const CALL: Duration = Duration::from_secs(5);
 const DEACTIVATION: Duration = Duration::from_secs(30);
 const ATTEMPT: Duration = Duration::from_secs(5);
-/// How long a write may wait until we know as much as those who take it.
+/// How long a write waits for this peer to catch up with the Raft log after a replica has fenced it.
 const CATCH_UP: Duration = Duration::from_secs(10);
 
-/// The one of these shards that a point belongs to.
+/// The shard among `shards` that a point belongs to.
 pub(crate) fn shard_of(id: &PointId, shards: &[u32]) -> u32 {
     let text = match id {
         PointId::Number(n) => n.to_string(),
@@ -72,8 +72,8 @@ pub(crate) async fn upsert(
     join_all(writes).await.into_iter().collect()
 }
 
-/// Send every replica of a collection something that changes no point, as a change of its indexes
-/// is sent. False when there is no shard that could take it.
+/// Sends an empty update to every replica of a collection, as an index change does. Returns false if the collection has
+/// no shards.
 pub(crate) async fn everywhere(node: &Arc<Node>, name: &str, wait: bool) -> Result<bool, ApiError> {
     let shards: Vec<u32> = node.read(|inner| {
         let collection = inner.model.collection(name)?;
@@ -89,10 +89,9 @@ pub(crate) async fn everywhere(node: &Arc<Node>, name: &str, wait: bool) -> Resu
     Ok(!shards.is_empty())
 }
 
-/// The first write that this process coordinates for a shard carries tick 0, which every replica
-/// refuses so that the clock catches up; then it is repeated (upstream replica_set/update.rs).
-/// A replica that cannot be reached shows in the first round already: if it cannot be marked Dead,
-/// the second round never comes and nothing is written.
+/// The first write that this process coordinates for a shard carries clock tick 0. Every replica rejects it so that the
+/// clock catches up, and the write is retried (upstream replica_set/update.rs). An unreachable replica already fails
+/// the first attempt: if it cannot be marked Dead, there is no retry and nothing is written.
 async fn write_shard(
     node: &Arc<Node>,
     name: &str,
@@ -110,8 +109,8 @@ async fn write_shard(
     send_to_replicas(node, name, shard_id, points, tick, wait).await
 }
 
-/// Send it until everybody has it whom we list by then as Active: replicas come and go meanwhile, and who
-/// knows more of that than we do refuses.
+/// Resends the write until every currently Active replica has it. Replicas may change in the meantime, and a peer with
+/// a newer view rejects the write.
 async fn send_to_replicas(
     node: &Arc<Node>,
     name: &str,
@@ -149,7 +148,7 @@ async fn send_to_replicas(
     }
 }
 
-/// Send it to everybody whom we list now; gives those who have it.
+/// Sends the write to all currently listed replicas and returns those that applied it.
 async fn send_once(
     node: &Arc<Node>,
     name: &str,
@@ -202,7 +201,7 @@ async fn send_once(
         (id, state, result)
     });
     let results = join_all(sends).await;
-    // Who refuses because we are behind has not failed.
+    // A replica that rejects the write because this peer is behind has not failed.
     let mut failures = results.iter().filter_map(|(_, _, r)| r.as_ref().err());
     if let Some(behind) = failures.find(|why| why.is_behind()) {
         return Err(behind.clone());
@@ -221,7 +220,7 @@ async fn send_once(
         };
         return Err(why.unwrap_or_else(none));
     }
-    // Replicas that failed are only taken out of service by a write that is accepted (upstream
+    // Replicas that failed are only deactivated by a write that is accepted (upstream
     // replica_set/update.rs:541-659).
     let reached = results.iter().filter(|(_, _, result)| result.is_ok());
     if reached.count() < least
@@ -271,7 +270,7 @@ async fn mark_dead(
     }
     let until = Instant::now() + DEACTIVATION;
     while Instant::now() < until {
-        // Whatever the answer: what counts is the state that follows.
+        // Ignore the outcome: only the resulting replica state matters.
         let outcome = node.propose_and_wait(dead.clone(), Some(ATTEMPT)).await;
         let now = node.read(|inner| {
             inner

@@ -4,9 +4,9 @@ use super::message::{Body, ConfChange, Entry, Payload};
 use super::{MAX_ENTRIES, Progress, Raft, Role};
 
 impl Raft {
-    /// Propose, or hand on to the leader. Without a leader the proposal is lost, and a
-    /// configuration change while another one is unapplied becomes an empty entry: in both cases
-    /// the proposer hears nothing (raft-rs raft.rs:2103-2130).
+    /// Appends a proposal, or forwards it to the leader. Without a leader it is dropped, and a configuration change
+    /// becomes an empty entry while another is unapplied. The proposer is not notified in either case (raft-rs
+    /// raft.rs:2103-2130).
     pub(crate) fn propose(&mut self, payload: Payload) {
         if self.role != Role::Leader {
             if self.leader != 0 {
@@ -28,7 +28,7 @@ impl Raft {
         self.broadcast_append();
     }
 
-    /// A learner that has everything, when nothing else is under way: the next to be promoted.
+    /// The next learner to promote: one that has caught up, provided that no other change is pending.
     pub(crate) fn promotable_learner(&self) -> Option<u64> {
         let idle = self.role == Role::Leader
             && self.commit == self.last_index()
@@ -42,7 +42,7 @@ impl Raft {
         idle.then(|| self.conf.learners.iter().find(caught_up).copied())?
     }
 
-    /// Whether the log already holds this peer as a voter (the origin writes itself once).
+    /// Whether the log already records this peer as a voter (the first peer adds itself once).
     pub(crate) fn has_origin(&self) -> bool {
         let own = |e: &Entry| matches!(&e.payload, Payload::Conf(ConfChange::AddVoter { id, .. }) if *id == self.id);
         self.log.iter().any(own)

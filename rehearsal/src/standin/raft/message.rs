@@ -1,5 +1,4 @@
-//! What stand-ins say to each other about consensus, and what a log entry holds.
-//! Data only: no rules, no I/O.
+//! Raft messages and log entries.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +14,7 @@ pub(crate) enum ConfChange {
         /// Its p2p address.
         uri: String,
     },
-    /// A learner is promoted, or the origin writes itself into the log (with its address).
+    /// A learner is promoted, or the first peer records itself and its address in the log.
     AddVoter {
         /// Peer id.
         id: u64,
@@ -36,30 +35,27 @@ pub(crate) enum Payload {
     Empty,
     /// Membership.
     Conf(ConfChange),
-    /// Everything else.
+    /// Any other operation.
     Op(Op),
 }
 
 /// One entry of the replicated log. Indices start at 1 and have no gaps.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// Position.
     pub index: u64,
     /// Term of the leader that appended it.
     pub term: u64,
-    /// Content.
     pub payload: Payload,
 }
 
-/// A message between two peers. As in raft-rs the receiver does not check that it is meant for
-/// it: whoever listens on an address swallows what was sent to its former owner.
+/// A message between two peers. As in raft-rs, the receiver does not check that it is the intended recipient, so a peer
+/// that reuses an address receives messages meant for its previous owner.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Message {
     /// Sender.
     pub from: u64,
     /// Term of the sender.
     pub term: u64,
-    /// What it says.
     pub body: Body,
 }
 
@@ -86,9 +82,9 @@ pub(crate) enum Body {
         /// Last index of the refusing log.
         hint: u64,
     },
-    /// Sign of life of the leader.
+    /// The leader's heartbeat.
     Heartbeat {
-        /// What the receiver may take as committed.
+        /// The index up to which the receiver may commit.
         commit: u64,
     },
     /// Answer to `Heartbeat`.
@@ -101,13 +97,7 @@ pub(crate) enum Body {
         last_term: u64,
     },
     /// Answer to `Vote`.
-    VoteReply {
-        /// Given or not.
-        granted: bool,
-    },
-    /// A follower hands a proposal on to its leader.
-    Propose {
-        /// The proposal.
-        payload: Payload,
-    },
+    VoteReply { granted: bool },
+    /// A proposal that a follower forwards to its leader.
+    Propose { payload: Payload },
 }

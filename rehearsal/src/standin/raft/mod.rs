@@ -24,20 +24,17 @@ const MAX_ENTRIES: usize = 256;
 /// Role of a peer in its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Role {
-    /// Follows, or waits.
     Follower,
-    /// Asks for votes.
+    /// Is requesting votes.
     Candidate,
-    /// Believes that it leads.
+    /// Considers itself the leader.
     Leader,
 }
 
-/// Who votes and who only listens.
+/// The membership: voters and learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Conf {
-    /// Peers with a vote.
     pub voters: BTreeSet<u64>,
-    /// Peers without one.
     pub learners: BTreeSet<u64>,
 }
 
@@ -47,15 +44,14 @@ pub(crate) struct Raft {
     id: u64,
     /// Current term; 0 in a peer that never heard of a leader.
     pub term: u64,
-    /// Who got our vote in this term, 0 for nobody.
+    /// The peer voted for in this term, or 0.
     pub vote: u64,
     /// Highest index known to be committed.
     pub commit: u64,
-    /// Highest index the state machine has taken.
+    /// Highest index applied to the state machine.
     pub applied: u64,
-    /// Present role.
     pub role: Role,
-    /// Present leader, 0 when unknown.
+    /// Current leader, or 0 if unknown.
     pub leader: u64,
     /// Configuration as applied.
     pub conf: Conf,
@@ -68,13 +64,12 @@ pub(crate) struct Raft {
     heartbeat_elapsed: u64,
     out: Vec<(u64, Message)>,
     unsaved: Option<u64>,
-    /// Set where raft-rs ends its thread: messages that contradict what is committed here.
+    /// Set where raft-rs would panic: on a message that contradicts the committed log.
     pub panic: Option<String>,
 }
 
 impl Raft {
-    /// A peer with what its disk held: hard state, log and the configuration it starts from
-    /// (before any entry is applied).
+    /// Restores a peer from its hard state, its log, and the configuration before any entry is applied.
     pub(crate) fn new(
         id: u64,
         term: u64,
@@ -126,7 +121,7 @@ impl Raft {
         }
     }
 
-    /// The next committed entry that the state machine has not taken.
+    /// The next committed entry that has not been applied.
     pub(crate) fn next_committed(&self) -> Option<Entry> {
         (self.applied < self.commit).then(|| self.log.get(self.applied as usize).cloned())?
     }
@@ -162,7 +157,7 @@ impl Raft {
         }
     }
 
-    /// Ask for votes now. A lone voter leads at once.
+    /// Starts an election. A sole voter becomes leader immediately.
     pub(crate) fn campaign(&mut self) {
         self.term += 1;
         self.vote = self.id;
@@ -185,7 +180,7 @@ impl Raft {
         self.count_votes();
     }
 
-    /// Take a message from another peer. Messages of an older term are ignored, as raft-rs does
+    /// Handle a message from another peer. Messages of an older term are ignored, as raft-rs does
     /// without check-quorum and pre-vote.
     pub(crate) fn step(&mut self, message: Message) {
         let Message { from, term, body } = message;
@@ -197,7 +192,7 @@ impl Raft {
             return;
         }
         let of_leader = matches!(body, Body::Append { .. } | Body::Heartbeat { .. });
-        // Two leaders of one term are of two clusters; raft-rs has no case for it.
+        // Two leaders in one term belong to different clusters; raft-rs does not handle this case.
         if of_leader && term == self.term && self.role == Role::Leader {
             return;
         }
@@ -246,7 +241,7 @@ impl Raft {
         }
     }
 
-    /// Tell that the entry at `index` was applied; `change` is its configuration change, if any.
+    /// Records that the entry at `index` was applied; `change` is its configuration change, if any.
     pub(crate) fn applied(&mut self, index: u64, change: Option<&ConfChange>) {
         self.applied = index;
         let Some(change) = change else { return };

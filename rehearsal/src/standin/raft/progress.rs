@@ -1,7 +1,7 @@
 //! What a leader knows about one peer's log, and whether it may send to it (raft-rs tracker/progress.rs).
 //!
 //! Until a peer has accepted an append, the leader probes: it sends one append and waits for a reply to it or
-//! to a heartbeat. A newcomer does not listen yet when its first probe arrives, so it gets the log, and its
+//! to a heartbeat. A new peer is not listening yet when its first probe arrives, so it gets the log, and its
 //! promotion, only after the next heartbeat.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

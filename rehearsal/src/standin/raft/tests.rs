@@ -1,4 +1,4 @@
-//! A network of Rafts in memory with lost messages and cuts.
+//! Tests on an in-memory Raft network with message loss and partitions.
 
 use std::collections::BTreeMap;
 
@@ -141,7 +141,7 @@ fn a_learner_that_missed_its_probe_gets_the_log_only_after_a_heartbeat() {
         let leader = net.peers.get_mut(&1).unwrap();
         leader.propose(Payload::Conf(ConfChange::AddLearner { id, uri }));
         net.settle();
-        // It listens only once its join is answered.
+        // A new peer starts listening only after its join request is answered.
         let conf = Conf {
             voters: [1].into(),
             ..Conf::default()

@@ -1,4 +1,4 @@
-//! `/aliases`: other names of collections.
+//! `/aliases`: collection aliases.
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
@@ -22,7 +22,7 @@ pub(super) async fn list(State(api): State<Api>) -> Response {
     timed(async { Ok(shown(&api, |_| true)) }).await
 }
 
-/// Whether the collection exists plays no part, and an alias is none.
+/// Does not check that the collection exists, and does not resolve `name` as an alias.
 pub(super) async fn of(State(api): State<Api>, Path(name): Path<String>) -> Response {
     timed(async { Ok(shown(&api, |collection| collection == name)) }).await
 }
@@ -39,7 +39,7 @@ fn shown(api: &Api, wanted: impl Fn(&str) -> bool) -> Value {
     json!({"aliases": aliases})
 }
 
-/// Waits for all peers when somebody may use a name that is new (upstream dispatcher.rs).
+/// Waits for all peers if the change introduces a new name (upstream dispatcher.rs).
 pub(super) async fn change(
     State(api): State<Api>,
     Query(timeout): Query<Timeout>,

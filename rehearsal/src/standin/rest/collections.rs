@@ -1,4 +1,4 @@
-//! `/collections`: list, create, look at, delete.
+//! `/collections`: list, create, describe and delete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,14 +57,14 @@ pub(super) async fn info(State(api): State<Api>, Path(name): Path<String>) -> Re
     .await
 }
 
-/// `?details_level=`; what there is to say of collections begins at 2, of their shards at 3.
+/// `?details_level=`: collections are included from level 2, their shards from level 3.
 #[derive(Deserialize)]
 pub(super) struct Details {
     #[serde(default)]
     details_level: u8,
 }
 
-/// What the node itself knows, without asking any holder.
+/// Reports local state only, without contacting other peers.
 pub(super) async fn telemetry(State(api): State<Api>, Query(asked): Query<Details>) -> Response {
     timed(async {
         let described = api.node.read(|inner| {
@@ -166,7 +166,7 @@ pub(super) async fn create(
             }
         };
         let defaults = api.node.settings.collection;
-        // What a key gets that does not say how many shards it wants.
+        // The default shard count; with custom sharding it applies per shard key.
         let usual = if custom { 1 } else { peers.len() as u64 };
         let shards = defaults.shards.unwrap_or(usual);
         let shard_number = number("shard_number", shards)?;
@@ -182,7 +182,7 @@ pub(super) async fn create(
             config::as_given(&request, params)?;
         }
         let shards = match custom {
-            // There are none before there is a key.
+            // With custom sharding, shards are created with their shard key.
             true => BTreeMap::new(),
             false => distribute(&peers, shard_number, factor),
         };
@@ -207,8 +207,8 @@ pub(super) async fn create(
     .await
 }
 
-/// Where the replicas go: to the peers with the fewest of this collection, by chance among equals.
-/// Zones and whether a peer is alive play no part (upstream shard_distribution.rs:76-102).
+/// Places replicas on the peers with the fewest of this collection, breaking ties at random. Zones and peer liveness
+/// are ignored (upstream shard_distribution.rs:76-102).
 fn distribute(peers: &[u64], shards: u64, factor: u64) -> BTreeMap<u32, Vec<u64>> {
     let mut load: Vec<(u64, u32, u64)> = peers.iter().map(|id| (0, rand::random(), *id)).collect();
     let mut distribution = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! `/collections/{name}/index`: payload indexes. Each goes through consensus, and then to every
-//! replica as a write does (upstream common/update.rs, `do_create_index`).
+//! `/collections/{name}/index`: payload indexes. Each change goes through consensus and then to every replica, like a
+//! write (upstream common/update.rs, `do_create_index`).
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ pub(super) async fn delete(
     .await
 }
 
-/// `payload_schema` of the description.
+/// The `payload_schema` field of the collection info.
 pub(super) async fn shown(
     node: &Arc<Node>,
     name: &str,

@@ -35,7 +35,7 @@ struct Delete {
     shard_key: ShardKey,
 }
 
-/// Null where the collection has no custom sharding.
+/// Returns null if the collection does not use custom sharding.
 pub(super) async fn list(State(api): State<Api>, Path(name): Path<String>) -> Response {
     let name = api.real(name);
     timed(async {
@@ -52,8 +52,8 @@ pub(super) async fn list(State(api): State<Api>, Path(name): Path<String>) -> Re
     .await
 }
 
-/// Waits until every replica is Active. One that never is, because its peer is dead, makes this a
-/// failure, although the key is there (upstream dispatcher.rs, `wait_for_shard_key_activation`).
+/// Waits until every replica is Active. If one is on a dead peer, the request fails even though the key was created
+/// (upstream dispatcher.rs, `wait_for_shard_key_activation`).
 pub(super) async fn create(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -99,7 +99,7 @@ fn plan(model: &Model, name: &str, request: Create) -> Result<Op, ApiError> {
     let param = |name: &str| collection.params.get(name).and_then(Value::as_u64);
     let given = |number: Option<NonZeroU32>| number.map(|number| u64::from(number.get()));
     let shards = given(request.shards_number).or_else(|| param("shard_number"));
-    // A key that begins in another state than Active is filled before it is copied.
+    // A key with an explicit initial state gets one replica, which is filled before it is replicated.
     let factor = match request.initial_state {
         Some(_) => Some(1),
         None => param("replication_factor"),
@@ -140,8 +140,8 @@ fn plan(model: &Model, name: &str, request: Create) -> Result<Op, ApiError> {
     })
 }
 
-/// Round and round the shuffled pool, one replica after the other. Neither zones nor the copies that
-/// a peer has of other keys play a part, nor whether it lives (upstream common/collections.rs).
+/// Assigns replicas round-robin over the shuffled pool, ignoring zones, other keys' replicas and peer liveness
+/// (upstream common/collections.rs).
 fn place(mut pool: Vec<u64>, shards: u64, factor: u64) -> Vec<Vec<u64>> {
     pool.shuffle(&mut rand::rng());
     let copies = usize::try_from(factor).unwrap_or(usize::MAX);
@@ -179,7 +179,7 @@ pub(super) async fn delete(
     .await
 }
 
-/// The message is the same for deleting.
+/// Qdrant returns the same error message for deleting a key as for creating one.
 fn custom<'a>(model: &'a Model, name: &str) -> Result<&'a Collection, ApiError> {
     let collection = model.collection(name)?;
     match collection.is_custom() {

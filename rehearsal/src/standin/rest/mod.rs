@@ -30,7 +30,7 @@ use super::version;
 
 const OPEN: [&str; 4] = ["/", "/healthz", "/livez", "/readyz"];
 
-/// What handlers work with.
+/// State shared by the handlers.
 #[derive(Clone)]
 struct Api {
     node: Arc<Node>,
@@ -38,8 +38,7 @@ struct Api {
 }
 
 impl Api {
-    /// The name of the collection that a request means: an alias stands for it everywhere but where
-    /// collections are created and deleted.
+    /// Resolves an alias to its collection. Aliases apply everywhere except when creating or deleting collections.
     fn real(&self, name: String) -> String {
         self.node.read(|inner| inner.model.real(&name).to_owned())
     }
@@ -148,7 +147,7 @@ pub(crate) fn router(node: Arc<Node>, health: Arc<Health>) -> Router {
         .with_state(api)
 }
 
-/// The key that a request shows, in either of the two headers.
+/// The API key of a request, from either of the two accepted headers.
 pub(crate) fn given_key(headers: &HeaderMap) -> Option<&str> {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || header("authorization").and_then(|value| value.strip_prefix("Bearer "));
@@ -182,13 +181,13 @@ async fn readyz(State(api): State<Api>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, "some shards are not ready").into_response()
 }
 
-/// What a body asks for, or the refusal of one of another shape.
+/// Deserializes a request body, or returns Qdrant's error for a malformed one.
 fn body<T: DeserializeOwned>(request: Value) -> Result<T, ApiError> {
     serde_json::from_value(request)
         .map_err(|why| ApiError::bad_request(format!("Format error in JSON body: {why}")))
 }
 
-/// Put a result into the envelope.
+/// Wraps a result in Qdrant's response envelope.
 async fn timed<T: Serialize>(work: impl Future<Output = Result<T, ApiError>>) -> Response {
     let start = Instant::now();
     let result = work.await;

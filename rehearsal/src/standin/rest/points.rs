@@ -123,7 +123,7 @@ pub(super) async fn count(
     .await
 }
 
-/// Of the copy that is here, whatever its state (upstream local_shard_api.rs:158).
+/// Counts the local replica, whatever its state (upstream local_shard_api.rs:158).
 pub(super) async fn count_local(
     State(api): State<Api>,
     Path((collection, shard_id)): Path<(String, u32)>,
@@ -150,7 +150,7 @@ pub(super) async fn count_local(
     .await
 }
 
-/// Of the copy that is here (upstream local_shard_api.rs:37).
+/// Reads from the local replica (upstream local_shard_api.rs:37).
 pub(super) async fn retrieve_local(
     State(api): State<Api>,
     Path((collection, shard_id)): Path<(String, u32)>,
@@ -192,7 +192,7 @@ pub(super) async fn scroll(
     .await
 }
 
-/// Of the copy that is here (upstream local_shard_api.rs:84).
+/// Scrolls the local replica (upstream local_shard_api.rs:84).
 pub(super) async fn scroll_local(
     State(api): State<Api>,
     Path((collection, shard_id)): Path<(String, u32)>,
@@ -231,7 +231,7 @@ pub(super) async fn scroll_local(
     .await
 }
 
-/// The first `limit` of these, and where the next page begins.
+/// The first `limit` points and the offset of the next page.
 fn page(
     mut found: Vec<(PointId, Value)>,
     limit: usize,

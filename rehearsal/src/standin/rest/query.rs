@@ -1,6 +1,6 @@
-//! `/collections/{name}/points/query`, as far as it searches exactly among named points with a dense
-//! vector (upstream src/actix/api/query_api.rs). Every point that has such a vector is found, the nearest
-//! first, with the version of the copy that answered.
+//! `/collections/{name}/points/query`, limited to exact dense-vector search among given point ids (upstream
+//! src/actix/api/query_api.rs). Returns every point that has the vector, nearest first, with its version in the replica
+//! that served the read.
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -14,7 +14,7 @@ use crate::standin::data::remote::PointId;
 use crate::standin::error::ApiError;
 use crate::standin::keys::Selector;
 
-/// What is asked for.
+/// The request body.
 #[derive(Debug, Deserialize)]
 struct Query {
     query: Vec<f64>,

@@ -1,4 +1,4 @@
-//! `/collections/{name}/cluster`: where the replicas are, and moving them about.
+//! `/collections/{name}/cluster`: replica placement and shard transfers.
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
@@ -104,7 +104,7 @@ fn plan(model: &Model, name: String, change: Change) -> Result<Op, ApiError> {
             to_peer_id: to,
             method,
         } = route;
-        // The body is checked before anything it names.
+        // Qdrant validates the body before it looks up the shard or the peers.
         if from == to {
             let message = format!("Validation error in JSON body: cannot transfer to itself: {to}");
             return Err(ApiError {

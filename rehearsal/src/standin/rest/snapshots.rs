@@ -1,8 +1,8 @@
-//! Snapshots of one shard: streaming one, and recovering a replica from one that is fetched by URL.
+//! Shard snapshots: streaming one, and recovering a replica from a snapshot URL.
 //!
-//! As upstream: the stream answers 200 before it is known whether it will be whole; a shard that is
-//! not here is refused; recovery by URL on a peer that holds no replica adds one; the answer comes
-//! before consensus has applied the new states (common/snapshots.rs, shard_holder/mod.rs).
+//! As upstream, the stream returns 200 before it is known to be complete, a request for a non-local shard is rejected,
+//! recovery by URL on a peer without a replica adds one, and the response is sent before consensus has applied the new
+//! replica states (common/snapshots.rs, shard_holder/mod.rs).
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use crate::standin::error::ApiError;
 use crate::standin::model::{Op, ReplicaState};
 use crate::standin::raft::message::Payload;
 
-/// How long the file may take to arrive.
+/// Timeout for downloading a snapshot.
 const DOWNLOAD: Duration = Duration::from_secs(600);
-/// Pieces of a stream; more than one, so that a stream can break off in the middle.
+/// Chunks per stream; more than one, so that a stream can be interrupted midway.
 const PIECES: usize = 16;
 
 /// `PUT …/snapshots/recover`.
@@ -37,7 +37,7 @@ pub(super) struct Recover {
     api_key: Option<String>,
 }
 
-/// Whose data is right when others are Active as well.
+/// Which data wins when other replicas are also Active.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Priority {
@@ -55,7 +55,7 @@ pub(super) async fn stream(
     let name = api.real(name);
     let archive = match archive(&api, &name, shard_id, !known.is_empty()) {
         Ok(archive) => archive,
-        // Plain text, unlike every other refusal.
+        // Plain text, unlike every other error response.
         Err(why) => {
             let status = StatusCode::from_u16(why.status);
             let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -179,7 +179,7 @@ async fn fetch(api: &Api, request: &Recover) -> Result<Bytes, ApiError> {
     answer.bytes().await.map_err(failed)
 }
 
-/// A file in the shard's own folder of snapshots, by its plain name (upstream shard_holder/mod.rs,
+/// Reads a file by name from the shard's snapshot directory (upstream shard_holder/mod.rs,
 /// `shard_snapshot_path_unchecked`).
 fn named(api: &Api, name: &str, shard_id: u32, file: &str) -> Result<Bytes, ApiError> {
     let none = || ApiError::not_found(format!("Snapshot {file} not found"));
@@ -201,7 +201,7 @@ fn verify(bytes: &[u8], checksum: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
-/// Proposes the states that follow, and waits for none of them.
+/// Proposes the resulting replica states without waiting for them.
 fn announce(api: &Api, name: &str, shard_id: u32, priority: Priority) {
     let me = api.node.id;
     let set = |peer: u64, state: ReplicaState| {

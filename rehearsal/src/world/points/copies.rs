@@ -1,6 +1,4 @@
-//! Reads every copy of every shard, point by point; with a shard key, of its shards.
-//! Owns: the questions to each copy, and the wait until they are as they should be. Must not: know what
-//! was written.
+//! Reads and compares every replica of every shard point by point. With a shard key, reads only that key's shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,20 +7,20 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 
 use super::ledger::{Difference, Ledger};
 use super::workers::Shared;
-use super::{MENDED, SETTLE};
+use super::{CATCH_UP, SETTLE};
 use crate::lock;
 use crate::observe::copies::Look;
 use crate::verdict::Failure;
 use crate::verdict::contents::{Content, same};
 use crate::world::World;
 
-/// The copies of each shard, by peer.
+/// The contents of each shard's replicas, by peer.
 type Shards = BTreeMap<u32, BTreeMap<u64, Content>>;
 
-/// Waits until every copy of every shard holds the same points.
+/// Waits until all replicas of each shard hold the same points.
 ///
 /// # Errors
-/// The points that differ when [`SETTLE`] is over.
+/// When points still differ after [`SETTLE`].
 pub(super) async fn equal(world: &World, shared: &Shared) -> Result<(), Failure> {
     let name = |shard: &u32| format!("{}/{shard}", shared.target.collection);
     let differ = |shards: &Shards| {
@@ -32,27 +30,27 @@ pub(super) async fn equal(world: &World, shared: &Shared) -> Result<(), Failure>
     };
     match until(world, shared, SETTLE, differ).await? {
         None => Ok(()),
-        Some(why) => Err(Failure::new("equal copies at rest", format!("{why:#}"))),
+        Some(why) => Err(Failure::new("replicas converge", format!("{why:#}"))),
     }
 }
 
-/// What is wrong on any copy with what was acknowledged, and still is when [`MENDED`] is over.
+/// The differences between any replica and the acknowledged writes that persist after [`CATCH_UP`].
 ///
 /// # Errors
-/// A copy that cannot be read until then.
+/// When a replica stays unreadable for that long.
 pub(super) async fn wrong(world: &World, shared: &Shared) -> Result<Difference, Failure> {
     let judged = |shards: &Shards| {
         let difference = judge(&lock(&shared.ledger), shards);
         (!difference.is_none()).then_some(difference)
     };
-    let wrong = until(world, shared, MENDED, judged).await?;
+    let wrong = until(world, shared, CATCH_UP, judged).await?;
     Ok(wrong.unwrap_or_else(|| Difference {
         of: lock(&shared.ledger).len(),
         ..Difference::default()
     }))
 }
 
-/// Reads the copies until a condition has no complaint; else gives its last one.
+/// Polls the replicas until the condition holds, or returns its last objection on timeout.
 async fn until<C>(
     world: &World,
     shared: &Shared,
@@ -61,11 +59,16 @@ async fn until<C>(
 ) -> Result<Option<C>, Failure> {
     let limit = Instant::now() + bound;
     let mut looks = world.watcher()?.looks();
-    let mut last = Err(anyhow!("no copy was seen"));
+    let mut last = Err(anyhow!("no replica was found"));
     loop {
         let left = limit.saturating_duration_since(Instant::now());
         if tokio::time::timeout(left, looks.changed()).await.is_err() {
-            let unread = |why| Failure::new("every copy can be read at rest", format!("{why:#}"));
+            let unread = |why| {
+                Failure::new(
+                    "every replica is readable once the cluster is stable",
+                    format!("{why:#}"),
+                )
+            };
             return last.map(Some).map_err(unread);
         }
         let look = looks.borrow_and_update().clone();
@@ -90,7 +93,7 @@ async fn read(world: &World, shared: &Shared, look: &Look) -> Result<Shards> {
             holder.and_then(|holder| holder.peer()),
             holder.and_then(|holder| holder.collections.as_ref()?.get(collection)),
         ) else {
-            bail!("{name} does not say what it holds");
+            bail!("{name} did not report its replicas");
         };
         let of_key = |shard: &u32| key.is_none() || there.keys.get(shard) == key;
         for (shard, holders) in &there.shards {
@@ -102,12 +105,12 @@ async fn read(world: &World, shared: &Shared, look: &Look) -> Result<Shards> {
             shards.entry(*shard).or_default().insert(peer, content);
         }
     }
-    ensure!(!shards.is_empty(), "no copy was seen");
+    ensure!(!shards.is_empty(), "no replica was found");
     Ok(shards)
 }
 
-/// What is wrong with each point on the copy that has it worst. A point belongs to the shard of which any
-/// copy has it.
+/// The worst difference for each point across all replicas. A point belongs to a shard if any replica of that shard has
+/// it.
 fn judge(ledger: &Ledger, shards: &Shards) -> Difference {
     let mut everywhere = Content::new();
     let mut difference = Difference::default();
@@ -123,7 +126,7 @@ fn judge(ledger: &Ledger, shards: &Shards) -> Difference {
             difference.wrong.extend(wrong.map(|wrong| (*id, wrong)));
         }
     }
-    // Those that no copy has are in no shard's list.
+    // Points that no replica has cannot be attributed to a shard.
     let nowhere = ledger.compare(&everywhere);
     difference.of = nowhere.of;
     for (id, wrong) in nowhere.wrong {
@@ -138,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_copy_is_judged_and_so_is_what_no_copy_has() {
+    fn checks_each_replica_and_points_missing_from_all() {
         let mut ledger = Ledger::default();
         for _ in 0..8 {
             let write = ledger.begin();

@@ -1,58 +1,56 @@
-//! What was written, and what of it was promised to be there.
-//! Owns: the list of points and the comparison with what a reader finds. Must not: send anything.
+//! Records which writes were sent and acknowledged, and checks what readers find against that record.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// One write in every so many goes to a point that exists, with its next version.
+/// Every nth write overwrites an existing point with its next version.
 const OVERWRITE: u64 = 8;
-/// The same where points come and go.
+/// Replaces [`OVERWRITE`] when [`Ledger::turnover`] is set.
 const TURNOVER: u64 = 2;
 
 /// One write: a point in one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Write {
-    /// Id of the point.
     pub id: u64,
     /// Its version, from 1.
     pub version: u64,
 }
 
 impl Write {
-    /// Whether this write deletes the point: every third one of every second point.
+    /// Whether this write is a delete: every third write to every second point is.
     pub(crate) fn deletes(self) -> bool {
         self.id.is_multiple_of(2) && self.version.is_multiple_of(3)
     }
 
-    /// The version that is found after it.
+    /// The version that a read returns after this write; `None` after a delete.
     fn leaves(self) -> Option<u64> {
         (self.version > 0 && !self.deletes()).then_some(self.version)
     }
 }
 
-/// What is wrong with a point that was found, or not.
+/// How a point differs from what was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wrong {
-    /// It is not there.
+    /// It is missing.
     Lost,
-    /// It is there as it was before it was overwritten.
+    /// It has an outdated version.
     Stale,
-    /// It was deleted and is there.
+    /// It was deleted but still exists.
     Resurrected,
-    /// It is there as nobody ever wrote it.
+    /// It has a version that was never written.
     Foreign,
 }
 
-/// The list of one collection.
+/// The write history of one collection.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// The newest version of each point that was ever sent.
     sent: BTreeMap<u64, u64>,
     /// The newest version of each point that was acknowledged.
     acknowledged: BTreeMap<u64, u64>,
-    /// Points that can be overwritten: no older write of them can still arrive.
+    /// Points that are safe to overwrite, because no earlier write to them is still in flight.
     settled: VecDeque<u64>,
     begun: u64,
-    /// Whether points are overwritten often, and deleted and written anew.
+    /// Whether points are frequently overwritten, deleted and recreated.
     pub turnover: bool,
 }
 
@@ -71,8 +69,8 @@ impl Ledger {
         Write { id, version }
     }
 
-    /// A write was acknowledged. `at_once`: by the first task that was asked. Otherwise an attempt
-    /// that got no answer may still arrive some time later, so that the point must stay as it is.
+    /// Records an acknowledgement. `at_once` means that the first attempt succeeded. Otherwise an unanswered attempt
+    /// may still be applied later, so the point must not be overwritten.
     pub(crate) fn acknowledge(&mut self, write: Write, at_once: bool) {
         self.acknowledged.insert(write.id, write.version);
         let next = Write {
@@ -82,12 +80,12 @@ impl Ledger {
         match (at_once, self.turnover && next.deletes()) {
             (false, _) => {}
             (true, false) => self.settled.push_back(write.id),
-            // Or its turn would come when all others have had theirs.
+            // Otherwise it would not be rewritten until all other points had been.
             (true, true) => self.settled.push_front(write.id),
         }
     }
 
-    /// A point that is there and that nobody overwrites from now on.
+    /// Picks an existing point and excludes it from future overwrites.
     pub(crate) fn reserve(&mut self) -> Option<Write> {
         let there = |id: &u64| !self.write(*id).deletes();
         let at = self.settled.iter().rposition(there)?;
@@ -105,20 +103,20 @@ impl Ledger {
         self.acknowledged.len()
     }
 
-    /// What is acknowledged now: each point with its version.
+    /// The acknowledged version of each point.
     pub(crate) fn acknowledged(&self) -> BTreeMap<u64, u64> {
         self.acknowledged.clone()
     }
 
-    /// Everything was lost but what was acknowledged then: of what came after, each write may be there or
-    /// not, and none is overwritten.
+    /// Rolls the expectations back to `then` after a total loss. Later writes may or may not exist, and their points
+    /// are never overwritten.
     pub(crate) fn fall_back(&mut self, then: BTreeMap<u64, u64>) {
         self.acknowledged = then;
         self.settled.clear();
     }
 
-    /// The list of a copy that was made when this was acknowledged: of what came after, each write may be
-    /// there or not.
+    /// The ledger for a copy of the collection taken when `then` was acknowledged. Later writes may or may not exist in
+    /// it.
     pub(crate) fn copied(&self, then: BTreeMap<u64, u64>) -> Self {
         Self {
             sent: self.sent.clone(),
@@ -127,14 +125,13 @@ impl Ledger {
         }
     }
 
-    /// Writes that are not acknowledged yet.
+    /// Number of writes that are not yet acknowledged.
     pub(crate) fn open(&self) -> usize {
         let open = |(id, sent): &(&u64, &u64)| self.acknowledged.get(id) != Some(sent);
         self.sent.iter().filter(open).count()
     }
 
-    /// The acknowledged point that comes at or after this place in the list, around its end, with
-    /// its version.
+    /// The first acknowledged point at or after position `place`, wrapping around, with its version.
     pub(crate) fn pick(&self, place: u64) -> Option<Write> {
         let last = *self.acknowledged.last_key_value()?.0;
         let from = place % (last + 1);
@@ -143,14 +140,14 @@ impl Ledger {
         Some(Write { id, version })
     }
 
-    /// Whether this may be what is found of a point after that write of it was acknowledged.
+    /// Whether `found` is a valid read result once the write `after` has been acknowledged.
     pub(crate) fn permits(&self, after: Write, found: Option<u64>) -> bool {
         let newest = self.sent.get(&after.id).copied().unwrap_or(0);
         let mut may = (after.version..=newest).map(|version| Write { version, ..after });
         may.any(|write| write.leaves() == found)
     }
 
-    /// What is wrong with a point of which this was found.
+    /// Classifies the version found for a point; `None` if it is valid.
     pub(crate) fn judge(&self, id: u64, found: Option<u64>) -> Option<Wrong> {
         let promised = self.write(id);
         if self.permits(promised, found) {
@@ -165,7 +162,7 @@ impl Ledger {
         })
     }
 
-    /// What is wrong with the points (id and version) that were found.
+    /// Compares the found points (id and version) with the acknowledged writes.
     pub(crate) fn compare(&self, found: &BTreeMap<u64, u64>) -> Difference {
         let ids = self.acknowledged.keys().chain(found.keys());
         let wrong = ids.filter_map(|id| Some((*id, self.judge(*id, found.get(id).copied())?)));
@@ -175,7 +172,7 @@ impl Ledger {
         }
     }
 
-    /// These points are known to be wrong: from now on nothing is promised of them.
+    /// Excludes points that are already known to be wrong from future checks.
     pub(crate) fn forget(&mut self, known: &Difference) {
         for id in known.wrong.keys() {
             self.acknowledged.remove(id);
@@ -184,22 +181,22 @@ impl Ledger {
     }
 }
 
-/// What was not found as it was promised.
+/// The points that differ from what was acknowledged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Difference {
-    /// The points, and what is wrong with them.
+    /// How each point differs, by id.
     pub wrong: BTreeMap<u64, Wrong>,
-    /// How many were acknowledged.
+    /// Total number of acknowledged points.
     pub of: usize,
 }
 
 impl Difference {
-    /// Whether all is as promised.
+    /// Whether there are no differences.
     pub(crate) fn is_none(&self) -> bool {
         self.wrong.is_empty()
     }
 
-    /// How many points have this wrong with them.
+    /// Number of points with this kind of difference.
     pub(crate) fn count(&self, what: Wrong) -> usize {
         self.wrong.values().filter(|wrong| **wrong == what).count()
     }
@@ -232,7 +229,7 @@ impl std::fmt::Display for Difference {
 mod tests {
     use super::*;
 
-    /// A ledger with so many acknowledged points.
+    /// A ledger with this many acknowledged writes.
     fn ledger(writes: u64) -> Ledger {
         let mut ledger = Ledger::default();
         for _ in 0..writes {
@@ -259,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_after_a_loss_may_be_there_or_not() {
+    fn writes_after_the_recovery_point_are_optional() {
         let mut ledger = ledger(7);
         let then = ledger.acknowledged();
         for _ in 0..2 {
@@ -275,13 +272,13 @@ mod tests {
         assert!(ledger.compare(&found).is_none());
         found.remove(&2);
         assert_eq!(ledger.compare(&found).wrong, [(2, Wrong::Lost)].into());
-        // Nothing is overwritten that may be there in another version.
+        // Points whose version is uncertain are never overwritten.
         let ids: Vec<u64> = (0..16).map(|_| ledger.begin().id).collect();
         assert!(ids.iter().all(|id| *id > 8), "{ids:?}");
     }
 
     #[test]
-    fn a_write_that_was_never_acknowledged_may_be_there_or_not() {
+    fn an_unacknowledged_write_is_optional() {
         let mut ledger = ledger(2);
         let open = ledger.begin();
         assert_eq!((open.id, ledger.open()), (3, 1));
@@ -293,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_point_that_is_back_is_found_out() {
+    fn a_resurrected_point_is_detected() {
         let mut ledger = Ledger {
             turnover: true,
             ..Ledger::default()
@@ -307,9 +304,9 @@ mod tests {
         assert_eq!(version, 3);
         assert_eq!(ledger.judge(id, None), None);
         assert_eq!(ledger.judge(id, Some(2)), Some(Wrong::Resurrected));
-        // Nobody writes over what a test upserts once more, and it is there.
+        // A reserved point exists and is never overwritten, so a test may upsert it again.
         assert!(ledger.reserve().is_some_and(|write| !write.deletes()));
-        // While it is written anew both may be found.
+        // While it is being recreated, both outcomes are valid.
         ledger.sent.insert(id, 4);
         assert_eq!(
             (ledger.judge(id, None), ledger.judge(id, Some(4))),

@@ -1,6 +1,5 @@
-//! Points that are written all the time and must be there in the end: through every task that is
-//! ready, at a bounded rate, whatever dies meanwhile.
-//! Owns: writers, a reader, and the audit at the end. Must not: judge anything but points.
+//! A continuous, rate-limited workload that writes and reads points through every ready task during faults, and finally
+//! checks that no acknowledged write was lost.
 
 mod copies;
 pub(crate) mod ledger;
@@ -26,22 +25,22 @@ use crate::lock;
 use crate::timing;
 use crate::verdict::Failure;
 
-/// How much is written.
+/// The size and rate of the workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Load {
-    /// Points before the writers start.
+    /// Points loaded before the writers start.
     pub first: usize,
-    /// Requests in one second, of all writers together.
+    /// Requests per second, across all writers.
     pub rate: u32,
-    /// Points of one request.
+    /// Points per request.
     pub batch: usize,
-    /// Writers; each has one request under way.
+    /// Number of writers, each with one request in flight.
     pub writers: u32,
-    /// Whether points are overwritten often, and deleted and written anew.
+    /// Whether points are frequently overwritten, deleted and recreated.
     pub turnover: bool,
 }
 
-/// A load that this machine hardly notices, with so many points before it starts.
+/// A workload with negligible CPU cost.
 pub(crate) const LIGHT: Load = Load {
     first: 500,
     rate: 60,
@@ -50,7 +49,7 @@ pub(crate) const LIGHT: Load = Load {
     turnover: false,
 };
 
-/// The same with points that come and go.
+/// [`LIGHT`] with frequent overwrites and deletes.
 pub(crate) const TURNOVER: Load = Load {
     turnover: true,
     ..LIGHT
@@ -65,29 +64,29 @@ pub(crate) const HEAVY: Load = Load {
     turnover: false,
 };
 
-/// Points of one write while a collection is filled.
+/// Points per request during the initial load.
 const BATCH: usize = 100;
-/// How long the last writes may take, and the copies to become equal.
+/// Timeout for the final writes, and for the replicas to converge.
 const SETTLE: Duration = Duration::from_secs(40);
-/// How long after everything is repaired a copy may still lack what was acknowledged.
-const MENDED: Duration = Duration::from_secs(10);
+/// How long after repair a replica may still be missing acknowledged writes.
+const CATCH_UP: Duration = Duration::from_secs(10);
 
-/// What writers and reader have seen.
+/// Statistics of the writers and the reader.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Tally {
     /// Acknowledged writes.
     pub acknowledged: u64,
-    /// Writes that failed and were repeated.
+    /// Writes that failed and were retried.
     pub repeated: u64,
     /// The longest time without any acknowledged write, in seconds.
     pub longest_silence_s: f64,
-    /// Reads at consistency 1 through a task that nobody had harmed.
+    /// Reads at consistency 1 through tasks without an injected fault.
     pub reads: u64,
-    /// … that got no answer or a refusal.
+    /// Reads that got no response or an error.
     pub failed_reads: u64,
-    /// … that did not find what was acknowledged before they began.
+    /// Reads that missed a write acknowledged before they began.
     pub stale_reads: u64,
-    /// What the first of them said.
+    /// The first error messages.
     pub complaints: Vec<String>,
 }
 
@@ -104,14 +103,14 @@ impl Points {
     /// Fills a collection with some points and starts writers and a reader.
     ///
     /// # Errors
-    /// When the first points are refused for too long.
+    /// When the initial load times out.
     pub(crate) async fn start(
         world: &World,
         target: impl Into<Target>,
         mut load: Load,
     ) -> Result<Self, Failure> {
         load.rate = world.rate.unwrap_or(load.rate);
-        let shared = Shared::new(world, target.into()).context("build a client")?;
+        let shared = Shared::new(world, target.into()).context("build the HTTP client")?;
         let shared = Arc::new(shared);
         lock(&shared.ledger).turnover = load.turnover;
         let mut left = load.first;
@@ -136,23 +135,19 @@ impl Points {
         Ok(points)
     }
 
-    /// What is acknowledged now: each point with its version.
+    /// The acknowledged version of each point.
     pub(crate) fn acknowledged(&self) -> BTreeMap<u64, u64> {
         lock(&self.shared.ledger).acknowledged()
     }
 
-    /// The same points in another collection, a copy that was made after `then` was acknowledged: nobody
-    /// writes to it.
-    ///
-    /// # Errors
-    /// No client can be built.
+    /// Tracks a read-only copy of these points in another collection, taken after `then` was acknowledged.
     pub(crate) fn copied(
         &self,
         world: &World,
         target: impl Into<Target>,
         then: BTreeMap<u64, u64>,
     ) -> Result<Self, Failure> {
-        let shared = Shared::new(world, target.into()).context("build a client")?;
+        let shared = Shared::new(world, target.into()).context("build the HTTP client")?;
         *lock(&shared.ledger) = lock(&self.shared.ledger).copied(then);
         let shared = Arc::new(shared);
         let reader = AbortOnDropHandle::new(tokio::spawn(workers::reader(shared.clone())));
@@ -165,10 +160,10 @@ impl Points {
         })
     }
 
-    /// Ends the writers when all of their writes are acknowledged; the reader goes on.
+    /// Stops the writers once their pending writes are acknowledged. The reader continues.
     ///
     /// # Errors
-    /// A write that is never acknowledged.
+    /// When a write is never acknowledged.
     pub(crate) async fn halt(&mut self) -> Result<(), Failure> {
         self.stop.cancel();
         let limit = Instant::now() + SETTLE;
@@ -177,9 +172,9 @@ impl Points {
             if tokio::time::timeout(left, writer).await.is_err() {
                 let open = lock(&self.shared.ledger).open();
                 let why = self.shared.complaint();
-                let detail = format!("{open} writes are not, the last because: {why}");
+                let detail = format!("{open} writes are unacknowledged; last error: {why}");
                 return Err(Failure::new(
-                    "every write is acknowledged in the end",
+                    "every write is eventually acknowledged",
                     detail,
                 ));
             }
@@ -187,7 +182,7 @@ impl Points {
         Ok(())
     }
 
-    /// Everything is lost but what was acknowledged then; for writers that were halted.
+    /// Rolls the expectations back to `then` after a total loss. The writers must be halted.
     pub(crate) fn fall_back(&self, then: BTreeMap<u64, u64>) {
         lock(&self.shared.ledger).fall_back(then);
     }
@@ -203,11 +198,11 @@ impl Points {
         self.writers = writers.collect();
     }
 
-    /// Ends the writers when all of their writes are acknowledged, waits until the copies of every
-    /// shard are equal, and reads everything through every live task.
+    /// Halts the writers, waits for the replicas of every shard to converge, and reads all points through every live
+    /// task.
     ///
     /// # Errors
-    /// A write that is never acknowledged, copies that stay different, a point that is missing.
+    /// When a write is never acknowledged, replicas do not converge, or a point is missing.
     pub(crate) async fn audit(mut self, world: &World) -> Result<Tally, Failure> {
         self.halt().await?;
         drop(self.reader);
@@ -229,14 +224,14 @@ impl Points {
                 None => first = Some((name, found)),
                 Some((_, same)) if *same == found => {}
                 Some((other, _)) => {
-                    let detail = format!("{other} and {name} find different points");
+                    let detail = format!("{other} and {name} return different points");
                     return Err(Failure::new("every task serves the same points", detail));
                 }
             }
         }
         let tally = self.shared.tally();
         world.step(format!(
-            "{} points of {} read through every task; {} writes repeated, {:.2} s the longest silence; \
+            "{} points of {} read through every task; {} writes retried, longest write outage {:.2} s; \
              {} reads meanwhile, {} failed, {} stale",
             lock(&self.shared.ledger).len(),
             self.shared.target,
@@ -251,11 +246,11 @@ impl Points {
         Ok(tally)
     }
 
-    /// Writes through each of these tasks, which have just come back from where their cluster ended,
-    /// until each has refused or not answered once: none may acknowledge for longer than `bound`.
+    /// Writes through each of these tasks, which have just returned from a superseded cluster, until it rejects a write
+    /// or fails to respond. None may acknowledge writes for longer than `bound`.
     ///
     /// # Errors
-    /// The task that still takes writes.
+    /// When a task still accepts writes.
     pub(crate) async fn until_deaf(
         &self,
         world: &World,
@@ -265,7 +260,7 @@ impl Points {
         let begun = Instant::now();
         let deaf = async |task: &Arc<Task>| {
             let mut last = None;
-            // As it is there already, so that it makes no difference where it goes.
+            // Rewrite an existing point unchanged, so that it does not matter which cluster applies the write.
             let same = lock(&self.shared.ledger).reserve();
             while let Some(same) = same
                 && self.shared.takes(task, same).await
@@ -282,22 +277,22 @@ impl Points {
             let name = task.name();
             let time = last.unwrap_or_default();
             if time > bound {
-                let detail = format!("{name} still did after {time:?}");
+                let detail = format!("{name} still accepted writes after {time:?}");
                 return Err(Failure::new(
-                    "who comes back takes no writes for the old cluster",
+                    "a returning task accepts no writes for the old cluster",
                     detail,
                 ));
             }
             world.step(format!(
-                "{name} took writes for {:.2} s",
+                "{name} accepted writes for {:.2} s",
                 time.as_secs_f64()
             ));
         }
         Ok(())
     }
 
-    /// Writes through this task, which is to end, as fast as it takes it, until it has ended; gives how
-    /// many it acknowledged. Each is promised.
+    /// Writes through a stopping task as fast as possible until it exits. Returns the number of acknowledged writes,
+    /// all of which must survive.
     pub(crate) async fn to_the_end(&self, task: &Arc<Task>) -> u64 {
         let writer = async || {
             let mut taken = 0_u64;
@@ -319,12 +314,12 @@ impl Points {
             .sum()
     }
 
-    /// Writes through these tasks, whatever the load balancer thinks of them, as fast as each takes it and
-    /// for so long. What it acknowledges is promised and never written again; the rest is written
-    /// elsewhere. Gives the acknowledged writes with the time of each.
+    /// Writes directly to these tasks for a fixed time, as fast as possible and regardless of their health.
+    /// Acknowledged writes must survive and are never overwritten; the others are retried on other tasks. Returns the
+    /// acknowledged writes with their times.
     ///
     /// # Errors
-    /// A write that nobody else acknowledges either.
+    /// When no other task acknowledges a retried write either.
     pub(crate) async fn directly(
         &self,
         tasks: &[Arc<Task>],
@@ -356,16 +351,16 @@ impl Points {
         Ok(taken.into_iter().flatten().collect())
     }
 
-    /// The longest time without any acknowledged write since this was last asked.
+    /// Returns and resets the longest time without an acknowledged write.
     pub(crate) fn gap(&self) -> Duration {
         self.shared.gap()
     }
 
-    /// Halts the writers, compares every copy with what was acknowledged, point by point, and lets them go
-    /// on. What is found to be wrong is not promised any more.
+    /// Halts the writers, compares every replica with the acknowledged writes, and resumes them. Points found to be
+    /// wrong are excluded from later checks.
     ///
     /// # Errors
-    /// A write that is never acknowledged, a copy that cannot be read.
+    /// When a write is never acknowledged or a replica cannot be read.
     pub(crate) async fn compare(&mut self, world: &World) -> Result<Difference, Failure> {
         self.halt().await?;
         let wrong = copies::wrong(world, &self.shared).await?;
@@ -374,10 +369,7 @@ impl Points {
         Ok(wrong)
     }
 
-    /// Waits until so many writes more than now are acknowledged.
-    ///
-    /// # Errors
-    /// When they are not in time.
+    /// Waits for `writes` more acknowledged writes, with a timeout.
     pub(crate) async fn more(&self, world: &World, writes: u64) -> Result<(), Failure> {
         let enough = self.shared.tally().acknowledged + writes;
         let what = format!("{writes} more acknowledged writes");

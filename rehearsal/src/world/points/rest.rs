@@ -1,5 +1,4 @@
-//! The requests of a client with points: as any application would send them.
-//! Owns: the HTTP of it. Must not: remember or judge anything.
+//! A REST client that sends point requests as an ordinary application would.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,34 +9,33 @@ use super::ledger::Write;
 use crate::ecs::task::Task;
 use crate::verdict::repaired::Wanted;
 
-/// Longer than an election; a write that takes longer is repeated elsewhere.
+/// Longer than an election. A write that times out is retried on another task.
 const LIMIT: Duration = Duration::from_secs(10);
-/// How long an unused connection is kept: Qdrant closes one after five seconds
-/// (`service.http_keep_alive_timeout_sec`), also while a request is on its way to it.
+/// Below Qdrant's five-second keep-alive (`service.http_keep_alive_timeout_sec`), so that it never closes a connection
+/// while a request is in flight.
 const KEEP_IDLE: Duration = Duration::from_secs(3);
-/// Points of one page when everything is read.
+/// Points per scroll page.
 const PAGE: usize = 1000;
 /// Seconds that Qdrant may wait for all peers when it creates a collection.
 const CREATE_SECS: u64 = 5;
 
-/// Why a request came to nothing.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestError {
-    /// No answer, or half of one: what was asked may have happened.
-    #[error("no answer")]
+    /// No complete response arrived; the request may still have been applied.
+    #[error("no response")]
     Silent(#[from] reqwest::Error),
-    /// An answer that says no.
+    /// An error response, with its status and body.
     #[error("{0}: {1}")]
     Refused(u16, String),
-    /// An answer without what was asked for.
-    #[error("an answer that cannot be read: {0}")]
+    /// The response lacks an expected field.
+    #[error("invalid response: {0}")]
     Strange(String),
 }
 
-/// Where points are written and read: a collection, or one key of its shards.
+/// Where points are written and read: a collection, or one of its shard keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {
-    /// The collection.
     pub collection: String,
     /// The shard key, with custom sharding.
     pub key: Option<String>,
@@ -62,7 +60,7 @@ impl std::fmt::Display for Target {
 }
 
 impl Target {
-    /// A request about these points.
+    /// Adds the shard key, if any, to a request body.
     fn body(&self, mut body: Value) -> Value {
         if let (Some(key), Some(fields)) = (&self.key, body.as_object_mut()) {
             fields.insert("shard_key".into(), json!(key));
@@ -71,27 +69,22 @@ impl Target {
     }
 }
 
-/// A client.
 #[derive(Debug, Clone)]
 pub(crate) struct Rest {
     client: reqwest::Client,
 }
 
 impl Rest {
-    /// Makes one.
-    ///
-    /// # Errors
-    /// When the HTTP client cannot be built.
     pub(crate) fn new() -> reqwest::Result<Self> {
         let client = reqwest::Client::builder().timeout(LIMIT).no_proxy();
         let client = client.pool_idle_timeout(KEEP_IDLE).build()?;
         Ok(Self { client })
     }
 
-    /// Creates a collection in which a write needs so many copies, or one that says nothing of copies.
+    /// Creates a collection with the given write consistency factor, or with no replication settings at all.
     ///
     /// # Errors
-    /// [`RestError`]; 409 when there is one already.
+    /// [`RestError`]; 409 if it already exists.
     pub(crate) async fn create(
         &self,
         task: &Task,
@@ -117,7 +110,7 @@ impl Rest {
     /// Creates a collection with custom sharding, which has no shards yet.
     ///
     /// # Errors
-    /// [`RestError`]; 409 when there is one already.
+    /// [`RestError`]; 409 if it already exists.
     pub(crate) async fn create_custom(
         &self,
         task: &Task,
@@ -135,10 +128,10 @@ impl Rest {
         self.send(task, request).await.map(drop)
     }
 
-    /// Creates a shard key; without a number of copies it gets what its collection wants.
+    /// Creates a shard key. Without a replica count it inherits the collection's replication factor.
     ///
     /// # Errors
-    /// [`RestError`]; 408 when a copy of it is not Active in time, 400 when there is one already.
+    /// [`RestError`]; 408 if a replica is not Active in time, 400 if the key already exists.
     pub(crate) async fn create_key(
         &self,
         task: &Task,
@@ -159,7 +152,7 @@ impl Rest {
     /// Writes or deletes points and waits until that is applied.
     ///
     /// # Errors
-    /// [`RestError`]; it may have happened all the same.
+    /// [`RestError`]; the write may still have been applied.
     pub(crate) async fn write(
         &self,
         task: &Task,
@@ -201,7 +194,7 @@ impl Rest {
         completed(self.send(task, request.json(&body)).await?)
     }
 
-    /// The version of one point at consistency 1, or nothing when it is not there.
+    /// The version of one point at read consistency 1; `None` if it does not exist.
     ///
     /// # Errors
     /// [`RestError`].
@@ -238,7 +231,7 @@ impl Rest {
         self.pages(task, &path, target).await
     }
 
-    /// Every point of the copy of one shard that this task itself holds.
+    /// All points in this task's local replica of a shard.
     ///
     /// # Errors
     /// [`RestError`].
@@ -296,7 +289,7 @@ impl Rest {
     }
 }
 
-/// With `wait` anything else means: not applied, or not everywhere.
+/// With `wait=true`, any status but `completed` means that the write was not applied on every replica.
 fn completed(result: Value) -> Result<(), RestError> {
     match result.get("status").and_then(Value::as_str) {
         Some("completed") => Ok(()),

@@ -1,5 +1,4 @@
-//! The writers and the reader.
-//! Owns: their loops, and the choice of the task that is asked. Must not: judge what they see.
+//! The writer and reader loops, and their choice of the task for each request.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,7 +23,7 @@ use crate::world::World;
 const AGAIN: Duration = Duration::from_millis(50);
 /// Pause between two reads.
 const READ: Duration = Duration::from_millis(50);
-/// So many complaints are kept.
+/// Maximum number of error messages kept.
 const KEPT: usize = 20;
 
 /// What writers and reader share.
@@ -35,7 +34,7 @@ pub(super) struct Shared {
     ecs: Arc<Ecs>,
     samples: watch::Receiver<Arc<Sample>>,
     tally: Mutex<(Tally, Instant)>,
-    /// The longest time without any acknowledged write since [`Shared::gap`] was last asked.
+    /// The longest time without an acknowledged write since the last call to [`Shared::gap`].
     gap: Mutex<Duration>,
     last_complaint: Mutex<String>,
     turn: AtomicUsize,
@@ -60,7 +59,7 @@ impl Shared {
         lock(&self.tally).0.clone()
     }
 
-    /// The longest time without any acknowledged write since this was last asked.
+    /// Returns and resets the longest time without an acknowledged write.
     pub(super) fn gap(&self) -> Duration {
         let mut tally = lock(&self.tally);
         let now = std::mem::replace(&mut tally.1, Instant::now()).elapsed();
@@ -71,7 +70,7 @@ impl Shared {
         lock(&self.last_complaint).clone()
     }
 
-    /// Every point, through this task.
+    /// Reads all points through this task.
     pub(super) async fn all(
         &self,
         task: &Task,
@@ -79,8 +78,7 @@ impl Shared {
         self.rest.all(task, &self.target).await
     }
 
-    /// The tasks in turn, as a load balancer would choose: those that call themselves ready and are
-    /// not being stopped.
+    /// Picks the next task round-robin, as a load balancer would, among those that are ready and not stopping.
     fn next(&self) -> Option<Arc<Task>> {
         let sample = self.samples.borrow().clone();
         let ready = sample.running().filter(|view| view.ready() && !view.paused);
@@ -93,7 +91,7 @@ impl Shared {
         ready.get(at).cloned()
     }
 
-    /// Writes until it is acknowledged, through one task after the other.
+    /// Retries the write on successive tasks until it is acknowledged.
     pub(super) async fn write(&self, writes: &[Write]) {
         let mut at_once = true;
         loop {
@@ -131,7 +129,7 @@ impl Shared {
         *gap = silence.max(*gap);
     }
 
-    /// The same within [`SETTLE`].
+    /// Like [`Shared::write`], but fails after [`SETTLE`].
     pub(super) async fn write_in_time(&self, writes: &[Write]) -> Result<(), Failure> {
         if writes.is_empty() {
             return Ok(());
@@ -155,16 +153,18 @@ impl Shared {
         };
         let found = self.rest.version(&task, &self.target, wanted.id).await;
         if !usable(&task) {
-            // It was killed or stopped meanwhile: that says nothing.
+            // The task was killed or stopped during the read, so the result is meaningless.
             return;
         }
         let said = match found {
-            // What came to be acknowledged while we read may be there.
+            // A write acknowledged during the read may already be visible.
             Ok(found) if lock(&self.ledger).permits(wanted, found) => None,
             Ok(found) => {
                 lock(&self.tally).0.stale_reads += 1;
                 let Write { id, version } = wanted;
-                Some(format!("point {id} in version {found:?}, not {version}"))
+                Some(format!(
+                    "point {id} has version {found:?}, expected {version}"
+                ))
             }
             Err(error) => {
                 lock(&self.tally).0.failed_reads += 1;
@@ -185,13 +185,13 @@ fn chain(error: RestError) -> anyhow::Error {
     error.into()
 }
 
-/// A load balancer takes a target back only when it has answered for a while.
+/// A load balancer routes to a resumed target only after it has been healthy for a while.
 fn usable(task: &Task) -> bool {
     let awake = task.awake_for().is_none_or(|time| time >= timing::PROVEN);
     task.running() && !task.paused() && awake
 }
 
-/// Writes until it is told to stop, and then ends what it has begun.
+/// Writes until cancelled, and finishes the write in progress.
 pub(super) async fn writer(shared: Arc<Shared>, stop: CancellationToken, load: Load) {
     // Each writer takes its share of the rate.
     let mut tick = tokio::time::interval(Duration::from_secs(1) / load.rate * load.writers);
@@ -206,7 +206,7 @@ pub(super) async fn writer(shared: Arc<Shared>, stop: CancellationToken, load: L
     }
 }
 
-/// Reads for ever.
+/// Reads until aborted.
 pub(super) async fn reader(shared: Arc<Shared>) {
     let mut tick = tokio::time::interval(READ);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
