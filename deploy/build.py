@@ -1,7 +1,7 @@
 """Builds the templates from source/. Run it after every change there; it needs PyYAML.
 
-CloudFormation takes 51,200 bytes without a bucket. So the built templates have no comments and no indentation, and
-cluster.yaml is cluster-full.yaml with the parameters in FULL_ONLY fixed at their defaults.
+CloudFormation accepts at most 51,200 bytes without an S3 bucket, so the built templates are minified. cluster.yaml is
+cluster-full.yaml with the parameters in FULL_ONLY fixed at their defaults, and with shorter parameter descriptions.
 """
 
 import json
@@ -33,7 +33,7 @@ FULL_ONLY = {
     "VolumeSize",
     "WebAclArn",
 }
-# No news of a task that is stopped each evening and started each morning.
+# These alarms would fire on every scheduled stop or start.
 NOT_FOR_SINGLE = ("QdrantNoTaskAnswers", "QdrantNoTaskReady", "QdrantNoTaskWanted")
 TOPIC = {"Fn::If": ["HasTopic", {"Ref": "AlarmTopicArn"}, {"Ref": "Alarms"}]}
 NO_VALUE = {"Ref": "AWS::NoValue"}
@@ -55,7 +55,7 @@ _Loader.add_multi_constructor("!", _long_form)
 
 
 def read(path: Path) -> Value:
-    """A template, or a part of one."""
+    """Parses a template or a template fragment."""
     return yaml.load(path.read_text(), _Loader)  # noqa: S506
 
 
@@ -66,7 +66,7 @@ def _merge(into: Value, other: Value) -> None:
         elif isinstance(value, dict):
             _merge(into[key], value)
         else:
-            sys.exit(f"deploy/source: two files give {key} a value; remove one")
+            sys.exit(f"deploy/source: {key} is defined in two files; remove one definition")
 
 
 class _Fixed:
@@ -121,10 +121,11 @@ def _without(template: Value, names: set[str]) -> Value:
     fixed = _Fixed(template, {name: template["Parameters"][name]["Default"] for name in names})
     result = fixed.value(template)
     result["Parameters"] = {name: one for name, one in result["Parameters"].items() if name not in names}
-    # What only the console shows.
+    # Saves space on text that mainly serves the console, where cluster-full.yaml can be used instead.
     del result["Metadata"]
     for parameter in result["Parameters"].values():
         parameter.pop("ConstraintDescription", None)
+        parameter["Description"] = parameter["Description"].split(". ")[0].removesuffix(".")
     for output in result["Outputs"].values():
         output.pop("Description", None)
     result["Rules"] = {name: rule for name, rule in result["Rules"].items() if rule.get("RuleCondition") is not False}
@@ -158,16 +159,24 @@ def _flow(value: Value) -> str:
     return "{" + ",".join(f"{_text(key)}: {_flow(field)}" for key, field in value.items()) + "}"
 
 
+def _runbook_section(alarm: str) -> str:
+    """Returns the anchor of an alarm's runbook section: `shard_lost` for the generated alarm `QdrantShardLost`."""
+    if alarm.startswith("Qdrant"):
+        return "_".join(re.findall(r"[A-Z][a-z]*", alarm)[1:]).lower()
+    return alarm.lower()
+
+
 def build(name: str, *, for_checkov: bool = False) -> str:
-    """The text of a template. Only checkov gets the reasons for the checks that it skips."""
+    """Returns the text of a template. The checkov suppressions are included only with `for_checkov`."""
     source = DEPLOY / "source"
     template = read(source / name.replace("-full", ""))
     for part in ("common.yaml", "alarms.yaml"):
         _merge(template, read(source / part))
     for alarm in NOT_FOR_SINGLE if name == "single.yaml" else ():
         del template["Resources"][alarm]
-    for resource in template["Resources"].values():
+    for logical_id, resource in template["Resources"].items():
         if resource["Type"] == "AWS::CloudWatch::Alarm":
+            resource["Properties"]["AlarmDescription"] += f" See docs/runbook.md#{_runbook_section(logical_id)}"
             resource["Properties"] |= {"AlarmActions": [TOPIC], "OKActions": [TOPIC]}
         if not for_checkov and resource.get("Metadata", {}).pop("checkov", None) and not resource["Metadata"]:
             del resource["Metadata"]
@@ -183,7 +192,7 @@ def build(name: str, *, for_checkov: bool = False) -> str:
 
 
 if __name__ == "__main__":
-    # With a directory as its argument it writes the templates for checkov there.
+    # Given a directory, writes the templates for checkov there instead.
     directory = Path(sys.argv[1]) if sys.argv[1:] else DEPLOY
     for built in TEMPLATES:
         (directory / built).write_text(build(built, for_checkov=directory != DEPLOY))

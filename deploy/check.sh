@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# Lints the templates, creates them whole in moto, compares the roles with what the entrypoint calls, and synthesises the
-# CDK's example. No AWS account is asked for anything: only the tools themselves are fetched, once.
+# Lints the templates, creates complete stacks in moto, compares the IAM roles with the entrypoint's AWS calls, and
+# synthesizes the CDK example. Needs no AWS account. The tools are downloaded on the first run.
 #
-# What a machine lacks is said in one line that begins with `skipped:`, and is no error.
+# If a tool is unavailable, the script prints a line that starts with `skipped:` and succeeds.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 skip() { echo "skipped: $*"; exit 0; }
-command -v python3 >/dev/null || skip "there is no python3"
+command -v python3 >/dev/null || skip "python3 is not installed"
 kept="$(realpath -m "${CARGO_TARGET_DIR:-target}")/deploy"
 export PYTHONPYCACHEPREFIX="$kept/compiled" PIP_DISABLE_PIP_VERSION_CHECK=1
 
-# tools FILE: the programs that this list of packages brings, installed when they are not there.
+# tools FILE: installs the requirements in FILE into a cached virtual environment and prints its bin directory.
 tools() {
     local folder
     folder="$kept/$(sha256sum "$1" | cut -c 1-16)"
     if [ ! -e "$folder/complete" ]; then
         rm -rf "$folder"
-        # Python compiles what is used when it is used: most of it never.
+        # --no-compile saves time, because most of these modules are never imported.
         if ! { python3 -m venv "$folder" && "$folder/bin/pip" install --quiet --no-compile --requirement "$1"; } >&2; then
             return 1
         fi
@@ -25,7 +25,7 @@ tools() {
     echo "$folder/bin"
 }
 
-# Without a key and with both settings it asks its maker's servers for nothing.
+# With no API key and these two settings, checkov does not contact its vendor's servers.
 policies() {
     local checkov
     if ! checkov="$(tools deploy/tests/requirements-checkov.txt)"; then skip "checkov cannot be installed"; fi
@@ -35,12 +35,12 @@ policies() {
         --framework cloudformation --file "$kept"/checkov/*.yaml
 }
 
-# Beside the others, for it takes as long as they do.
+# Runs in parallel, because it takes as long as all the other checks together.
 policies &
 bin="$(tools deploy/tests/requirements.txt)" || skip "deploy/tests/requirements.txt cannot be installed"
 "$bin/ruff" check --no-cache --quiet deploy
 "$bin/ruff" format --no-cache --quiet --check deploy
-# W1030 takes the empty default of FileSystemId for one that is used; the conditions see to it that it is not.
+# W1030 flags the empty default of FileSystemId, but the conditions ensure that it is never used.
 "$bin/cfn-lint" --ignore-checks W1030 --regions eu-central-1 us-east-1 --template deploy/cluster*.yaml deploy/single.yaml
 PYTHONPATH=deploy "$bin/pytest" --quiet -p no:cacheprovider deploy/tests
 wait $!

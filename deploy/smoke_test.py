@@ -1,7 +1,7 @@
-"""Tries a new cluster stack: python3 deploy/smoke_test.py STACK. It needs the AWS CLI, and a route to the stack's URL.
+"""Tests a new cluster stack: python3 deploy/smoke_test.py STACK. Requires the AWS CLI and a route to the stack's URL.
 
 It writes a collection, stops a task, forces a deployment, backs the collection up and restores it, and compares the
-points after each step. It leaves one small backup behind. SSL_CERT_FILE names a certificate of your own.
+points after each step. It leaves one small backup behind. Set SSL_CERT_FILE to trust a self-signed certificate.
 """
 
 # ruff: noqa: S310, S603, S607, T201 - a script that runs the AWS CLI, calls the stack's URL and prints its progress
@@ -20,7 +20,7 @@ TIMEOUT_SECONDS = 3600
 
 
 class FailedError(Exception):
-    """What went wrong, in one line."""
+    """A failed check, with a one-line message."""
 
 
 def aws(*arguments: str) -> Any:  # noqa: ANN401
@@ -31,13 +31,13 @@ def aws(*arguments: str) -> Any:  # noqa: ANN401
     return json.loads(done.stdout)
 
 
-def require(holds: object, otherwise: str) -> None:
-    if not holds:
-        raise FailedError(otherwise)
+def require(condition: object, message: str) -> None:
+    if not condition:
+        raise FailedError(message)
 
 
 def until(check: Callable[[], object]) -> None:
-    """Repeats a check until it no longer fails."""
+    """Retries a check with backoff until it passes or times out."""
     deadline, pause = time.monotonic() + TIMEOUT_SECONDS, 0.5
     while True:
         try:
@@ -52,7 +52,7 @@ def until(check: Callable[[], object]) -> None:
 
 
 class Stack:
-    """The steps, which run in the order of `main`."""
+    """A deployed stack and the test steps. `main` prints each step's docstring as progress."""
 
     def __init__(self, name: str) -> None:
         outputs = aws("cloudformation", "describe-stacks", "--stack-name", name)["Stacks"][0].get("Outputs", [])
@@ -81,24 +81,24 @@ class Stack:
         return aws("ecs", command, "--cluster", self.outputs["ClusterName"], *arguments)
 
     def tasks(self) -> set[str]:
-        """The tasks that ECS wants to run."""
+        """Returns the tasks whose desired status is RUNNING."""
         return set(self.ecs("list-tasks", "--service-name", self.outputs["ServiceName"])["taskArns"])
 
     def replaced(self, old: set[str]) -> None:
         """Fails until these tasks are gone, as many as desired are ready, and every replica is Active."""
-        require(not old & self.tasks(), "old tasks still run; the service's events in ECS say why")
+        require(not old & self.tasks(), "old tasks are still running; check the service's events in ECS")
         service = self.ecs("describe-services", "--services", self.outputs["ServiceName"])["services"][0]
         ready = [peer for peer in self.call("GET", "/v1/peers")["peers"] if peer["ready"]]
-        require(len(ready) == service["desiredCount"], f"{len(ready)} tasks are ready; the status page says why")
+        require(len(ready) == service["desiredCount"], f"{len(ready)} tasks are ready; check the status page")
         layout = self.call("GET", f"/collections/{self.collection}/cluster")["result"]
         states = [replica["state"] for replica in layout["local_shards"] + layout["remote_shards"]]
-        require(states == ["Active"] * 3 * layout["shard_count"], f"the replicas are {states}")
+        require(states == ["Active"] * 3 * layout["shard_count"], f"unexpected replica states: {states}")
 
     def compare(self, collection: str) -> None:
         """Fails unless all replicas have all points."""
         page = {"limit": len(POINTS) + 1, "with_vector": True}
         found = self.call("POST", f"/collections/{collection}/points/scroll?consistency=all", page)["result"]["points"]
-        require(found == POINTS, f"{collection} has {len(found)} points, and they are not those written")
+        require(found == POINTS, f"the {len(found)} points in {collection} differ from those written")
 
     def write(self) -> None:
         """Write a collection."""
@@ -118,11 +118,11 @@ class Stack:
         until(lambda: self.replaced(old))
 
     def restore(self) -> None:
-        """Back the collection up and restore it."""
-        wish, restored = {"owner": "smoke test", "collection": self.collection}, f"{self.collection}-restored"
-        self.call("POST", "/v1/backups", wish)
-        # It is refused until a backup has the collection.
-        until(lambda: self.call("POST", "/v1/restores", wish | {"as": restored}))
+        """Back up the collection and restore it."""
+        body, restored = {"owner": "smoke test", "collection": self.collection}, f"{self.collection}-restored"
+        self.call("POST", "/v1/backups", body)
+        # The restore is rejected until a backup contains the collection.
+        until(lambda: self.call("POST", "/v1/restores", body | {"as": restored}))
         until(lambda: require(self.call("GET", "/v1/restores")["job"]["state"] == "finished", "see /v1/restores"))
         self.compare(restored)
         self.call("DELETE", f"/collections/{restored}")
@@ -140,7 +140,7 @@ def main(name: str) -> None:
 
 if __name__ == "__main__":
     try:
-        require(len(sys.argv) == 2, "give the name of the stack")
+        require(len(sys.argv) == 2, "usage: smoke_test.py STACK")
         main(sys.argv[1])
     except (FailedError, OSError) as failure:
         sys.exit(f"Failed: {failure}")

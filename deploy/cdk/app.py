@@ -1,4 +1,4 @@
-"""The cluster of deploy/cluster.yaml as a stack of the CDK, with a VPC of its own.
+"""Deploys deploy/cluster.yaml as a CDK stack with its own VPC.
 
 cdk deploy --app "python3 app.py" --context image=…@sha256:… --context certificate=arn:…
 """
@@ -19,7 +19,7 @@ class Search(cdk.Stack):
         super().__init__(app, "search")
         zones = [cdk.Fn.select(number, cdk.Fn.get_azs()) for number in range(3)]
         vpc = ec2.Vpc(self, "Vpc", availability_zones=zones, nat_gateways=3)
-        # Without it every image pull, and every backup with Store=s3, is billed by the NAT gateways.
+        # Without this endpoint, the NAT gateways bill every image pull and, with Store=s3, every backup.
         vpc.add_gateway_endpoint("S3", service=ec2.GatewayVpcEndpointAwsService.S3)
         first, second, third = vpc.private_subnets
         self.qdrant = CfnInclude(
@@ -36,7 +36,7 @@ class Search(cdk.Stack):
                 "ClientCidr": vpc.vpc_cidr_block,
             },
         )
-        # Tasks start when their way out is there, and end before it goes.
+        # Tasks need outbound access from before they start until after they stop.
         self.qdrant.get_resource("Service").node.add_dependency(vpc.internet_connectivity_established)
 
 

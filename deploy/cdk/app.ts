@@ -1,4 +1,4 @@
-// The cluster of deploy/cluster.yaml as a stack of the CDK, with a VPC of its own.
+// Deploys deploy/cluster.yaml as a CDK stack with its own VPC.
 //
 // cdk deploy --app "npx ts-node app.ts" --context image=…@sha256:… --context certificate=arn:…
 
@@ -13,7 +13,7 @@ class Search extends cdk.Stack {
     super(app, 'search');
     const availabilityZones = [0, 1, 2].map((number) => cdk.Fn.select(number, cdk.Fn.getAzs()));
     const vpc = new ec2.Vpc(this, 'Vpc', { availabilityZones, natGateways: 3 });
-    // Without it every image pull, and every backup with Store=s3, is billed by the NAT gateways.
+    // Without this endpoint, the NAT gateways bill every image pull and, with Store=s3, every backup.
     vpc.addGatewayEndpoint('S3', { service: ec2.GatewayVpcEndpointAwsService.S3 });
     const [first, second, third] = vpc.privateSubnets;
     const qdrant = new CfnInclude(this, 'Qdrant', {
@@ -28,7 +28,7 @@ class Search extends cdk.Stack {
         ClientCidr: vpc.vpcCidrBlock,
       },
     });
-    // Tasks start when their way out is there, and end before it goes.
+    // Tasks need outbound access from before they start until after they stop.
     qdrant.getResource('Service').node.addDependency(vpc.internetConnectivityEstablished);
   }
 }

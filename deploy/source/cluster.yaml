@@ -1,20 +1,20 @@
 AWSTemplateFormatVersion: '2010-09-09'
 Description: >-
-  A Qdrant cluster that looks after itself: one ECS service of identical Fargate tasks behind a load balancer.
-  How to use it: deploy/README.md.
+  Self-managing Qdrant cluster on ECS Fargate, behind a load balancer.
+  See deploy/README.md.
 
 Metadata:
   AWS::CloudFormation::Interface:
     ParameterGroups:
-      - Label: {default: What runs}
+      - Label: {default: Tasks}
         Parameters: [Image, Architecture, State, Tasks, Size, Disk, VolumeSize, Variables]
-      - Label: {default: Where}
+      - Label: {default: Network}
         Parameters: [Vpc, SubnetA, SubnetB, SubnetC, PublicAddresses, DirectSecurityGroup, NamespaceId, NamespaceName]
       - Label: {default: Load balancer}
         Parameters: [CertificateArn, DomainName, HostedZoneId, ClientCidr, ClientPrefixList, PublicSubnets, WebAclArn, Grpc, Tls, IdleTimeout, AccessLogBucket, DeletionProtection]
       - Label: {default: Backups}
         Parameters: [Store, BackupInterval, FileSystemId, BucketName, ReplicaRegion, ReplicaBucket]
-      - Label: {default: Operation}
+      - Label: {default: Operations}
         Parameters: [GracePeriod, Shell, LogDays, AlarmEmail, AlarmTopicArn]
       - Label: {default: Secrets and keys}
         Parameters: [ApiKeySecretArn, AltApiKeySecretArn, ReadOnlyKeySecretArn, BackupPasswordSecretArn, PreviousBackupPasswordSecretArn, KmsKeyArn, PermissionsBoundary]
@@ -22,147 +22,147 @@ Metadata:
 Parameters:
   State:
     Type: String
-    Description: When stopped, the tasks make a final backup and end; when running again, they restore it.
+    Description: Run or stop the cluster. Stopping makes a final backup, and running again restores it.
     Default: running
     AllowedValues: [running, stopped]
   Tasks:
     Type: String
-    Description: How many tasks the cluster has. Multiples of three survive the loss of an Availability Zone best.
+    Description: Number of tasks. Multiples of three best survive the loss of an Availability Zone.
     Default: '6'
     AllowedValues: ['3', '5', '6', '7', '9', '12', '15', '18', '21', '24', '27', '30']
   Size:
     Type: String
-    Description: vCPUs and memory in GB of each task. Collections are held in three copies.
+    Description: vCPUs x GB of memory per task. Each shard has three replicas.
     Default: 2x16
     AllowedValues: [1x8, 2x8, 2x16, 4x30, 8x60, 16x120]
   Disk:
     Type: Number
-    Description: Disk of each task in GiB. Holds its copies, and twice the largest shard while backups are verified.
+    Description: GiB of disk per task. Must hold its replicas, plus twice the largest shard for backup verification.
     Default: 50
     MinValue: 21
     MaxValue: 200
   VolumeSize:
     Type: Number
-    Description: GiB of an EBS volume that holds the replicas of each task instead of Disk. 0 for none.
+    Description: GiB of an EBS volume per task, which holds the replicas instead of Disk. 0 for none.
     Default: 0
     MinValue: 0
     MaxValue: 16384
 
   SubnetA:
     Type: AWS::EC2::Subnet::Id
-    Description: A private subnet in the first Availability Zone, with a way to ECR, ECS, CloudWatch Logs and Secrets Manager.
+    Description: Private subnet in zone 1. Needs a route to ECR, ECS, CloudWatch Logs and Secrets Manager.
   SubnetB:
     Type: AWS::EC2::Subnet::Id
-    Description: The same in the second Availability Zone.
+    Description: Private subnet in zone 2.
   SubnetC:
     Type: AWS::EC2::Subnet::Id
-    Description: The same in the third Availability Zone.
+    Description: Private subnet in zone 3.
   ClientCidr:
     Type: String
-    Description: The addresses that may reach the load balancer, such as the range of the VPC.
+    Description: Client address range. Only these addresses, such as the VPC's range, can reach the load balancer.
     Default: 10.0.0.0/8
     AllowedPattern: '([0-9]{1,3}\.){3}[0-9]{1,3}/[0-9]{1,2}'
   ClientPrefixList:
     Type: String
-    Description: A managed prefix list with more such addresses.
+    Description: Managed prefix list with more client addresses.
     Default: ''
     AllowedPattern: '|pl-[0-9a-f]+'
   DirectSecurityGroup:
     Type: String
-    Description: A security group whose members reach the tasks directly, such as Prometheus.
+    Description: Security group whose members can reach the tasks directly, such as Prometheus.
     Default: ''
     AllowedPattern: '|sg-[0-9a-f]+'
   PublicSubnets:
     Type: String
-    Description: Public subnets, separated by commas, for an internet-facing load balancer. Empty for an internal one. Never change it later.
+    Description: Public subnets for the load balancer (immutable). Comma-separated. Leave empty for an internal load balancer.
     Default: ''
     AllowedPattern: '|subnet-[0-9a-f]+(,subnet-[0-9a-f]+)+'
   WebAclArn:
     Type: String
-    Description: A web ACL of AWS WAF for the load balancer.
+    Description: AWS WAF web ACL for the load balancer.
     Default: ''
     AllowedPattern: '|arn:.+:regional/webacl/.+'
   AccessLogBucket:
     Type: String
-    Description: A bucket for the access logs of the load balancer.
+    Description: S3 bucket for the load balancer's access logs.
     Default: ''
     AllowedPattern: '|[a-z0-9.-]+'
   IdleTimeout:
     Type: String
-    Description: How many seconds the load balancer waits for a response.
+    Description: Idle timeout of the load balancer, in seconds.
     Default: '60'
     AllowedValues: ['60', '300', '3600']
   DeletionProtection:
     Type: String
-    Description: Whether the load balancer is protected from deletion.
+    Description: Enable deletion protection on the load balancer.
     Default: 'false'
     AllowedValues: ['false', 'true']
 
   CertificateArn:
     Type: String
-    Description: A certificate in ACM for the load balancer. Empty when HostedZoneId is given, then one is made.
+    Description: ACM certificate. Leave empty to have one created for DomainName in HostedZoneId.
     Default: ''
     AllowedPattern: '|arn:aws[a-z-]*:acm:[a-z0-9-]+:[0-9]{12}:certificate/[0-9a-f-]{36}'
-    ConstraintDescription: must be empty or the ARN of a certificate in ACM
+    ConstraintDescription: must be empty or the ARN of an ACM certificate
   DomainName:
     Type: String
-    Description: The DNS name under which clients reach the cluster. Empty for the load balancer's own name.
+    Description: DNS name for clients. Leave empty to use the load balancer's own name.
     Default: ''
     AllowedPattern: '|([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]{2,63}'
-    ConstraintDescription: must be empty or a DNS name in lower case
+    ConstraintDescription: must be empty or a lowercase DNS name
   HostedZoneId:
     Type: String
-    Description: The public hosted zone in Route 53 that gets DomainName and proves the certificate. Empty for none.
+    Description: Public Route 53 zone of DomainName. The stack adds the DNS record and validates the certificate there. Optional.
     Default: ''
     AllowedPattern: '|Z[A-Z0-9]{1,31}'
-    ConstraintDescription: must be empty or the id of a hosted zone
+    ConstraintDescription: must be empty or a hosted zone ID
   Grpc:
     Type: String
-    Description: Whether gRPC clients are served, at ports 443 and 6334.
+    Description: Serve gRPC. Uses ports 443 and 6334.
     Default: 'off'
     AllowedValues: ['off', 'on']
   Tls:
     Type: String
-    Description: Whether tasks speak TLS with each other and the load balancer, too. It cannot be changed later.
+    Description: TLS inside the VPC (immutable). Encrypts traffic between tasks, and from the load balancer to the tasks.
     Default: 'off'
     AllowedValues: ['off', 'on']
 
   Store:
     Type: String
-    Description: Where the cluster keeps its records and backups, EFS or S3. It cannot be changed later.
+    Description: Backup store (immutable). Also holds the cluster's own records.
     Default: efs
     AllowedValues: [efs, s3]
   BackupInterval:
     Type: String
-    Description: How often all collections are backed up. A loss of every task costs what was written since.
+    Description: Time between backups. Losing all tasks loses the writes since the last backup.
     Default: 15m
     AllowedValues: [5m, 10m, 15m, 30m, 1h, 2h, 4h, 6h, 12h, 24h]
   BucketName:
     Type: String
-    Description: With Store=s3, a bucket to use, such as a replica. Empty for a new one. Never change it later.
+    Description: Existing bucket for Store=s3 (immutable), such as a replica. Leave empty to create one.
     Default: ''
     AllowedPattern: '|[a-z0-9.-]+'
   ReplicaBucket:
     Type: String
-    Description: With Store=s3, a versioned bucket in ReplicaRegion that gets a replica.
+    Description: Versioned bucket in ReplicaRegion that the store is replicated to. Requires Store=s3.
     Default: ''
     AllowedPattern: '|[a-z0-9.-]+'
   ReplicaRegion:
     Type: String
-    Description: The region that gets a replica of the new store and of the API key. Empty for none.
+    Description: Disaster recovery region. A newly created store and the generated API key are replicated there. Optional.
     Default: ''
     AllowedPattern: '|[a-z]{2}(-[a-z]+)+-[0-9]'
     ConstraintDescription: must be empty or a region such as eu-west-1
 
   GracePeriod:
     Type: Number
-    Description: Seconds in which ECS ignores the health checks of a new task. By default endless; the cluster replaces failed tasks itself.
+    Description: Health check grace period in seconds. Unlimited by default, because the cluster replaces failed tasks itself.
     Default: 2147483647
     MinValue: 600
     MaxValue: 2147483647
   Shell:
     Type: String
-    Description: Whether ECS Exec opens a shell in tasks. It needs a root file system that can be written to.
+    Description: Enable ECS Exec. Makes the root file system writable.
     Default: 'off'
     AllowedValues: ['off', 'on']
 
@@ -172,36 +172,36 @@ Rules:
       - Assert: !Or
           - !Not [!Equals [!Ref CertificateArn, '']]
           - !Not [!Equals [!Ref HostedZoneId, '']]
-        AssertDescription: Give CertificateArn, or HostedZoneId together with DomainName.
+        AssertDescription: Set CertificateArn, or HostedZoneId and DomainName.
   HostedZone:
     RuleCondition: !Not [!Equals [!Ref HostedZoneId, '']]
     Assertions:
       - Assert: !Not [!Equals [!Ref DomainName, '']]
-        AssertDescription: HostedZoneId needs a DomainName in that zone.
+        AssertDescription: HostedZoneId requires DomainName.
   FileSystem:
     RuleCondition: !Not [!Equals [!Ref FileSystemId, '']]
     Assertions:
       - Assert: !And [!Equals [!Ref Store, efs], !Equals [!Ref ReplicaRegion, '']]
-        AssertDescription: FileSystemId needs Store=efs, and is replicated where it was made.
+        AssertDescription: FileSystemId requires Store=efs and excludes ReplicaRegion.
   Replica:
     RuleCondition: !Equals [!Ref Store, s3]
     Assertions:
       - Assert: !Or [!Equals [!Ref ReplicaRegion, ''], !Not [!Equals [!Ref ReplicaBucket, '']]]
-        AssertDescription: With Store=s3, ReplicaRegion needs ReplicaBucket (cluster-full.yaml).
-  # S3 replicates what KMS encrypts only with a second key in the other region.
+        AssertDescription: With Store=s3, ReplicaRegion requires ReplicaBucket (cluster-full.yaml).
+  # Replicating KMS-encrypted objects would need a second key in the destination region.
   BucketKey:
     RuleCondition: !Not [!Equals [!Ref ReplicaBucket, '']]
     Assertions:
       - Assert: !And [!Equals [!Ref KmsKeyArn, ''], !Not [!Equals [!Ref ReplicaRegion, '']]]
-        AssertDescription: ReplicaBucket needs ReplicaRegion, and excludes KmsKeyArn.
+        AssertDescription: ReplicaBucket requires ReplicaRegion and excludes KmsKeyArn.
   Bucket:
     RuleCondition: !Or [!Not [!Equals [!Ref BucketName, '']], !Not [!Equals [!Ref ReplicaBucket, '']]]
     Assertions:
       - Assert: !And [!Equals [!Ref Store, s3], !Or [!Equals [!Ref BucketName, ''], !Equals [!Ref ReplicaBucket, '']]]
-        AssertDescription: BucketName and ReplicaBucket need Store=s3, and exclude each other.
+        AssertDescription: BucketName and ReplicaBucket require Store=s3 and exclude each other.
 
 Mappings:
-  # MaximumPercent has room for one task more than wanted, so that ECS starts a successor before it stops anybody.
+  # MaximumPercent allows one extra task, so ECS starts a replacement before it stops an old task.
   Counts:
     '3': {MaximumPercent: 134}
     '5': {MaximumPercent: 120}
@@ -215,7 +215,7 @@ Mappings:
     '24': {MaximumPercent: 105}
     '27': {MaximumPercent: 104}
     '30': {MaximumPercent: 104}
-  # Qdrant keeps a connection longer than the balancer, which would otherwise send a request into one that is closing.
+  # Qdrant's keep-alive must exceed the load balancer's idle timeout, or requests can hit a closing connection.
   Idle:
     '60': {KeepAlive: '75'}
     '300': {KeepAlive: '315'}
@@ -251,7 +251,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_336
-            comment: The root is read-only unless Shell is on, which needs it to be writable.
+            comment: The root file system is read-only unless Shell is on. ECS Exec needs it to be writable.
     Properties:
       Family: !Sub '${AWS::StackName}-qdrant'
       RequiresCompatibilities: [FARGATE]
@@ -278,9 +278,9 @@ Resources:
         - Name: qdrant
           Image: !Ref Image
           Essential: true
-          # ECS makes an EBS volume writable for the user that is named here.
+          # ECS makes an EBS volume writable for this user.
           User: '1000:1000'
-          # `env` replaces itself with the entrypoint, which so stays PID 1.
+          # `env` execs the entrypoint, so the entrypoint is still PID 1.
           EntryPoint: !If [HasVariables, !Split [' ', !Sub '/usr/bin/env ${Variables} /qdrant/entrypoint'], !Ref AWS::NoValue]
           PortMappings:
             - ContainerPort: 6333
@@ -288,19 +288,19 @@ Resources:
             - ContainerPort: 6335
             - ContainerPort: 6336
           Environment:
-            # Part of every record in the store: a restore in another stack needs the same.
+            # Recorded in the store, so a stack that restores these backups must use the same name.
             - {Name: ENTRYPOINT_SERVICE, Value: qdrant}
             - Name: ENTRYPOINT_DNS_NAME
               Value: !If [NewNamespace, !Sub 'qdrant.${AWS::StackName}.internal', !Sub '${AWS::StackName}.${NamespaceName}']
             - Name: ENTRYPOINT_STORE
               Value: !If [OnEfs, 'file:///qdrant/snapshots/.cluster', !Sub ['s3://${Name}/cluster', {Name: !If [HasBucket, !Ref BucketName, !Ref Bucket]}]]
             - {Name: ENTRYPOINT_BACKUP_INTERVAL, Value: !Ref BackupInterval}
-            # What the alarms and the dashboard below are made from.
+            # Emits the metrics that the alarms and the dashboard use.
             - {Name: ENTRYPOINT_CLOUDWATCH, Value: 1m}
             - {Name: ENTRYPOINT_CLOUDWATCH_NAMESPACE, Value: !Ref AWS::StackName}
-            # The same as StopTimeout.
+            # Must equal StopTimeout.
             - {Name: ENTRYPOINT_STOP_TIMEOUT, Value: 120s}
-            # The longest that ECS grants. It renews none while more tasks are protected than desired.
+            # The maximum. ECS does not renew protection while more tasks are protected than desired.
             - {Name: ENTRYPOINT_PROTECTION_MINUTES, Value: '2880'}
             - {Name: QDRANT__SERVICE__HTTP_KEEP_ALIVE_TIMEOUT_SEC, Value: !FindInMap [Idle, !Ref IdleTimeout, KeepAlive]}
             - {Name: QDRANT__SERVICE__HTTP_CLIENT_REQUEST_TIMEOUT_SEC, Value: '75'}
@@ -313,7 +313,7 @@ Resources:
             - !If [HasReadOnlyKey, {Name: QDRANT__SERVICE__READ_ONLY_API_KEY, ValueFrom: !Ref ReadOnlyKeySecretArn}, !Ref AWS::NoValue]
             - !If [HasPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD, ValueFrom: !Ref BackupPasswordSecretArn}, !Ref AWS::NoValue]
             - !If [HasPreviousPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS, ValueFrom: !Ref ActivePreviousPassword}, !Ref AWS::NoValue]
-          # Says that PID 1 is alive, and nothing about quorum or load.
+          # Checks only that the entrypoint is alive, not quorum or load.
           HealthCheck:
             Command: [CMD, /qdrant/entrypoint, health]
             Interval: 10
@@ -335,11 +335,11 @@ Resources:
               awslogs-group: !Ref Logs
               awslogs-region: !Ref AWS::Region
               awslogs-stream-prefix: task
-              # A log driver that blocks would stop the task.
+              # A blocking log driver would stall the task.
               mode: non-blocking
               max-buffer-size: 25m
 
-  # No secret. As a variable of the task definition, another number would replace every task.
+  # Not confidential. It is a secret because changing a variable in the task definition would replace every task.
   TaskCount:
     Type: AWS::SecretsManager::Secret
     Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: It holds the number of tasks.}]}}
@@ -349,15 +349,15 @@ Resources:
 
   Service:
     Type: AWS::ECS::Service
-    # A target group without a listener is refused.
+    # ECS rejects a target group that has no listener.
     DependsOn: [Listener, StatusRule]
     Metadata:
-      # DependsOn for what is not always there.
+      # Acts as DependsOn for a conditional resource.
       After: !If [HasGrpc, !Ref GrpcListener, '']
       checkov:
         skip:
           - id: CKV_AWS_333
-            comment: Off unless PublicAddresses asks for it; the security groups let nobody in from outside.
+            comment: Off unless PublicAddresses is ENABLED. The security groups block outside traffic.
     Properties:
       Cluster: !Ref Cluster
       TaskDefinition: !Ref TaskDefinition
@@ -368,7 +368,7 @@ Resources:
       DeploymentConfiguration:
         MinimumHealthyPercent: 100
         MaximumPercent: !FindInMap [Counts, !Ref Tasks, MaximumPercent]
-        # The breaker counts tasks that do not start, the alarm one that runs and never serves.
+        # The circuit breaker catches tasks that fail to start. The alarm catches a task that runs but is never ready.
         DeploymentCircuitBreaker:
           Enable: true
           Rollback: true
@@ -402,7 +402,7 @@ Resources:
           - {ContainerName: qdrant, ContainerPort: 6334, TargetGroupArn: !Ref GrpcTargets}
           - !Ref AWS::NoValue
 
-  # The balancer stands for the mount targets, the task definition for the roles and the access point.
+  # Balancer implies the mount targets, and TaskDefinition implies the roles and the access point.
   DeletionGate:
     DependsOn: [Cluster, TaskDefinition, Balancer, AmongTasksRest, AmongTasksPeers, FinalBackups, NoFinalBackup, AlarmsPolicy]
     Metadata:
@@ -412,7 +412,7 @@ Resources:
     Properties:
       ReplicaRegions: !If [HasReplica, [{Region: !Ref ReplicaRegion}], !Ref AWS::NoValue]
 
-  # Who may reach whom
+  # Security groups. Changing a GroupDescription replaces the group.
 
   BalancerGroup:
     Type: AWS::EC2::SecurityGroup
@@ -453,13 +453,13 @@ Resources:
 
   AmongTasksRest:
     Type: AWS::EC2::SecurityGroupIngress
-    Properties: {GroupId: !Ref TaskGroup, SourceSecurityGroupId: !Ref TaskGroup, IpProtocol: tcp, FromPort: 6333, ToPort: 6333, Description: A task asks another's Qdrant}
+    Properties: {GroupId: !Ref TaskGroup, SourceSecurityGroupId: !Ref TaskGroup, IpProtocol: tcp, FromPort: 6333, ToPort: 6333, Description: REST between tasks}
 
   AmongTasksPeers:
     Type: AWS::EC2::SecurityGroupIngress
-    Properties: {GroupId: !Ref TaskGroup, SourceSecurityGroupId: !Ref TaskGroup, IpProtocol: tcp, FromPort: 6335, ToPort: 6336, Description: Raft and the entrypoints}
+    Properties: {GroupId: !Ref TaskGroup, SourceSecurityGroupId: !Ref TaskGroup, IpProtocol: tcp, FromPort: 6335, ToPort: 6336, Description: Raft and control port}
 
-  # Where records and backups are kept
+  # The store
 
   FileSystem:
     Type: AWS::EFS::FileSystem
@@ -471,7 +471,7 @@ Resources:
       KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
       PerformanceMode: generalPurpose
       ThroughputMode: elastic
-      # With a policy nobody mounts it without IAM; the rights are those of the task role.
+      # Any file system policy disables anonymous mounts, so access comes only from the task role.
       FileSystemPolicy:
         Version: '2012-10-17'
         Statement:
@@ -537,9 +537,9 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_18
-            comment: Only the tasks read it; CloudTrail logs access where that is wanted.
+            comment: Only the tasks read it. CloudTrail can log access if required.
           - id: CKV_AWS_21
-            comment: Backups are never overwritten, and what is deleted is not needed any more.
+            comment: Backups are never overwritten, and only expired ones are deleted.
     Properties:
       BucketEncryption:
         ServerSideEncryptionConfiguration:
@@ -565,7 +565,7 @@ Resources:
         RestrictPublicBuckets: true
       LifecycleConfiguration:
         Rules:
-          # What a killed task has uploaded is invisible and is paid for.
+          # The incomplete uploads of a killed task are invisible, but billed.
           - Id: unfinished-uploads
             Status: Enabled
             AbortIncompleteMultipartUpload: {DaysAfterInitiation: 1}
@@ -586,7 +586,7 @@ Resources:
             Resource: [!GetAtt Bucket.Arn, !Sub '${Bucket.Arn}/*']
             Condition: {Bool: {'aws:SecureTransport': 'false'}}
 
-  # What the tasks may do
+  # IAM roles
 
   TaskRole:
     Type: AWS::IAM::Role
@@ -663,7 +663,7 @@ Resources:
       AssumeRolePolicyDocument:
         Statement: [{Effect: Allow, Principal: {Service: s3.amazonaws.com}, Action: 'sts:AssumeRole'}]
 
-  # Apart from its role, which the bucket names.
+  # Separate from its role to avoid a circular dependency: the bucket refers to the role.
   ReplicationRights:
     Type: AWS::IAM::Policy
     Condition: HasReplicaBucket
@@ -695,7 +695,7 @@ Resources:
               - ssmmessages:CreateDataChannel
               - ssmmessages:OpenControlChannel
               - ssmmessages:OpenDataChannel
-            # These four know no resources.
+            # These actions do not support resource-level permissions.
             Resource: '*'
 
   # The load balancer
@@ -703,14 +703,14 @@ Resources:
   Balancer:
     Type: AWS::ElasticLoadBalancingV2::LoadBalancer
     Metadata:
-      # The service follows the balancer, whose creation gives the file system's DNS name the 90 s that it needs.
+      # The service waits for the load balancer, whose creation covers the 90 s that EFS DNS needs to propagate.
       After: !If [OnEfs, [!Ref MountTargetA, !Ref MountTargetB, !Ref MountTargetC], '']
       checkov:
         skip:
           - id: CKV_AWS_91
-            comment: AccessLogBucket switches them on.
+            comment: Set AccessLogBucket to enable access logs.
           - id: CKV_AWS_150
-            comment: DeletionProtection switches it on.
+            comment: Set DeletionProtection to enable it.
     Properties:
       Type: application
       Scheme: !If [IsPublic, internet-facing, internal]
@@ -744,13 +744,13 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_378
-            comment: HTTPS where Tls is on.
+            comment: Uses HTTPS when Tls is on.
     Properties:
       VpcId: !Ref Vpc
       TargetType: ip
       Protocol: !If [HasTls, HTTPS, HTTP]
       Port: 6333
-      # Ready is what the entrypoint says. The times are the shortest that AWS allows: a dead task gets requests for 12 s.
+      # These are the fastest checks that AWS allows: a dead task still gets requests for 12 s.
       HealthCheckProtocol: !If [HasTls, HTTPS, HTTP]
       HealthCheckPort: '6336'
       HealthCheckPath: /readyz
@@ -760,8 +760,8 @@ Resources:
       UnhealthyThresholdCount: 2
       TargetGroupAttributes:
         - {Key: deregistration_delay.timeout_seconds, Value: '15'}
-        # Until a check notices it, a task that answers with errors gets fewer requests. By the number of open ones it would
-        # get most of them, because it is the quickest.
+        # Sends fewer requests to a failing task before the health check notices. Least outstanding requests would
+        # send it the most, because errors return fastest.
         - {Key: load_balancing.algorithm.type, Value: weighted_random}
         - {Key: load_balancing.algorithm.anomaly_mitigation, Value: 'on'}
 
@@ -770,7 +770,7 @@ Resources:
     Properties:
       ListenerArn: !Ref Listener
       Priority: 1
-      # The page, and the entrypoint's routes, which all need the key. None of these paths is Qdrant's.
+      # The status page and the entrypoint's API, which requires the key. Qdrant uses none of these paths.
       Conditions: [{Field: path-pattern, PathPatternConfig: {Values: [/status, /v1/*]}}]
       Actions: [{Type: forward, TargetGroupArn: !Ref StatusTargets}]
 
@@ -780,7 +780,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_378
-            comment: HTTPS where Tls is on.
+            comment: Uses HTTPS when Tls is on.
     Properties:
       VpcId: !Ref Vpc
       TargetType: ip
@@ -822,7 +822,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_378
-            comment: HTTPS where Tls is on.
+            comment: Uses HTTPS when Tls is on.
     Properties:
       VpcId: !Ref Vpc
       TargetType: ip
@@ -856,7 +856,7 @@ Resources:
       Type: A
       AliasTarget: {DNSName: !GetAtt Balancer.DNSName, HostedZoneId: !GetAtt Balancer.CanonicalHostedZoneID}
 
-  # Who is told
+  # Alarms and dashboard
 
   FinalBackups:
     Type: AWS::Logs::MetricFilter
@@ -868,7 +868,7 @@ Resources:
   NoFinalBackup:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: Tasks stopped without a complete final backup. The log says what is missing.
+      AlarmDescription: Tasks stopped without a complete final backup.
       Namespace: !Ref AWS::StackName
       MetricName: no_final_backup
       Statistic: Sum
@@ -878,15 +878,15 @@ Resources:
       Threshold: 0
       TreatMissingData: notBreaching
 
-  # These two are created after the service is ready, so that its start raises neither.
+  # Created after the service is ready, so that they do not fire during the first start.
   QdrantNoTaskAnswers: {Condition: IsRunning, DependsOn: Service}
   QdrantNoTaskReady: {DependsOn: Service}
 
-  # It rolls a deployment back. During a restore too few tasks are ready to raise it; a repair holds new tasks back.
+  # Triggers a rollback. It stays quiet during a restore (too few ready tasks) and a repair (which delays new tasks).
   NewTaskAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: A new task has not become ready for 8 minutes, while the others are. A running deployment is rolled back.
+      AlarmDescription: A new task has been unready for 8 minutes. Any running deployment rolls back.
       Metrics:
         - {Id: stuck, Expression: !Sub 'IF(ready >= ${Tasks} AND FILL(short, 0) == 0, unready, 0)'}
         - Id: short
@@ -924,8 +924,8 @@ Resources:
     Condition: HasReplica
     DependsOn: Service
     Properties:
-      AlarmDescription: The replica of the store in the other region is over 30 minutes behind (EFS), or replication fails (S3).
-      # A query, because CloudFormation does not know the replica's id, which is a dimension.
+      AlarmDescription: Store replication is over 30 minutes behind (EFS) or failing (S3).
+      # Uses a query because the replica's ID is a metric dimension, and CloudFormation does not know it.
       Metrics:
         - Id: lag
           Period: 300
@@ -941,7 +941,7 @@ Resources:
   CertificateAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: The certificate of the load balancer expires within 14 days.
+      AlarmDescription: The load balancer's certificate expires within 14 days.
       Namespace: AWS/CertificateManager
       MetricName: DaysToExpiry
       Dimensions: [{Name: CertificateArn, Value: !If [MakesCertificate, !Ref Certificate, !Ref CertificateArn]}]
@@ -956,7 +956,7 @@ Resources:
     Condition: IsRunning
     DependsOn: Service
     Properties:
-      AlarmDescription: For 15 minutes fewer tasks were ready than are wanted.
+      AlarmDescription: Fewer tasks than desired have been ready for 15 minutes.
       Namespace: AWS/ApplicationELB
       MetricName: HealthyHostCount
       Dimensions:
@@ -973,7 +973,7 @@ Resources:
     Type: AWS::CloudWatch::Alarm
     DependsOn: Service
     Properties:
-      AlarmDescription: For 3 of 5 minutes the load balancer itself answered requests with an error, because no task did.
+      AlarmDescription: The load balancer returned 5xx in 3 of 5 minutes because no task responded.
       Namespace: AWS/ApplicationELB
       MetricName: HTTPCode_ELB_5XX_Count
       Dimensions: [{Name: LoadBalancer, Value: !GetAtt Balancer.LoadBalancerFullName}]
@@ -995,43 +995,43 @@ Resources:
           {"type": "metric", "width": 12, "properties": {"title": "Requests and errors", "region": "${AWS::Region}", "period": 60, "stat": "Sum",
             "metrics": [["AWS/ApplicationELB", "RequestCount", "LoadBalancer", "${Balancer.LoadBalancerFullName}"],
               [".", "HTTPCode_Target_5XX_Count", ".", "."], [".", "HTTPCode_ELB_5XX_Count", ".", "."]]}},
-          {"type": "metric", "width": 12, "properties": {"title": "Response time, 99 of 100", "region": "${AWS::Region}", "period": 60, "stat": "p99",
+          {"type": "metric", "width": 12, "properties": {"title": "Response time, p99", "region": "${AWS::Region}", "period": 60, "stat": "p99",
             "metrics": [["AWS/ApplicationELB", "TargetResponseTime", "LoadBalancer", "${Balancer.LoadBalancerFullName}"]]}},
-          {"type": "metric", "width": 12, "properties": {"title": "Processor and memory of the tasks, percent", "region": "${AWS::Region}", "period": 60, "stat": "Maximum",
+          {"type": "metric", "width": 12, "properties": {"title": "CPU and memory, percent", "region": "${AWS::Region}", "period": 60, "stat": "Maximum",
             "metrics": [["AWS/ECS", "CPUUtilization", "ClusterName", "${Cluster}", "ServiceName", "${Service.Name}"], [".", "MemoryUtilization", ".", ".", ".", "."]]}},
-          {"type": "metric", "width": 12, "properties": {"title": "Shards without all copies, and silent nodes", "region": "${AWS::Region}", "period": 60, "stat": "Maximum",
+          {"type": "metric", "width": 12, "properties": {"title": "Degraded shards, unreachable nodes", "region": "${AWS::Region}", "period": 60, "stat": "Maximum",
             "metrics": [["${AWS::StackName}", "entrypoint_shards_incomplete"], [".", "entrypoint_shards_unavailable"], [".", "entrypoint_nodes_silent"]]}},
-          {"type": "metric", "width": 12, "properties": {"title": "Age of the newest backup, seconds", "region": "${AWS::Region}", "period": 60, "stat": "Maximum",
+          {"type": "metric", "width": 12, "properties": {"title": "Newest backup age, seconds", "region": "${AWS::Region}", "period": 60, "stat": "Maximum",
             "metrics": [["${AWS::StackName}", "entrypoint_set_age_seconds"]]}},
-          {"type": "metric", "width": 12, "properties": {"title": "Free disk of the fullest task, bytes", "region": "${AWS::Region}", "period": 60, "stat": "Minimum",
+          {"type": "metric", "width": 12, "properties": {"title": "Lowest free disk, bytes", "region": "${AWS::Region}", "period": 60, "stat": "Minimum",
             "metrics": [["${AWS::StackName}", "kubelet_volume_stats_available_bytes"]]}},
-          {"type": "metric", "width": 12, "properties": {"title": "Canary, seconds", "region": "${AWS::Region}", "period": 60, "stat": "Maximum",
+          {"type": "metric", "width": 12, "properties": {"title": "Canary duration, seconds", "region": "${AWS::Region}", "period": 60, "stat": "Maximum",
             "metrics": [["${AWS::StackName}", "entrypoint_canary_duration_seconds"]]}},
-          {"type": "log", "width": 24, "properties": {"title": "What a person must look at", "region": "${AWS::Region}", "view": "table",
+          {"type": "log", "width": 24, "properties": {"title": "Critical alarms", "region": "${AWS::Region}", "view": "table",
             "query": "SOURCE '${Logs}' | filter event = 'alarm' | sort @timestamp desc | limit 50"}}
         ]}
 
 Outputs:
   Url:
-    Description: Where clients reach the cluster.
+    Description: Endpoint for clients.
     Value: !Sub
       - https://${Host}
       - Host: !If [HasDomain, !Ref DomainName, !GetAtt Balancer.DNSName]
   StatusUrl:
-    Description: The page that shows how the cluster is. It asks for the API key.
+    Description: Status page. Requires the API key.
     Value: !Sub
       - https://${Host}/status
       - Host: !If [HasDomain, !Ref DomainName, !GetAtt Balancer.DNSName]
   DashboardUrl:
-    Description: Qdrant's dashboard. It asks for the API key.
+    Description: Qdrant's dashboard. Requires the API key.
     Value: !Sub
       - https://${Host}/dashboard
       - Host: !If [HasDomain, !Ref DomainName, !GetAtt Balancer.DNSName]
   MetricsUrl:
-    Description: The dashboard in CloudWatch.
+    Description: CloudWatch dashboard.
     Value: !Sub 'https://${AWS::Region}.console.aws.amazon.com/cloudwatch/home?region=${AWS::Region}#dashboards/dashboard/${Dashboard}'
   BackupStore:
-    Description: The file system or bucket with records and backups. It stays when the stack is deleted.
+    Description: File system or bucket that holds the backups. Retained when the stack is deleted.
     Value: !If [OnEfs, !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId], !If [HasBucket, !Ref BucketName, !Ref Bucket]]
   LoadBalancerArn: {Value: !Ref Balancer}
   LoadBalancerDnsName: {Value: !GetAtt Balancer.DNSName}

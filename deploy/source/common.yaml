@@ -1,62 +1,62 @@
-# What both templates have. deploy/build.py merges it into each.
+# Shared by all templates. deploy/build.py merges this file into each of them.
 Parameters:
   Image:
     Type: String
-    Description: The image in a private ECR repository, by digest (ACCOUNT.dkr.ecr.REGION.amazonaws.com/NAME@sha256:...).
+    Description: Private ECR image, by digest. Format ACCOUNT.dkr.ecr.REGION.amazonaws.com/NAME@sha256:DIGEST.
     AllowedPattern: '[0-9]{12}\.dkr\.ecr\.[a-z0-9-]+\.amazonaws\.com/[a-z0-9._/-]+@sha256:[0-9a-f]{64}'
-    ConstraintDescription: must be an image in a private ECR repository, named by its sha256 digest
+    ConstraintDescription: must be a private ECR image with a sha256 digest
   Architecture:
     Type: String
-    Description: The processors of the tasks. The image must be built for them.
+    Description: CPU architecture. The image must be built for it.
     Default: X86_64
     AllowedValues: [X86_64, ARM64]
   Variables:
     Type: String
-    Description: More QDRANT__ and ENTRYPOINT_ variables, as NAME=VALUE separated by spaces.
+    Description: Extra environment variables. QDRANT_ and ENTRYPOINT_ variables as NAME=VALUE, separated by spaces. Not for secrets.
     Default: ''
     AllowedPattern: '|(QDRANT_|ENTRYPOINT_)\w+=\S+( (QDRANT_|ENTRYPOINT_)\w+=\S+)*'
   Vpc:
     Type: AWS::EC2::VPC::Id
-    Description: The VPC. It needs DNS support and DNS host names.
+    Description: VPC ID. DNS support and DNS hostnames must be enabled.
   PublicAddresses:
     Type: String
-    Description: ENABLED only in subnets whose way out is an internet gateway. The security groups let nobody in from there.
+    Description: Assign public IPs to tasks. Enable only in subnets that route through an internet gateway. The security groups still block outside traffic.
     Default: DISABLED
     AllowedValues: [DISABLED, ENABLED]
   NamespaceId:
     Type: String
-    Description: A private DNS namespace in Cloud Map. Empty for a new one.
+    Description: Existing private DNS namespace in Cloud Map. Leave empty to create one.
     Default: ''
     AllowedPattern: '|ns-[a-z0-9]+'
   NamespaceName:
     Type: String
-    Description: The DNS name of that namespace.
+    Description: DNS name of the NamespaceId namespace.
     Default: ''
     AllowedPattern: '|[a-z0-9.-]+'
   FileSystemId:
     Type: String
-    Description: An EFS file system with backups to begin from, such as a replica from another region. Empty for a new one. Never change it later.
+    Description: Existing EFS store (immutable). The stack restores its backups, for example from a cross-region replica. Leave empty to create one.
     Default: ''
     AllowedPattern: '|fs-[0-9a-f]{8,40}'
-    ConstraintDescription: must be empty or the id of a file system
+    ConstraintDescription: must be empty or a file system ID
   ApiKeySecretArn:
     Type: String
-    Description: A secret with the API key. Empty for a generated one.
+    Description: Secret with the API key. Leave empty to generate one.
     Default: ''
     AllowedPattern: '|arn:.+:secret:[^:]+'
   AltApiKeySecretArn:
     Type: String
-    Description: A secret with a second API key, for a rotation.
+    Description: Secret with a second API key. Used for key rotation (docs/security.md).
     Default: ''
     AllowedPattern: '|arn:.+:secret:[^:]+'
   ReadOnlyKeySecretArn:
     Type: String
-    Description: A secret with a read-only API key.
+    Description: Secret with a read-only API key.
     Default: ''
     AllowedPattern: '|arn:.+:secret:[^:]+'
   BackupPasswordSecretArn:
     Type: String
-    Description: A secret with the password of the backups. To change it, see README.
+    Description: Secret with the backup password. To add or change it later, see docs/security.md.
     Default: ''
     AllowedPattern: '|arn:.+:secret:[^:]+'
   PreviousBackupPasswordSecretArn:
@@ -66,28 +66,28 @@ Parameters:
     AllowedPattern: '|arn:.+:secret:[^:]+'
   KmsKeyArn:
     Type: String
-    Description: A KMS key for disks, store, secrets, logs and topic. Never change it later.
+    Description: KMS key for disks, store, secrets, logs and topic (immutable).
     Default: ''
     AllowedPattern: '|arn:.+:key/.+'
   PermissionsBoundary:
     Type: String
-    Description: The permissions boundary of all roles.
+    Description: Permissions boundary for all roles.
     Default: ''
     AllowedPattern: '|arn:.+:policy/.+'
   LogDays:
     Type: Number
-    Description: For how many days logs are kept.
+    Description: Log retention in days.
     Default: 30
     AllowedValues: [1, 3, 7, 14, 30, 60, 90, 180, 365]
   AlarmEmail:
     Type: String
-    Description: An address that gets the alarms. Empty for nobody; the topic is there all the same.
+    Description: Email address for alarms. Optional. The SNS topic is created either way.
     Default: ''
     AllowedPattern: '|[^@ ]+@[^@ ]+\.[^@ ]+'
-    ConstraintDescription: must be empty or an e-mail address
+    ConstraintDescription: must be empty or an email address
   AlarmTopicArn:
     Type: String
-    Description: An SNS topic for the alarms. Empty for a new one.
+    Description: Existing SNS topic for alarms. Leave empty to use the stack's own.
     Default: ''
     AllowedPattern: '|arn:.+:sns:.+'
 
@@ -96,7 +96,7 @@ Rules:
     RuleCondition: !Not [!Equals [!Ref NamespaceId, '']]
     Assertions:
       - Assert: !Not [!Equals [!Ref NamespaceName, '']]
-        AssertDescription: NamespaceId needs NamespaceName.
+        AssertDescription: NamespaceId requires NamespaceName.
   PreviousPassword:
     RuleCondition: !Not [!Equals [!Ref PreviousBackupPasswordSecretArn, '']]
     Assertions:
@@ -132,7 +132,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_65
-            comment: Container Insights is paid per metric, and no alarm here needs it.
+            comment: Container Insights is billed per metric, and no alarm needs it.
     Properties:
       ClusterSettings: [{Name: containerInsights, Value: disabled}]
       Configuration: !If
@@ -140,7 +140,7 @@ Resources:
         - ManagedStorageConfiguration: {FargateEphemeralStorageKmsKeyId: !Ref KmsKeyArn}
         - !Ref AWS::NoValue
 
-  # It explains a failed creation or final backup, so it outlives the stack. Its events expire.
+  # Retained so that a failed creation or final backup can be diagnosed. Log events still expire.
   Logs:
     Type: AWS::Logs::LogGroup
     DeletionPolicy: Retain
@@ -149,7 +149,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_158
-            comment: CloudWatch encrypts logs with a key of its own; they hold no data of collections and no key.
+            comment: CloudWatch encrypts logs with its own key. They contain no collection data and no keys.
     Properties:
       RetentionInDays: !Ref LogDays
       KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
@@ -162,17 +162,17 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_149
-            comment: The account's own key for Secrets Manager encrypts it.
+            comment: The AWS managed key for Secrets Manager encrypts it.
     Properties:
-      Description: !Sub 'The API key of ${AWS::StackName}. To change it, see deploy/README.md.'
+      Description: !Sub 'The API key of ${AWS::StackName}. To rotate it, see docs/security.md.'
       GenerateSecretString: {PasswordLength: 48, ExcludePunctuation: true}
       KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
 
-  # Tasks read this copy. If they read the original, a change to it would keep every new task out of the cluster.
-  # Another ApiKeySecretArn gives the copy another name, and so the tasks a new revision.
+  # Tasks read this copy. If they read the original, editing it would lock every new task out of the cluster.
+  # A different ApiKeySecretArn renames the copy, which creates a new task definition revision.
   ActiveApiKey:
     Type: AWS::SecretsManager::Secret
-    Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: KmsKeyArn gives it a key.}]}}
+    Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: Set KmsKeyArn to use a customer managed key.}]}}
     Properties:
       Name: !Sub
         - ${AWS::StackName}/${Source}.copy
@@ -180,11 +180,11 @@ Resources:
       SecretString: !If [HasKey, !Sub '{{resolve:secretsmanager:${ApiKeySecretArn}}}', !Sub '{{resolve:secretsmanager:${ApiKey}}}']
       KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
 
-  # A copy too, which the former revision can still read while a deployment replaces it.
+  # Also a copy, so that the previous revision can still read it during a deployment.
   ActiveAltApiKey:
     Type: AWS::SecretsManager::Secret
     Condition: HasAltKey
-    Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: KmsKeyArn gives it a key.}]}}
+    Metadata: {checkov: {skip: [{id: CKV_AWS_149, comment: Set KmsKeyArn to use a customer managed key.}]}}
     Properties:
       Name: !Sub ['${AWS::StackName}/${Source}.alt', {Source: !Select [6, !Split [':', !Ref AltApiKeySecretArn]]}]
       SecretString: !Sub '{{resolve:secretsmanager:${AltApiKeySecretArn}}}'
@@ -201,8 +201,8 @@ Resources:
       SecretString: !Sub '{{resolve:secretsmanager:${PreviousBackupPasswordSecretArn}}}'
       KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
 
-  # A service counts as deleted while its tasks are still stopping. This group has no rule, and cannot be deleted
-  # before the last task has ended. So whatever it depends on outlasts the final backup.
+  # CloudFormation considers a service deleted while its tasks are still stopping. This empty group cannot be deleted
+  # until the last task is gone, so everything that it depends on outlives the final backup.
   DeletionGate:
     Type: AWS::EC2::SecurityGroup
     Properties:
@@ -215,7 +215,7 @@ Resources:
     Properties:
       Name: !Sub '${AWS::StackName}.internal'
       Vpc: !Ref Vpc
-      # For so long DNS remembers that nobody was there.
+      # The TTL of negative DNS responses.
       Properties: {DnsProperties: {SOA: {TTL: 5}}}
 
   Discovery:
@@ -223,7 +223,7 @@ Resources:
     Properties:
       Name: !If [NewNamespace, qdrant, !Ref AWS::StackName]
       NamespaceId: !If [NewNamespace, !Ref Namespace, !Ref NamespaceId]
-      # No health check: with one, the first healthy task would hide all the others that still form the cluster.
+      # No health check: with one, the first healthy task would hide the others that are still forming the cluster.
       DnsConfig:
         RoutingPolicy: MULTIVALUE
         DnsRecords: [{Type: A, TTL: 5}]
@@ -246,7 +246,7 @@ Resources:
             Statement:
               - Effect: Allow
                 Action: ecr:GetAuthorizationToken
-                # It knows no resources.
+                # This action does not support resource-level permissions.
                 Resource: '*'
               - Effect: Allow
                 Action: [ecr:BatchGetImage, ecr:GetDownloadUrlForLayer]
@@ -276,7 +276,7 @@ Resources:
       checkov:
         skip:
           - id: CKV_AWS_26
-            comment: CloudWatch may not use the account's own key for SNS; alarms hold no data of collections.
+            comment: CloudWatch cannot use the AWS managed key for SNS. Alarms contain no collection data.
     Properties:
       KmsMasterKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
 
@@ -293,7 +293,7 @@ Resources:
             Action: sns:Publish
             Resource: !Ref Alarms
             Condition: {StringEquals: {'aws:SourceAccount': !Ref AWS::AccountId}}
-          # EventBridge is refused by a statement with a condition.
+          # SNS denies EventBridge if this statement has a condition.
           - Sid: events
             Effect: Allow
             Principal: {Service: events.amazonaws.com}
@@ -308,7 +308,7 @@ Resources:
   FailedDeployments:
     Type: AWS::Events::Rule
     Properties:
-      Description: ECS cannot start tasks, or has given a deployment up.
+      Description: ECS cannot start tasks, or a deployment failed.
       EventPattern:
         source: [aws.ecs]
         resources: [!Ref Service]
@@ -319,7 +319,7 @@ Resources:
   RetirementNotices:
     Type: AWS::Events::Rule
     Properties:
-      Description: Fargate will retire tasks. A forced deployment replaces them with a drain.
+      Description: Fargate will retire tasks. Force a deployment to drain them first.
       EventPattern:
         source: [aws.health]
         resources: [{wildcard: !Sub '*${Cluster}*'}]
@@ -328,7 +328,7 @@ Resources:
 
 Outputs:
   ApiKeySecret:
-    Description: The secret that holds the API key.
+    Description: Secret that holds the API key.
     Value: !If [HasKey, !Ref ApiKeySecretArn, !Ref ApiKey]
   ClusterName: {Value: !Ref Cluster}
   ServiceName: {Value: !GetAtt Service.Name}

@@ -1,18 +1,18 @@
 AWSTemplateFormatVersion: '2010-09-09'
 Description: >-
-  One Qdrant on one Fargate task that is stopped in the evening and started in the morning: it makes a final backup when
-  it stops and restores it when it starts. How to use it: deploy/README.md.
+  Single Qdrant node on ECS Fargate that is stopped and started on a schedule. It makes a final backup when
+  it stops, and restores that backup when it starts. See deploy/README.md.
 
 Metadata:
   AWS::CloudFormation::Interface:
     ParameterGroups:
-      - Label: {default: What runs}
+      - Label: {default: Task}
         Parameters: [Image, Architecture, Size, Disk, Variables]
-      - Label: {default: When}
+      - Label: {default: Schedule}
         Parameters: [Start, Stop, TimeZone]
-      - Label: {default: Where}
+      - Label: {default: Network}
         Parameters: [Vpc, SubnetA, SubnetB, PublicAddresses, ClientCidr, NamespaceId, NamespaceName]
-      - Label: {default: Backups and operation}
+      - Label: {default: Backups and operations}
         Parameters: [BackupInterval, FileSystemId, LogDays, AlarmEmail, AlarmTopicArn]
       - Label: {default: Secrets and keys}
         Parameters: [ApiKeySecretArn, AltApiKeySecretArn, ReadOnlyKeySecretArn, BackupPasswordSecretArn, PreviousBackupPasswordSecretArn, KmsKeyArn, PermissionsBoundary]
@@ -20,51 +20,51 @@ Metadata:
 Parameters:
   Size:
     Type: String
-    Description: vCPUs and memory in GB of the task.
+    Description: vCPUs x GB of memory.
     Default: 1x8
     AllowedValues: [1x8, 2x8, 2x16, 4x30, 8x60, 16x120]
   Disk:
     Type: Number
-    Description: Disk of the task in GiB. Holds the data, and twice the largest shard while backups are verified.
+    Description: GiB of disk. Must hold the data, plus twice the largest shard for backup verification.
     Default: 30
     MinValue: 21
     MaxValue: 200
 
   Start:
     Type: String
-    Description: When the task is started, as minute, hour, day of month, month and day of week.
+    Description: Start schedule, as cron fields (minute, hour, day of month, month, day of week).
     Default: 0 7 ? * MON-FRI
     AllowedPattern: '[0-9]{1,2} [0-9]{1,2} [0-9?*/,L-]+ [A-Z0-9*/,-]+ [A-Z0-9?*/,#L-]+'
-    ConstraintDescription: must be five fields of a cron expression of EventBridge Scheduler such as 0 7 ? * MON-FRI
+    ConstraintDescription: must be five EventBridge Scheduler cron fields, such as 0 7 ? * MON-FRI
   Stop:
     Type: String
-    Description: When it is stopped, in the same way.
+    Description: Stop schedule, in the same format as Start.
     Default: 0 19 ? * MON-FRI
     AllowedPattern: '[0-9]{1,2} [0-9]{1,2} [0-9?*/,L-]+ [A-Z0-9*/,-]+ [A-Z0-9?*/,#L-]+'
-    ConstraintDescription: must be five fields of a cron expression of EventBridge Scheduler such as 0 19 ? * MON-FRI
+    ConstraintDescription: must be five EventBridge Scheduler cron fields, such as 0 19 ? * MON-FRI
   TimeZone:
     Type: String
-    Description: The time zone of both, such as Europe/Berlin.
+    Description: Time zone of Start and Stop, such as Europe/Berlin.
     Default: UTC
     AllowedPattern: 'UTC|[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+){1,2}'
-    ConstraintDescription: must be UTC or a name of the time zone database such as Europe/Berlin
+    ConstraintDescription: must be UTC or an IANA time zone such as Europe/Berlin
 
   SubnetA:
     Type: AWS::EC2::Subnet::Id
-    Description: A private subnet in one Availability Zone, with a way to ECR, ECS, CloudWatch Logs and Secrets Manager.
+    Description: Private subnet with a route to ECR, ECS, CloudWatch Logs and Secrets Manager.
   SubnetB:
     Type: AWS::EC2::Subnet::Id
-    Description: The same in another Availability Zone, for the day on which the first one fails.
+    Description: Private subnet in a second Availability Zone, in case the first one fails.
   ClientCidr:
     Type: String
-    Description: The private addresses that may reach Qdrant, such as the range of the VPC.
+    Description: Private address range that can reach Qdrant, such as the VPC's range.
     Default: 10.0.0.0/8
     AllowedPattern: '(10|172\.(1[6-9]|2[0-9]|3[01])|192\.168)(\.[0-9]{1,3}){2,3}/([89]|[12][0-9]|3[0-2])'
     ConstraintDescription: must be a range of private IPv4 addresses such as 10.0.0.0/16
 
   BackupInterval:
     Type: String
-    Description: How often all collections are backed up beside the final backup. A killed task costs what was written since.
+    Description: Time between scheduled backups. If the task is killed, the writes since the last backup are lost.
     Default: 15m
     AllowedValues: [5m, 10m, 15m, 30m, 1h, 2h, 4h, 6h, 12h, 24h]
 
@@ -99,7 +99,7 @@ Resources:
         - Name: qdrant
           Image: !Ref Image
           Essential: true
-          # `env` replaces itself with the entrypoint, which so stays PID 1.
+          # `env` execs the entrypoint, so the entrypoint is still PID 1.
           EntryPoint: !If [HasVariables, !Split [' ', !Sub '/usr/bin/env ${Variables} /qdrant/entrypoint'], !Ref AWS::NoValue]
           PortMappings:
             - ContainerPort: 6333
@@ -108,19 +108,19 @@ Resources:
             - ContainerPort: 6336
           Environment:
             - {Name: ENTRYPOINT_CLUSTER_SIZE, Value: '1'}
-            # Part of every record in the store: a restore in another stack needs the same.
+            # Recorded in the store, so a stack that restores these backups must use the same name.
             - {Name: ENTRYPOINT_SERVICE, Value: qdrant}
-            # By this name the new task of an update finds the old one.
+            # During an update, the new task finds the old one by this name.
             - Name: ENTRYPOINT_DNS_NAME
               Value: !If [NewNamespace, !Sub 'qdrant.${AWS::StackName}.internal', !Sub '${AWS::StackName}.${NamespaceName}']
             - {Name: ENTRYPOINT_STORE, Value: 'file:///qdrant/snapshots/.cluster'}
             - {Name: ENTRYPOINT_BACKUP_INTERVAL, Value: !Ref BackupInterval}
-            # What the alarms below are made from.
+            # Emits the metrics that the alarms use.
             - {Name: ENTRYPOINT_CLOUDWATCH, Value: 1m}
             - {Name: ENTRYPOINT_CLOUDWATCH_NAMESPACE, Value: !Ref AWS::StackName}
-            # The same as StopTimeout: the final backup has to fit into it.
+            # Must equal StopTimeout. The final backup has to finish within it.
             - {Name: ENTRYPOINT_STOP_TIMEOUT, Value: 120s}
-            # The longest that ECS grants. It renews none while more tasks are protected than desired.
+            # The maximum. ECS does not renew protection while more tasks are protected than desired.
             - {Name: ENTRYPOINT_PROTECTION_MINUTES, Value: '2880'}
           Secrets:
             - {Name: QDRANT__SERVICE__API_KEY, ValueFrom: !Ref ActiveApiKey}
@@ -128,7 +128,7 @@ Resources:
             - !If [HasReadOnlyKey, {Name: QDRANT__SERVICE__READ_ONLY_API_KEY, ValueFrom: !Ref ReadOnlyKeySecretArn}, !Ref AWS::NoValue]
             - !If [HasPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD, ValueFrom: !Ref BackupPasswordSecretArn}, !Ref AWS::NoValue]
             - !If [HasPreviousPassword, {Name: ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS, ValueFrom: !Ref ActivePreviousPassword}, !Ref AWS::NoValue]
-          # Says that PID 1 is alive, and nothing about a restore or load: whoever fails it is replaced.
+          # Checks only that the entrypoint is alive, not restores or load, because ECS replaces a task that fails it.
           HealthCheck:
             Command: [CMD, /qdrant/entrypoint, health]
             Interval: 10
@@ -150,25 +150,25 @@ Resources:
               awslogs-group: !Ref Logs
               awslogs-region: !Ref AWS::Region
               awslogs-stream-prefix: task
-              # A log driver that blocks would stop the task.
+              # A blocking log driver would stall the task.
               mode: non-blocking
               max-buffer-size: 25m
 
-  # DesiredCount is left out: an update of the stack keeps what the schedule has set.
+  # DesiredCount is omitted, so that a stack update keeps the count that the schedule has set.
   Service:
     Type: AWS::ECS::Service
     Metadata:
       checkov:
         skip:
           - id: CKV_AWS_333
-            comment: Off unless PublicAddresses asks for it; the security group lets nobody in from outside.
+            comment: Off unless PublicAddresses is ENABLED. The security group blocks outside traffic.
     Properties:
       Cluster: !Ref Cluster
       TaskDefinition: !Ref TaskDefinition
       LaunchType: FARGATE
       PlatformVersion: 1.4.0
       AvailabilityZoneRebalancing: DISABLED
-      # In an update the new task starts first and takes the data over from the old one.
+      # During an update, the new task starts first and takes over the data from the old one.
       DeploymentConfiguration:
         MinimumHealthyPercent: 100
         MaximumPercent: 200
@@ -176,7 +176,7 @@ Resources:
           Enable: true
           Rollback: true
           ThresholdConfiguration: {Type: COUNT, Value: 12}
-        # The breaker does not count a task whose PID 1 runs while its Qdrant does not.
+        # The circuit breaker misses a task whose entrypoint runs but whose Qdrant does not.
         Alarms: {Enable: true, Rollback: true, AlarmNames: [!Ref QdrantQdrantRestarts, !Ref QdrantKeyRefused, !Ref QdrantNotAMember]}
       EnableExecuteCommand: false
       EnableECSManagedTags: true
@@ -192,16 +192,16 @@ Resources:
   DeletionGate:
     DependsOn: [Cluster, TaskDefinition, MountTargetA, MountTargetB, AmongTasks, FailedBackups, FailedBackupAlarm, AlarmsPolicy]
     Metadata:
-      # DependsOn for what is not always there.
+      # Acts as DependsOn for a conditional resource.
       After: !If [HasEmail, !Ref AlarmsByEmail, '']
 
-  # ---- Each day ----
+  # ---- Schedule ----
 
   StartSchedule:
     Type: AWS::Scheduler::Schedule
     Metadata: {checkov: {skip: [{id: CKV_AWS_297, comment: The input holds no secret.}]}}
     Properties:
-      Description: !Sub 'Starts the Qdrant ${AWS::StackName}'
+      Description: !Sub 'Starts Qdrant in ${AWS::StackName}'
       GroupName: !Ref Schedules
       ScheduleExpression: !Sub 'cron(${Start} *)'
       ScheduleExpressionTimezone: !Ref TimeZone
@@ -215,7 +215,7 @@ Resources:
     Type: AWS::Scheduler::Schedule
     Metadata: {checkov: {skip: [{id: CKV_AWS_297, comment: The input holds no secret.}]}}
     Properties:
-      Description: !Sub 'Stops the Qdrant ${AWS::StackName}'
+      Description: !Sub 'Stops Qdrant in ${AWS::StackName}'
       GroupName: !Ref Schedules
       ScheduleExpression: !Sub 'cron(${Stop} *)'
       ScheduleExpressionTimezone: !Ref TimeZone
@@ -231,7 +231,7 @@ Resources:
   ScheduleAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: The schedule could not start or stop the task.
+      AlarmDescription: The schedule failed to start or stop the task.
       Namespace: AWS/Scheduler
       MetricName: TargetErrorCount
       Dimensions: [{Name: ScheduleGroup, Value: !Ref Schedules}]
@@ -246,7 +246,7 @@ Resources:
     Type: AWS::CloudWatch::Alarm
     DependsOn: Service
     Properties:
-      AlarmDescription: The task has run for 30 minutes without becoming ready. Its status page says why.
+      AlarmDescription: The task has been running for 30 minutes without becoming ready.
       Namespace: !Ref AWS::StackName
       MetricName: entrypoint_ready
       Statistic: Maximum
@@ -287,9 +287,9 @@ Resources:
 
   AmongTasks:
     Type: AWS::EC2::SecurityGroupIngress
-    Properties: {GroupId: !Ref TaskGroup, SourceSecurityGroupId: !Ref TaskGroup, IpProtocol: tcp, FromPort: 6333, ToPort: 6336, Description: The old and the new task of an update}
+    Properties: {GroupId: !Ref TaskGroup, SourceSecurityGroupId: !Ref TaskGroup, IpProtocol: tcp, FromPort: 6333, ToPort: 6336, Description: Between the old and new task during an update}
 
-  # ---- Where records and backups are kept ----
+  # ---- The store ----
 
   FileSystem:
     Type: AWS::EFS::FileSystem
@@ -301,7 +301,7 @@ Resources:
       KmsKeyId: !If [HasKms, !Ref KmsKeyArn, !Ref AWS::NoValue]
       PerformanceMode: generalPurpose
       ThroughputMode: elastic
-      # With a policy nobody mounts it without IAM; the rights are those of the task role.
+      # Any file system policy disables anonymous mounts, so access comes only from the task role.
       FileSystemPolicy:
         Version: '2012-10-17'
         Statement:
@@ -342,7 +342,7 @@ Resources:
       SecurityGroupIngress:
         - {IpProtocol: tcp, FromPort: 2049, ToPort: 2049, SourceSecurityGroupId: !Ref TaskGroup, Description: NFS}
 
-  # ---- What the task may do ----
+  # ---- IAM role ----
 
   TaskRole:
     Type: AWS::IAM::Role
@@ -379,9 +379,9 @@ Resources:
                   StringEquals:
                     elasticfilesystem:AccessPointArn: !Sub 'arn:${AWS::Partition}:elasticfilesystem:${AWS::Region}:${AWS::AccountId}:access-point/${AccessPoint}'
 
-  # ---- Who is told ----
+  # ---- Alarms ----
 
-  # A task that does not start tells no figure, as little as one that sleeps.
+  # Metrics cannot detect a failed start, because a task that is stopped by the schedule also reports none.
   FailedStarts:
     Type: AWS::Events::Rule
     Properties:
@@ -402,7 +402,7 @@ Resources:
   FailedBackupAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: The task ended without its final backup. What was written since the newest backup is lost (docs/backups.md).
+      AlarmDescription: The task stopped without a final backup. Writes since the newest backup are lost.
       Namespace: !Sub 'Qdrant/${AWS::StackName}'
       MetricName: FailedFinalBackups
       Statistic: Sum
@@ -414,25 +414,25 @@ Resources:
 
 Outputs:
   Url:
-    Description: Where clients reach Qdrant, from within the VPC.
+    Description: Endpoint for clients inside the VPC.
     Value: !Sub
       - http://${Host}:6333
       - Host: !If [NewNamespace, !Sub 'qdrant.${AWS::StackName}.internal', !Sub '${AWS::StackName}.${NamespaceName}']
   StatusUrl:
-    Description: The page that shows how it is. It asks for the API key.
+    Description: Status page. Requires the API key.
     Value: !Sub
       - http://${Host}:6336
       - Host: !If [NewNamespace, !Sub 'qdrant.${AWS::StackName}.internal', !Sub '${AWS::StackName}.${NamespaceName}']
   DashboardUrl:
-    Description: Qdrant's dashboard. It asks for the API key.
+    Description: Qdrant's dashboard. Requires the API key.
     Value: !Sub
       - http://${Host}:6333/dashboard
       - Host: !If [NewNamespace, !Sub 'qdrant.${AWS::StackName}.internal', !Sub '${AWS::StackName}.${NamespaceName}']
   ReadyUrl:
-    Description: Answers 200 when the restore of the morning is finished, and Qdrant serves.
+    Description: Returns 200 once the restore has finished and Qdrant is serving.
     Value: !Sub
       - http://${Host}:6336/readyz
       - Host: !If [NewNamespace, !Sub 'qdrant.${AWS::StackName}.internal', !Sub '${AWS::StackName}.${NamespaceName}']
   BackupStore:
-    Description: The file system with records and backups. It stays when the stack is deleted.
+    Description: File system that holds the backups. Retained when the stack is deleted.
     Value: !If [NewFileSystem, !Ref FileSystem, !Ref FileSystemId]

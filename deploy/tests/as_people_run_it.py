@@ -1,9 +1,9 @@
-"""The image with the real Qdrant, on the volumes, networks and settings that people have.
+"""Runs the image with a real Qdrant on the volumes, networks and settings that users commonly have.
 
 IMAGE=NAME python3 deploy/tests/as_people_run_it.py
 """
 
-# ruff: noqa: D102, S603, S607 - the name of a test says what it is about
+# ruff: noqa: D102, S603, S607 - test names are self-explanatory
 
 import itertools
 import json
@@ -50,7 +50,7 @@ def log(task: str) -> str:
 
 
 class Image(unittest.TestCase):
-    """Each test has a network of its own."""
+    """Each test gets its own Docker network."""
 
     def setUp(self) -> None:
         docker("network", "create", NAME)
@@ -71,7 +71,7 @@ class Image(unittest.TestCase):
             docker("network", "connect", also_in, task)
         return docker("start", task)
 
-    def test_a_key_in_a_file_and_every_command_that_looks(self) -> None:
+    def test_read_only_commands_work_with_a_key_in_a_file(self) -> None:
         (self.folder / "key").write_text(f"service: {{api_key: {KEY}}}")
         task = write(self.start(f"-v{self.folder}/key:/qdrant/config/local.yaml"))
         for command in ("status", "peers", "events", "plan", "canary", "alarms"):
@@ -79,7 +79,7 @@ class Image(unittest.TestCase):
             assert docker("exec", task, "./entrypoint", command), command
         assert "backup" in docker("exec", task, "./entrypoint", "completions", "bash")
 
-    def test_every_command_that_acts_answers_as_json(self) -> None:
+    def test_every_mutating_command_prints_json(self) -> None:
         task = write(self.start("-eENTRYPOINT_BACKUP_INTERVAL=24h", *QUICK))
 
         def run(command: str) -> dict[str, str]:
@@ -92,17 +92,20 @@ class Image(unittest.TestCase):
             assert run(command)["done"], command
         assert run("restore --collection c --as d --wait")["done"] == "1 of 1 collections are restored"
 
-    def test_a_qdrant_that_ends_at_once_is_the_reason_within_ten_seconds(self) -> None:
+    def test_a_startup_crash_is_reported_within_ten_seconds(self) -> None:
         task = self.start("-eQDRANT__STORAGE__WAL__WAL_CAPACITY_MB=plenty")
         deadline = time.monotonic() + 10
-        until("it says why", lambda: "exited with code" in json.loads(get(task, "/v1/status", 6336))["reason"])
+        until(
+            "the status reports the exit",
+            lambda: "exited with code" in json.loads(get(task, "/v1/status", 6336))["reason"],
+        )
         assert time.monotonic() < deadline
 
-    def test_all_addresses_where_ipv6_is_off(self) -> None:
+    def test_the_ipv6_wildcard_works_with_ipv6_disabled(self) -> None:
         task = self.start("-eQDRANT__SERVICE__HOST=::", "--sysctl=net.ipv6.conf.all.disable_ipv6=1")
         assert has_the_point(write(task))
 
-    def test_tls_with_certificates_of_ones_own(self) -> None:
+    def test_tls_with_user_provided_certificates(self) -> None:
         cert, key, ca, ca_key = (self.folder / name for name in ("cert.pem", "key.pem", "ca.pem", "ca.key"))
         new = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1"]
         leaf = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
@@ -122,9 +125,9 @@ class Image(unittest.TestCase):
             with socket.create_connection((address_of(task), port), timeout=10) as plain:
                 ssl.create_default_context(cafile=ca).wrap_socket(plain, server_hostname="127.0.0.1").close()
 
-    def test_what_cannot_work_names_the_way_out(self) -> None:
+    def test_startup_errors_name_the_fix(self) -> None:
         self.folder.chmod(0o555)
-        for options, says in [
+        for options, hint in [
             (["-eQDRANT__SERVICE__APIKEY=a"], "QDRANT__SERVICE__API_KEY"),
             (["-eQDRANT__SERVICE__READ_ONLY_API_KEY=a"], "QDRANT__SERVICE__API_KEY"),
             (["-eQDRANT__SERVICE__HTTP_PORT=80", "--sysctl=net.ipv4.ip_unprivileged_port_start=1024"], "HTTP_PORT"),
@@ -132,11 +135,11 @@ class Image(unittest.TestCase):
         ]:
             task = self.start(*options)
             assert docker("wait", task) in {"64", "69"}, log(task)
-            assert says in log(task), log(task)
+            assert hint in log(task), log(task)
 
     def test_the_command_of_the_official_image(self) -> None:
         task = self.start("-eQDRANT__CLUSTER__ENABLED=true", command=("./qdrant", "--uri", "http://127.0.0.1:6335"))
-        until("it leads", lambda: '"Leader"' in get(task, "/cluster"))
+        until("Qdrant is the leader", lambda: '"Leader"' in get(task, "/cluster"))
 
     def test_a_volume_serves_one_task_and_then_the_next_at_another_address(self) -> None:
         volume = f"-v{self.make('volume')}:/qdrant/storage"
@@ -151,27 +154,30 @@ class Image(unittest.TestCase):
         store = self.make("volume", "-otype=tmpfs", "-odevice=tmpfs", "-oo=size=16m,uid=1000")
         options = [f"-v{store}:/qdrant/snapshots", "-eENTRYPOINT_BACKUP_INTERVAL=24h", *QUICK]
         options.append("-eQDRANT__SERVICE__ENABLE_SNAPSHOT_URL_RECOVERY=false")
-        # Memory holds the store only while somebody has mounted it.
+        # A tmpfs volume keeps its contents only while a container has it mounted.
         keeper = self.start(*options, "--entrypoint=sleep", command=("600",))
         first = write(self.start(*options))
-        made, verified, going = (
+        made, verified, expired = (
             json.loads(docker("exec", first, "./entrypoint", "backup", *command.split(), "--json"))
             for command in ("create --wait", "verify", "prune --dry-run")
         )
-        assert (verified[-1]["set"], verified[-1]["files"]["good"], going) == (made["set"], 1, [])
-        until("it is counted", lambda: "entrypoint_backup_added_bytes_total 0" not in get(first, "/metrics", 6336))
+        assert (verified[-1]["set"], verified[-1]["files"]["good"], expired) == (made["set"], 1, [])
+        until(
+            "the backup metric is updated",
+            lambda: "entrypoint_backup_added_bytes_total 0" not in get(first, "/metrics", 6336),
+        )
         docker("kill", first)
         docker("exec", keeper, "sh", "-c", "! cat /dev/zero >snapshots/filler 2>/dev/null")
         assert has_the_point(self.start(*options))
 
-    def test_a_disk_that_runs_full_is_an_alarm_within_30_seconds(self) -> None:
+    def test_a_full_disk_raises_an_alarm_within_30_seconds(self) -> None:
         disk = self.make("volume", "-otype=tmpfs", "-odevice=tmpfs", "-oo=size=2g,uid=1000")
         task = write(self.start(f"-v{disk}:/qdrant/storage"))
         alarm = 'entrypoint_alarm{name="disk_full"} 1'
         assert alarm not in get(task, "/metrics", 6336)
         docker("exec", task, "sh", "-c", "! cat /dev/zero >storage/filler 2>/dev/null")
         deadline = time.monotonic() + 30
-        until("it is an alarm", lambda: alarm in get(task, "/metrics", 6336))
+        until("disk_full fires", lambda: alarm in get(task, "/metrics", 6336))
         assert time.monotonic() < deadline
 
     def test_a_repair_behind_a_proxy_and_in_two_networks(self) -> None:

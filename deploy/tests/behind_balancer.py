@@ -1,11 +1,11 @@
-"""Replaces every container of the template's service behind HAProxy, under requests that are never repeated.
+"""Replaces every container of the template's service behind HAProxy, under load and with retries disabled.
 
     cargo rehearse --template deploy/cluster.yaml --container | python3 deploy/tests/behind_balancer.py IMAGE
 
-The balancer has the rules of an application load balancer. Only what names a place in AWS is not the template's.
+HAProxy is configured like an Application Load Balancer. All settings but AWS addresses come from the template.
 """
 
-# ruff: noqa: S603, S607, T201 - a script that runs programs and says what it saw
+# ruff: noqa: S603, S607, T201 - a script that runs programs and prints the result
 
 import http.client
 import itertools
@@ -27,25 +27,25 @@ CLIENTS = 4
 
 
 def run_arguments(container: dict[str, Any]) -> list[str]:
-    """What `docker run` needs to do as ECS does with this definition."""
+    """Translates an ECS container definition into `docker run` arguments."""
     variables = {one["Name"]: one["Value"] for one in container["Environment"]}
     variables |= {one["Name"]: one.get("Value", KEY) for one in container["Secrets"]}
     variables |= {"ENTRYPOINT_DNS_NAME": "qdrant", "QDRANT__TELEMETRY_DISABLED": "true"}
-    # An engine gives no more than it has.
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    # The container engine cannot grant more than its own hard limit.
+    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     shared = {"snapshots": f"{NAME}:"}
     return [
         f"--read-only={container['ReadonlyRootFilesystem']}",
         f"--stop-timeout={container['StopTimeout']}",
         *(f"--env={name}={value}" for name, value in variables.items()),
         *(f"--cap-drop={name}" for name in container["LinuxParameters"]["Capabilities"]["Drop"]),
-        *(f"--ulimit={one['Name']}={min(int(one['HardLimit']), most)}" for one in container["Ulimits"]),
+        *(f"--ulimit={one['Name']}={min(int(one['HardLimit']), hard_limit)}" for one in container["Ulimits"]),
         *(f"--volume={shared.get(one['SourceVolume'], '')}{one['ContainerPath']}" for one in container["MountPoints"]),
     ]
 
 
 class Service:
-    """Containers by their number, and the balancer before them. `stack` ends both."""
+    """Numbered containers behind a load balancer. `stack` cleans up both."""
 
     def __init__(self, stack: ExitStack, image: str, container: dict[str, Any]) -> None:
         self.stack, self.image, self.container = stack, image, container
@@ -54,12 +54,12 @@ class Service:
             docker(kind, "create", NAME)
             stack.callback(docker, kind, "rm", NAME)
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.orders = folder / "orders"
+        self.admin_socket = folder / "admin"
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         self.host = f"127.0.0.1:{listener.getsockname()[1]}"
         config = folder / "config"
         config.write_text(f"""global
-    stats socket {self.orders} level admin
+    stats socket {self.admin_socket} level admin
 listen tasks
     mode http
     bind fd@{listener.fileno()}
@@ -73,13 +73,13 @@ listen tasks
 """)
         balancer = subprocess.Popen(["haproxy", "-q", "-db", "-f", config], pass_fds=[listener.fileno()])
         stack.callback(stack.enter_context(balancer).kill)
-        until("the balancer runs", lambda: self.tell("show info"))
+        until("the balancer runs", lambda: self.admin("show info"))
 
-    def tell(self, order: str) -> str:
-        """Gives the balancer an order."""
+    def admin(self, command: str) -> str:
+        """Sends a command to HAProxy's admin socket."""
         with socket.socket(socket.AF_UNIX) as line:
-            line.connect(str(self.orders))
-            line.sendall(f"{order}\n".encode())
+            line.connect(str(self.admin_socket))
+            line.sendall(f"{command}\n".encode())
             return line.makefile().read()
 
     def start(self, number: int) -> None:
@@ -92,29 +92,29 @@ listen tasks
         self.addresses[number] = address_of(name)
 
     def register(self, number: int) -> None:
-        """Gives a task requests once both of its health checks pass."""
+        """Adds a task to the load balancer once both of its health checks pass."""
         address, server = self.addresses[number], f"set server tasks/t{number}"
         until(f"task {number} is ready", lambda: ask_once(f"{address}:6336", "GET", "/readyz"))
         docker("exec", f"{NAME}-{number}", *self.container["HealthCheck"]["Command"][1:])
-        self.tell(f"{server} addr {address} port 6333; {server} state ready")
+        self.admin(f"{server} addr {address} port 6333; {server} state ready")
 
     def stop(self, number: int) -> None:
-        """Takes a task out of the balancer, and then ends it."""
-        self.tell(f"set server tasks/t{number} state drain")
-        until(f"task {number} has no request", lambda: f"tasks,t{number},0,0,0," in self.tell("show stat"))
+        """Drains a task from the load balancer, then stops it."""
+        self.admin(f"set server tasks/t{number} state drain")
+        until(f"task {number} has no request", lambda: f"tasks,t{number},0,0,0," in self.admin("show stat"))
         docker("stop", f"{NAME}-{number}")
-        self.tell(f"set server tasks/t{number} state maint")
+        self.admin(f"set server tasks/t{number} state maint")
         assert docker("wait", f"{NAME}-{number}") == "0", docker("logs", "--tail=30", f"{NAME}-{number}")
 
 
-def client(host: str, number: int, over: threading.Event) -> int:
-    """Writes a point and reads, again and again; gives how often."""
+def client(host: str, number: int, done: threading.Event) -> int:
+    """Writes a point and reads in a loop. Returns the number of writes."""
     with closing(http.client.HTTPConnection(host, timeout=30)) as connection:
         for written in itertools.count(1):
             point = {"id": written * CLIENTS + number, "vector": [1, 1, 1, 1]}
             ask(connection, "PUT", "/collections/c/points?wait=true", {"points": [point]})
             ask(connection, "POST", "/collections/c/points/scroll", {"limit": 1})
-            if over.wait(0.03):
+            if done.wait(0.03):
                 break
     return written
 
@@ -126,15 +126,15 @@ def main(image: str, container: dict[str, Any]) -> None:
         for step, number in itertools.product((service.start, service.register), range(tasks)):
             step(number)
         ask_once(service.host, "PUT", "/collections/c", {"vectors": {"size": 4, "distance": "Dot"}})
-        over, pool = threading.Event(), stack.enter_context(ThreadPoolExecutor(CLIENTS))
-        clients = [pool.submit(client, service.host, number, over) for number in range(CLIENTS)]
+        done, pool = threading.Event(), stack.enter_context(ThreadPoolExecutor(CLIENTS))
+        clients = [pool.submit(client, service.host, number, done) for number in range(CLIENTS)]
         try:
             for number in range(tasks):
                 service.start(tasks + number)
                 service.register(tasks + number)
                 service.stop(number)
         finally:
-            over.set()
+            done.set()
         written = sum(one.result() for one in clients)
         counted = json.loads(ask_once(service.host, "POST", "/collections/c/points/count", {"exact": True}))
         assert counted["result"]["count"] == written, (counted, written)

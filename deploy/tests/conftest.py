@@ -1,11 +1,11 @@
-"""The templates as stacks in moto, which keeps everything in this process."""
+"""Fixtures that create the templates as stacks in moto, in this process."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import boto3
-import missing  # noqa: F401 - what it defines moto finds by itself
+import missing  # noqa: F401 - importing it registers the missing resource types with moto
 import pytest
 from moto import mock_aws
 
@@ -16,10 +16,10 @@ IMAGE = f"111122223333.dkr.ecr.{REGION}.amazonaws.com/search/qdrant-ecs@sha256:{
 
 @dataclass
 class Stack:
-    """A stack that was created whole."""
+    """A stack in state CREATE_COMPLETE."""
 
     outputs: dict[str, str]
-    """By name."""
+    """Output values by name."""
     resources: dict[str, tuple[str, str]]
     """Type and physical id by logical id."""
 
@@ -33,7 +33,7 @@ Create = Callable[..., Stack]
 
 @pytest.fixture
 def create(monkeypatch: pytest.MonkeyPatch) -> Iterator[Create]:
-    """Creates a stack of a template with parameters beside those that have no default."""
+    """Yields a function that creates a stack from a template and fills in the required parameters."""
     for name, value in {
         "AWS_ACCESS_KEY_ID": "test",
         "AWS_SECRET_ACCESS_KEY": "test",
@@ -74,7 +74,7 @@ def _create(template: str, **parameters: str) -> Stack:
         resources={
             one["LogicalResourceId"]: (one["ResourceType"], one.get("PhysicalResourceId", ""))
             for one in resources
-            # moto lists those whose condition does not hold, without a name.
+            # moto also lists resources whose condition is false, without a logical ID.
             if "LogicalResourceId" in one
         },
     )

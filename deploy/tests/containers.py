@@ -1,6 +1,6 @@
-"""What the tests with real containers share."""
+"""Helpers for the tests that use real containers."""
 
-# ruff: noqa: S603, S607 - it runs the engine's client
+# ruff: noqa: S603, S607 - runs the Docker CLI
 
 import http.client
 import json
@@ -13,24 +13,24 @@ from contextlib import closing
 
 NAME = f"qdrant-ecs-test-{os.getpid()}"
 KEY = "only-for-a-test"
-PATIENCE = 180
+TIMEOUT_SECONDS = 180
 
 
 def docker(*arguments: str) -> str:
     return subprocess.run(["docker", *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE
-    last = "no"
+def until(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    last = "the condition is false"
     while time.monotonic() < deadline:
         try:
-            if holds():
+            if condition():
                 return
         except OSError as error:
             last = str(error)
         time.sleep(0.2)
-    sys.exit(f"{what}: not after {PATIENCE} s: {last}")
+    sys.exit(f"timed out after {TIMEOUT_SECONDS} s waiting until {what}: {last}")
 
 
 def ask(connection: http.client.HTTPConnection, method: str, path: str, body: object = None) -> bytes:

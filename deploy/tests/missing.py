@@ -1,7 +1,7 @@
-"""CloudFormation types that moto does not create by itself.
+"""Adds the CloudFormation resource types that moto does not implement.
 
-moto knows the services behind them, so each is created here through its API: botocore then refuses a property that the
-service does not know, and the stack is whole.
+moto does implement the underlying services, so each resource is created through its service's API. That makes the
+stack complete, and botocore rejects any property that the service does not know.
 """
 
 import json
@@ -114,7 +114,7 @@ TYPES: dict[str, Callable[[str, Properties], Attributes]] = {
 
 def _model(kind: str, create: Callable[[str, Properties], Attributes]) -> type[CloudFormationModel]:
     class Made(CloudFormationModel):
-        # By its second part moto sorts what it keeps.
+        # moto groups its models by the second component of the module name.
         __module__ = "moto.missing"
 
         def __init__(self, attributes: Attributes) -> None:
@@ -148,7 +148,7 @@ def _model(kind: str, create: Callable[[str, Properties], Attributes]) -> type[C
     return Made
 
 
-# moto finds its models among the living subclasses.
+# moto discovers models through `__subclasses__`, so these references must be kept alive.
 MODELS = [_model(kind, create) for kind, create in TYPES.items()]
 
 
@@ -169,7 +169,7 @@ def _cleaned(value: object, resources: parsing.ResourceMap) -> object:
     return [one for one in cleaned if one is not None] if isinstance(value, list) else cleaned
 
 
-# CloudFormation leaves an AWS::NoValue out of a list, where moto keeps a None, and converts text to a number.
+# Unlike moto, CloudFormation removes AWS::NoValue from lists and converts strings to numbers.
 _CLEAN = parsing.clean_json
 parsing.clean_json = _cleaned
 
@@ -184,11 +184,11 @@ def _ingress(name: str, resource: Properties, *arguments: str, **options: object
     return SecurityGroupIngress(None, rule)
 
 
-# moto's CloudFormation knows no prefix list as the source of a rule.
+# moto's CloudFormation does not support a prefix list as the source of a rule.
 _INGRESS = SecurityGroupIngress.create_from_cloudformation_json
 SecurityGroupIngress.create_from_cloudformation_json = _ingress
 
-# moto creates both, and does not know these attributes of theirs.
+# moto creates both resource types, but lacks these attributes.
 FakeTargetGroup.get_cfn_attribute = _of_target_group
 _KNOWN = FakeLoadBalancer.get_cfn_attribute
 FakeLoadBalancer.get_cfn_attribute = _of_load_balancer

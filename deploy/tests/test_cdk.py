@@ -1,4 +1,4 @@
-"""The Python example of the CDK synthesises, and changes nothing but what it was given."""
+"""The Python CDK example synthesizes, and changes nothing in the template but its parameters."""
 
 import json
 import os
@@ -18,7 +18,7 @@ def test_the_example_synthesises(tmp_path: Path) -> None:
     environment = os.environ | {
         "CDK_OUTDIR": os.fspath(tmp_path),
         "CDK_CONTEXT_JSON": json.dumps({"image": IMAGE, "certificate": CERTIFICATE}),
-        # That is cfn-lint's part here.
+        # cfn-lint validates the template instead.
         "CDK_VALIDATION": "false",
     }
     subprocess.run([sys.executable, DEPLOY / "cdk" / "app.py"], env=environment, check=True)  # noqa: S603

@@ -1,4 +1,4 @@
-"""What a company brings along reaches the resources that need it."""
+"""Optional parameters, such as existing secrets, keys and buckets, reach the resources that use them."""
 
 import json
 from typing import Any
@@ -22,7 +22,7 @@ def _container(stack: Stack) -> dict[str, Any]:
 
 
 def _variables(stack: Stack) -> dict[str, str]:
-    """What a task that starts now is given."""
+    """Returns the environment that a newly started task would get, including secrets."""
     container, secrets = _container(stack), boto3.client("secretsmanager")
     variables = {one["name"]: one["value"] for one in container["environment"]}
     for one in container["secrets"]:
@@ -66,7 +66,7 @@ def test_a_changed_secret_does_not_reach_new_tasks(create: Create) -> None:
     assert (variables["QDRANT__SERVICE__API_KEY"], variables["ENTRYPOINT_CLUSTER_SIZE"]) == (key, "12")
 
 
-def test_further_variables_are_arguments_and_meet_no_shell(create: Create) -> None:
+def test_extra_variables_are_passed_without_a_shell(create: Create) -> None:
     stack = create("cluster.yaml", Variables="QDRANT__LOG_LEVEL=DEBUG ENTRYPOINT_STACK=$(a);b")
     expected = ["/usr/bin/env", "QDRANT__LOG_LEVEL=DEBUG", "ENTRYPOINT_STACK=$(a);b", "/qdrant/entrypoint"]
     assert _container(stack)["entryPoint"] == expected

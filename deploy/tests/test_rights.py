@@ -1,6 +1,6 @@
-"""The roles have the rights that something calls for, and no others.
+"""The IAM roles have exactly the permissions that are used.
 
-What the entrypoint calls is read from its source, what ECS does for the task from the task definition.
+The entrypoint's calls are read from its source. The calls that ECS makes are derived from the task definition.
 """
 
 import ast
@@ -13,7 +13,7 @@ from conftest import DEPLOY, Create, Stack
 
 ENTRYPOINT = DEPLOY.parent / "entrypoint" / "src"
 
-# Methods of the S3 client, and what S3 asks for (Service Authorization Reference, "Amazon S3").
+# Methods of the S3 client, and the IAM actions they need (Service Authorization Reference, "Amazon S3").
 S3 = {
     "abort_multipart": "s3:AbortMultipartUpload",
     "complete_multipart": "s3:PutObject",
@@ -29,7 +29,7 @@ S3 = {
     "put_opts": "s3:PutObject",
     "put_part": "s3:PutObject",
 }
-# Methods of the agent's endpoint for task protection, and what the agent then calls.
+# HTTP methods of the ECS agent's task protection endpoint, and the IAM actions they need.
 PROTECTION = {"get": "ecs:GetTaskProtection", "put": "ecs:UpdateTaskProtection"}
 
 
@@ -38,7 +38,7 @@ def _source(path: Path) -> str:
     return "\n".join(file.read_text() for file in files if "tests" not in file.name)
 
 
-def _called_of_ecs() -> set[str]:
+def _ecs_actions() -> set[str]:
     calls = re.findall(r"AmazonEC2ContainerServiceV\d+\.(\w+)", _source(ENTRYPOINT / "platform" / "aws"))
     methods = re.findall(r"Request::(\w+)\(&self\.url\)", _source(ENTRYPOINT / "platform" / "aws" / "protection.rs"))
     assert calls, "the entrypoint calls the API of ECS"
@@ -46,15 +46,15 @@ def _called_of_ecs() -> set[str]:
     return {f"ecs:{call}" for call in calls} | {PROTECTION[method] for method in methods}
 
 
-def _called_of_s3() -> set[str]:
+def _s3_actions() -> set[str]:
     methods = re.findall(r"\bs3\s*\.(\w+)\(", _source(ENTRYPOINT / "store" / "s3"))
     assert methods, "the store calls S3"
     # Cloning the client sends no request.
     return {S3[method] for method in methods if method != "clone"}
 
 
-def _called_by_ecs(stack: Stack) -> set[str]:
-    """What the execution role is for."""
+def _execution_actions(stack: Stack) -> set[str]:
+    """Returns the actions that ECS needs in the execution role."""
     arn = stack.physical("TaskDefinition")
     definition = boto3.client("ecs").describe_task_definition(taskDefinition=arn)["taskDefinition"]
     container = definition["containerDefinitions"][0]
@@ -74,7 +74,7 @@ def _allowed(stack: Stack, role: str) -> set[str]:
     found: set[str] = set()
     for policy in client.list_role_policies(RoleName=name)["PolicyNames"]:
         document = client.get_role_policy(RoleName=name, PolicyName=policy)["PolicyDocument"]
-        # moto gives those of a stack as Python writes them.
+        # moto returns a stack's policies as Python literals, not JSON.
         for statement in ast.literal_eval(str(document))["Statement"]:
             actions = statement["Action"]
             found |= {actions} if isinstance(actions, str) else set(actions)
@@ -84,19 +84,21 @@ def _allowed(stack: Stack, role: str) -> set[str]:
 @pytest.mark.parametrize(
     ("template", "parameters"), [("cluster.yaml", {}), ("cluster.yaml", {"Store": "s3"}), ("single.yaml", {})]
 )
-def test_each_right_is_called_for(create: Create, template: str, parameters: dict[str, str]) -> None:
+def test_roles_have_exactly_the_permissions_that_are_used(
+    create: Create, template: str, parameters: dict[str, str]
+) -> None:
     stack = create(template, **parameters)
-    wanted = _called_of_ecs()
+    wanted = _ecs_actions()
     if "Bucket" in stack.resources:
-        wanted |= _called_of_s3()
+        wanted |= _s3_actions()
     else:
         # The volume is mounted with the task role, and written to.
         wanted |= {"elasticfilesystem:ClientMount", "elasticfilesystem:ClientWrite"}
     assert _allowed(stack, "TaskRole") == wanted
-    assert _allowed(stack, "ExecutionRole") == _called_by_ecs(stack)
+    assert _allowed(stack, "ExecutionRole") == _execution_actions(stack)
 
 
-def test_the_schedule_may_do_what_it_calls(create: Create) -> None:
+def test_the_schedule_role_allows_exactly_its_target_action(create: Create) -> None:
     stack = create("single.yaml")
     target = boto3.client("scheduler").get_schedule(
         Name=stack.physical("StopSchedule"), GroupName=stack.physical("Schedules")
@@ -107,7 +109,7 @@ def test_the_schedule_may_do_what_it_calls(create: Create) -> None:
 def test_a_shell_adds_the_channels_of_ecs_exec_and_nothing_else(create: Create) -> None:
     allowed = _allowed(create("cluster.yaml", Store="s3", Shell="on"), "TaskRole")
     channels = {f"ssmmessages:{verb}{kind}Channel" for verb in ("Create", "Open") for kind in ("Control", "Data")}
-    assert allowed == _called_of_ecs() | _called_of_s3() | channels
+    assert allowed == _ecs_actions() | _s3_actions() | channels
 
 
 def test_ecs_may_encrypt_volumes_with_a_given_key(create: Create) -> None:

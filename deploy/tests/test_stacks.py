@@ -1,4 +1,4 @@
-"""The templates are created whole, in each of their forms."""
+"""Every variant of the templates creates a complete stack."""
 
 import json
 import re
@@ -29,23 +29,23 @@ def _read(template: str) -> dict[str, Any]:
 
 
 def _environment(stack: Stack) -> dict[str, str]:
-    """What the container is given."""
+    """Returns the container's environment variables."""
     arn = stack.physical("TaskDefinition")
     definition = boto3.client("ecs").describe_task_definition(taskDefinition=arn)["taskDefinition"]
     variables = definition["containerDefinitions"][0]["environment"]
     return {one["name"]: one["value"] for one in variables}
 
 
-# What is where somebody deploys.
-PLACES = {"Image", "Vpc", "SubnetA", "SubnetB", "SubnetC"}
+# These depend on the user's account, so they have no default.
+REQUIRED = {"Image", "Vpc", "SubnetA", "SubnetB", "SubnetC"}
 
 
 @pytest.mark.parametrize("template", TEMPLATES)
 def test_every_parameter_is_explained_and_limited_and_has_a_default(template: str) -> None:
     for name, parameter in _read(template)["Parameters"].items():
-        assert ("Default" in parameter) != (name in PLACES), name
+        assert ("Default" in parameter) != (name in REQUIRED), name
         assert parameter["Description"], name
-        # A VPC or a subnet is looked up by CloudFormation itself.
+        # CloudFormation validates VPC and subnet IDs itself.
         limited = {"AllowedValues", "AllowedPattern", "MaxValue"} & parameter.keys()
         assert limited or str(parameter["Type"]).startswith("AWS::"), name
 
@@ -53,7 +53,7 @@ def test_every_parameter_is_explained_and_limited_and_has_a_default(template: st
 @pytest.mark.parametrize(("template", "parameters"), FORMS)
 def test_everything_is_created(create: Create, template: str, parameters: dict[str, str]) -> None:
     with warnings.catch_warnings():
-        # This is how moto says that it leaves a resource out.
+        # moto emits this warning when it skips a resource.
         warnings.filterwarnings("error", message="Tried to parse")
         stack = create(template, **parameters)
     always = {name for name, resource in _read(template)["Resources"].items() if "Condition" not in resource}
@@ -67,7 +67,7 @@ def test_it_has_every_alarm_of_the_list_and_no_other(create: Create, template: s
     rules = yaml.safe_load((DEPLOY / "alarms" / "prometheus.yaml").read_text())["groups"][0]["rules"]
     wanted = {rule["alert"] for rule in rules}
     if template == "single.yaml":
-        # It is stopped each evening and started each morning.
+        # These would fire on every scheduled stop or start.
         wanted -= {"QdrantNoTaskAnswers", "QdrantNoTaskReady", "QdrantNoTaskWanted"}
     stack = create(template)
     found = {name for name, (kind, _) in stack.resources.items() if kind == "AWS::CloudWatch::Alarm"}
@@ -84,6 +84,15 @@ def test_it_has_every_alarm_of_the_list_and_no_other(create: Create, template: s
     assert not names
 
 
+@pytest.mark.parametrize("template", TEMPLATES)
+def test_every_alarm_links_to_a_runbook_section(template: str) -> None:
+    runbook = (DEPLOY.parent / "docs" / "runbook.md").read_text()
+    sections = {heading.lower() for heading in re.findall(r"^## (\w+)$", runbook, re.MULTILINE)}
+    for name, resource in _read(template)["Resources"].items():
+        if resource["Type"] == "AWS::CloudWatch::Alarm":
+            assert resource["Properties"]["AlarmDescription"].partition(" docs/runbook.md#")[2] in sections, name
+
+
 def test_the_dashboard_shows_what_the_tasks_send(create: Create) -> None:
     sent = set(re.findall(r"`(\w+)` ☁", (DEPLOY.parent / "docs" / "metrics.md").read_text()))
     name = create("cluster.yaml").physical("Dashboard")
@@ -95,7 +104,7 @@ def test_the_dashboard_shows_what_the_tasks_send(create: Create) -> None:
 
 
 @pytest.mark.parametrize(("tls", "protocol"), [("off", "HTTP"), ("on", "HTTPS")])
-def test_the_load_balancer_speaks_with_tasks_as_they_do(create: Create, tls: str, protocol: str) -> None:
+def test_the_load_balancer_uses_the_protocol_of_the_tasks(create: Create, tls: str, protocol: str) -> None:
     stack = create("cluster.yaml", Tls=tls, Grpc="on")
     groups = boto3.client("elbv2").describe_target_groups()["TargetGroups"]
     assert [(group["Protocol"], group["HealthCheckProtocol"]) for group in groups] == [(protocol, protocol)] * 3
@@ -104,7 +113,7 @@ def test_the_load_balancer_speaks_with_tasks_as_they_do(create: Create, tls: str
 
 
 @pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
-def test_it_is_short_enough_to_be_given_without_a_bucket(template: str) -> None:
+def test_it_fits_the_inline_size_limit(template: str) -> None:
     assert (DEPLOY / template).stat().st_size <= 51_200
 
 
@@ -129,13 +138,13 @@ def test_what_the_final_backup_needs_is_deleted_after_the_last_task(template: st
 
 
 @pytest.mark.parametrize("template", TEMPLATES)
-def test_no_alarm_takes_the_creation_of_the_service_for_an_outage(template: str) -> None:
+def test_no_alarm_fires_while_the_service_is_created(template: str) -> None:
     for name, resource in _read(template)["Resources"].items():
         if resource.get("Properties", {}).get("TreatMissingData") == "breaching":
             assert resource["DependsOn"] == "Service", name
 
 
-def test_another_number_of_tasks_keeps_the_task_definition() -> None:
+def test_scaling_keeps_the_task_definition() -> None:
     assert "Tasks" not in json.dumps(_read("cluster.yaml")["Resources"]["TaskDefinition"])
 
 
@@ -156,7 +165,7 @@ def test_the_schedule_stops_and_starts_the_one_task(create: Create) -> None:
             Name=stack.physical(name), GroupName=stack.physical("Schedules")
         )
         assert schedule["Target"]["Arn"] == "arn:aws:scheduler:::aws-sdk:ecs:updateService"
-        # What the scheduler sends: the names of the API, with a capital.
+        # The scheduler's input uses the API's parameter names, capitalized.
         asked = {key[0].lower() + key[1:]: value for key, value in json.loads(schedule["Target"]["Input"]).items()}
         boto3.client("ecs").update_service(**asked)
         described = boto3.client("ecs").describe_services(cluster=cluster, services=[service])
@@ -165,12 +174,12 @@ def test_the_schedule_stops_and_starts_the_one_task(create: Create) -> None:
 
 
 @pytest.mark.parametrize("template", ["cluster.yaml", "single.yaml"])
-def test_each_statement_of_the_topic_has_an_id_of_its_own(template: str) -> None:
-    # SNS refuses the policy otherwise, which neither moto nor the linters know.
+def test_topic_policy_statements_have_unique_ids(template: str) -> None:
+    # SNS rejects the policy otherwise, and neither moto nor the linters check this.
     statements = _read(template)["Resources"]["AlarmsPolicy"]["Properties"]["PolicyDocument"]["Statement"]
     assert len({statement["Sid"] for statement in statements}) == len(statements)
 
 
-def test_a_file_system_that_is_given_is_the_store(create: Create) -> None:
+def test_an_existing_file_system_becomes_the_store(create: Create) -> None:
     given = boto3.client("efs").create_file_system(CreationToken="replica")["FileSystemId"]
     assert given in create("cluster.yaml", FileSystemId=given).outputs["BackupStore"]
