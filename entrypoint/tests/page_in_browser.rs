@@ -53,7 +53,7 @@ fn overview() -> Value {
         "plan": { "actions": [], "withheld": null, "waiting_on": ["waits for the replacement task"] },
         "divergence": null, "repair": { "running_seconds": 9, "last_seconds": null },
         "backups": { "kept": null, "making": null, "says": "", "verification": "", "proofs": null },
-        "restore": "", "canary": { "last": null, "rests": "not every node answers" },
+        "restore": "", "canary": { "last": null, "rests": "not all nodes are reachable" },
         "events": [{ "at": "2026-12-22T21:59:00Z", "level": "WARN", "event": "peer.gone", "text": EVIL }]
     })
 }
@@ -130,7 +130,7 @@ async fn a_browser_draws_the_cluster_and_names_stay_text() {
         "Zone unknown",
         "status unavailable: timed out",
         "waits for the replacement task",
-        "Skipped: not every node answers.",
+        "Skipped: not all nodes are reachable.",
         "peer.gone",
         ">disk high<",
         "&lt;img src=x",

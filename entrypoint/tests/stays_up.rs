@@ -139,7 +139,7 @@ fn an_unreadable_disk_raises_an_alarm_but_does_not_stop_the_task() {
     fs::write(ours.join("stamp.json"), "{\"format\":1,").unwrap();
     let mut task = Task::start(dir.path(), Ipv4Addr::new(127, 76, 0, 1), Stdio::null());
     task.until("the alarm", |body| {
-        body.contains("stamp.json") && body.contains("nothing with this disk")
+        body.contains("stamp.json") && body.contains("will not use this disk")
     });
     assert_eq!(task.get("/livez").unwrap().0, 200);
     assert!(dir.path().join("storage/collections/c").is_dir());
@@ -147,7 +147,13 @@ fn an_unreadable_disk_raises_an_alarm_but_does_not_stop_the_task() {
     fs::remove_dir_all(dir.path().join("storage/collections")).unwrap();
     fs::remove_file(ours.join("stamp.json")).unwrap();
     task.until("its Qdrant", |body| body.contains("\"state\":\"running\""));
-    assert!(!task.get("/v1/status").unwrap().1.contains("own disk"));
+    assert!(
+        !task
+            .get("/v1/status")
+            .unwrap()
+            .1
+            .contains("cannot read this task's disk")
+    );
     assert_eq!(task.stop(), Some(7), "Qdrant's own exit code");
 }
 

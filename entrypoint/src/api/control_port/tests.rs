@@ -330,7 +330,7 @@ async fn a_backup_request_is_recorded_and_blocks_a_second_one() {
         (
             r#"{"owner":"o","collection":"news"}"#,
             404,
-            "there is no collection news",
+            "collection news does not exist",
         ),
     ] {
         let (found, text) = post(url(), "key", bad).await;
