@@ -180,6 +180,15 @@ def test_topic_policy_statements_have_unique_ids(template: str) -> None:
     assert len({statement["Sid"] for statement in statements}) == len(statements)
 
 
+@pytest.mark.parametrize("template", TEMPLATES)
+def test_security_group_descriptions_use_only_characters_that_ec2_accepts(template: str) -> None:
+    # EC2 rejects an apostrophe, for example, and neither moto nor the linters check this.
+    groups = [one for one in _read(template)["Resources"].values() if one["Type"].startswith("AWS::EC2::SecurityGroup")]
+    descriptions = re.findall(r'"(?:Group)?Description": "([^"]*)"', json.dumps(groups))
+    assert descriptions
+    assert [text for text in descriptions if not re.fullmatch(r"[\w .:/()#,@\[\]+=&;{}!$*-]+", text, re.ASCII)] == []
+
+
 def test_an_existing_file_system_becomes_the_store(create: Create) -> None:
     given = boto3.client("efs").create_file_system(CreationToken="replica")["FileSystemId"]
     assert given in create("cluster.yaml", FileSystemId=given).outputs["BackupStore"]
