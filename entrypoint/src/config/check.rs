@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::{Config, Source, vars::ALL};
+use super::{Config, Effective, OLD_NAMES, Source, vars::ALL};
 
 /// Renders each variable with its effective value and source, followed by the overrides for Qdrant and the warnings.
 pub fn render_check(config: &Config) -> String {
@@ -44,8 +44,14 @@ pub fn render_check(config: &Config) -> String {
 
 /// The JSON form of [`render_check`].
 pub(crate) fn check_as_json(config: &Config) -> serde_json::Value {
+    // Programs written against earlier releases look variables up by their old names.
+    let aliases = OLD_NAMES.iter().filter_map(|(old, new)| {
+        let effective = config.effective.iter().find(|effective| effective.name == *new)?;
+        Some(Effective { name: old, ..effective.clone() })
+    });
+    let variables: Vec<_> = config.effective.iter().cloned().chain(aliases).collect();
     serde_json::json!({
-        "variables": config.effective,
+        "variables": variables,
         "for_qdrant": BTreeMap::from_iter(config.qdrant_env_overrides().iter().cloned()),
         "warnings": config.warnings,
     })

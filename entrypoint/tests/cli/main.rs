@@ -49,6 +49,17 @@ fn an_unknown_command_or_variable_exits_with_64() {
 }
 
 #[test]
+fn check_config_lists_a_variable_under_its_released_name_too() {
+    let output = entrypoint(&["check-config", "--json"], &[("ENTRYPOINT_COPIES", "4")]);
+    let shown: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for name in ["ENTRYPOINT_COPIES", "ENTRYPOINT_REPLICATION_FACTOR"] {
+        let mut variables = shown["variables"].as_array().unwrap().iter();
+        let variable = variables.find(|variable| variable["name"] == name);
+        assert_eq!(variable.unwrap()["value"], "4", "{name}");
+    }
+}
+
+#[test]
 fn json_may_come_before_a_command_and_starts_no_task() {
     let output = entrypoint(&["--json", "check-config"], &[]);
     assert!(
