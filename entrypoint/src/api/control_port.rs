@@ -340,10 +340,7 @@ async fn ask_restore(
     match shared.backups.restoring.take(ask, here).await {
         Ok(taken) if dry_run => Json(taken).into_response(),
         Ok(taken) => {
-            tracing::info!(
-                event = events::RESTORE_ASKED,
-                "Restore requested: {taken:?}"
-            );
+            tracing::info!(event = events::RESTORE_ASKED, "{}", taken.summary());
             (StatusCode::ACCEPTED, Json(taken)).into_response()
         }
         Err(error) => no_restore(&error),

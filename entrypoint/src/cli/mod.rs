@@ -28,7 +28,7 @@ use crate::runtime::pause;
 /// The command failed, or a check found a problem.
 const FAILURE: u8 = 1;
 /// The configuration or the command line is invalid (`EX_USAGE` in `sysexits.h`).
-const EX_CONFIG: u8 = 64;
+const EX_USAGE: u8 = 64;
 /// A required resource is unavailable (`sysexits.h`).
 pub(crate) const EX_UNAVAILABLE: u8 = 69;
 
@@ -46,7 +46,7 @@ pub(crate) async fn execute(args: Vec<OsString>) -> Next {
         Err(error) => {
             // Printing fails only if the output is closed, and then the failure cannot be reported either.
             let _ = error.print();
-            return Next::Exit(if error.use_stderr() { EX_CONFIG } else { 0 });
+            return Next::Exit(if error.use_stderr() { EX_USAGE } else { 0 });
         }
     };
     let command = command.unwrap_or(Command::Run);
@@ -64,7 +64,7 @@ pub(crate) async fn execute(args: Vec<OsString>) -> Next {
             lines
                 .iter()
                 .for_each(|line| eprintln!("entrypoint: {line}"));
-            return Next::Exit(EX_CONFIG);
+            return Next::Exit(EX_USAGE);
         }
         eprintln!("entrypoint: {topic}{}", format!("{error:#}").trim_end());
         Next::Exit(failure)

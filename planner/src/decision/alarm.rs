@@ -53,7 +53,7 @@ pub enum Alarm {
         lost: GenerationId,
         /// The tasks that carry their data into the new generation.
         survivors: Vec<TaskId>,
-        /// The number of dead peers.
+        /// The number of dead peers, or 0 on a survivor that joins another task's claim and has not counted them.
         missing: usize,
     },
     /// This peer reset its Raft state for a generation that was never formed, and cannot return to its old one.
@@ -183,10 +183,11 @@ impl fmt::Display for Alarm {
                 survivors,
                 missing,
             } => {
-                write!(
-                    f,
-                    "generation {lost} has lost quorum ({missing} peers are dead); recovering with the data of the surviving tasks:"
-                )?;
+                write!(f, "generation {lost} has lost quorum")?;
+                if *missing > 0 {
+                    write!(f, " ({missing} peers are dead)")?;
+                }
+                f.write_str("; recovering with the data of the surviving tasks:")?;
                 survivors
                     .iter()
                     .try_for_each(|task| write!(f, " {task}"))?;
