@@ -83,7 +83,11 @@ const ALWAYS_ALLOWED: &[&str] = &[
 
 /// Matches the alarm for a task that has been outside a working cluster for three loss timeouts. It is always allowed,
 /// because the timeouts are much shorter than in production and each scenario has its own deadlines.
-const NO_CLUSTER_ALARM: &str = "has not been a member of a working cluster for";
+const NO_CLUSTER_ALARM: [&str; 2] = [
+    "has not been a member of a working cluster for",
+    // The wording of released versions, which the `released` scenario runs.
+    "has not belonged to a working cluster for",
+];
 
 /// Checks samples and log lines, and collects the violations.
 #[derive(Debug)]
@@ -189,7 +193,8 @@ impl Judge {
                     Some(start) => line.event.starts_with(start),
                     None => line.event == *pattern,
                 });
-            if listed || self.allows_alarm(line) || line.text.contains(NO_CLUSTER_ALARM) {
+            let no_cluster = NO_CLUSTER_ALARM.iter().any(|text| line.text.contains(text));
+            if listed || self.allows_alarm(line) || no_cluster {
                 *lock(&self.excused).entry(line.event.clone()).or_default() += 1;
                 continue;
             }
