@@ -1,4 +1,4 @@
-"""What a company brings along reaches the resources that need it."""
+"""Optional parameters, such as existing secrets, keys and buckets, reach the resources that use them."""
 
 import json
 from typing import Any
@@ -12,6 +12,7 @@ SECRETS = {
     "AltApiKeySecretArn": "QDRANT__SERVICE__ALT_API_KEY",
     "ReadOnlyKeySecretArn": "QDRANT__SERVICE__READ_ONLY_API_KEY",
     "BackupPasswordSecretArn": "ENTRYPOINT_BACKUP_PASSWORD",
+    "PreviousBackupPasswordSecretArn": "ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS",
 }
 
 
@@ -21,7 +22,7 @@ def _container(stack: Stack) -> dict[str, Any]:
 
 
 def _variables(stack: Stack) -> dict[str, str]:
-    """What a task that starts now is given."""
+    """Returns the environment that a newly started task would get, including secrets."""
     container, secrets = _container(stack), boto3.client("secretsmanager")
     variables = {one["name"]: one["value"] for one in container["environment"]}
     for one in container["secrets"]:
@@ -39,6 +40,24 @@ def test_own_secrets_reach_the_task(create: Create, template: str) -> None:
     assert stack.outputs["ApiKeySecret"] == given["ApiKeySecretArn"]
 
 
+@pytest.mark.parametrize("template", ["cluster-full.yaml", "single.yaml"])
+@pytest.mark.parametrize("changing", [False, True])
+def test_the_previous_backup_password_is_readable_only_during_a_change(
+    create: Create, template: str, *, changing: bool
+) -> None:
+    secrets, iam = boto3.client("secretsmanager"), boto3.client("iam")
+    old, new = (secrets.create_secret(Name=name, SecretString=name)["ARN"] for name in ("old", "new"))
+    stack = create(template, BackupPasswordSecretArn=new, PreviousBackupPasswordSecretArn=old if changing else "")
+    variables = _variables(stack)
+    assert variables["ENTRYPOINT_BACKUP_PASSWORD"] == "new"  # noqa: S105
+    assert variables.get("ENTRYPOINT_BACKUP_PASSWORD_PREVIOUS") == ("old" if changing else None)
+    policy = str(iam.get_role_policy(RoleName=stack.physical("ExecutionRole"), PolicyName="start-tasks"))
+    assert new in policy
+    assert (old in policy) == changing
+    # Tasks read a copy, so a rollback still starts after the parameter is cleared.
+    assert old not in {one["valueFrom"] for one in _container(stack)["secrets"]}
+
+
 def test_a_changed_secret_does_not_reach_new_tasks(create: Create) -> None:
     stack, client = create("cluster.yaml", Tasks="12"), boto3.client("secretsmanager")
     key = client.get_secret_value(SecretId=stack.outputs["ApiKeySecret"])["SecretString"]
@@ -47,7 +66,7 @@ def test_a_changed_secret_does_not_reach_new_tasks(create: Create) -> None:
     assert (variables["QDRANT__SERVICE__API_KEY"], variables["ENTRYPOINT_CLUSTER_SIZE"]) == (key, "12")
 
 
-def test_further_variables_are_arguments_and_meet_no_shell(create: Create) -> None:
+def test_extra_variables_are_passed_without_a_shell(create: Create) -> None:
     stack = create("cluster.yaml", Variables="QDRANT__LOG_LEVEL=DEBUG ENTRYPOINT_STACK=$(a);b")
     expected = ["/usr/bin/env", "QDRANT__LOG_LEVEL=DEBUG", "ENTRYPOINT_STACK=$(a);b", "/qdrant/entrypoint"]
     assert _container(stack)["entryPoint"] == expected

@@ -1,4 +1,4 @@
-//! The verifier of archives against a shard stream of a real Qdrant, where `QDRANT_BIN` names one.
+//! Tests the archive verifier on a shard snapshot from a real Qdrant. Skipped unless `QDRANT_BIN` is set.
 
 #[cfg(test)]
 mod tests {
@@ -13,9 +13,9 @@ mod tests {
     use qdrant_api::wire::{Connections, Wire};
     use serde_json::{Value, json};
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// One Qdrant on loopback; it ends with this.
+    /// A Qdrant process on loopback, which is killed on drop.
     struct Qdrant {
         child: Child,
         url: String,
@@ -50,7 +50,7 @@ mod tests {
                 .unwrap();
             let url = format!("http://127.0.0.1:{http}");
             let qdrant = Self { child, url };
-            let end = Instant::now() + PATIENCE;
+            let end = Instant::now() + TIMEOUT;
             loop {
                 match qdrant.send("GET", "/readyz", String::new()).await {
                     Ok(_) => return qdrant,
@@ -68,7 +68,7 @@ mod tests {
                 .header("content-type", "application/json")
                 .body(body.into())?;
             let answer = Wire::new(Connections::single(), None)?
-                .send(request, PATIENCE)
+                .send(request, TIMEOUT)
                 .await?;
             anyhow::ensure!(answer.code() == 200, "{path}: status {}", answer.code());
             Ok(answer.whole(usize::MAX).await?.unwrap_or_default())
@@ -93,14 +93,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_of_the_real_one_is_accepted_and_no_part_of_it() {
+    async fn a_real_snapshot_is_accepted_and_every_truncation_is_rejected() {
         let Some(program) = env::var("QDRANT_BIN").ok().filter(|bin| !bin.is_empty()) else {
-            println!("skipped: QDRANT_BIN names no Qdrant");
+            println!("skipped: QDRANT_BIN is not set");
             return;
         };
         let dir = tempfile::tempdir().unwrap();
         let qdrant = Qdrant::start(&program, dir.path()).await;
-        // A small write-ahead log, so that every single byte can be tried.
+        // A small write-ahead log keeps the snapshot small enough to try every truncation.
         let config = json!({
             "vectors": {"size": 4, "distance": "Cosine"},
             "wal_config": {"wal_capacity_mb": 1},
@@ -133,9 +133,12 @@ mod tests {
         println!("accepted: {summary:?}");
         assert_eq!(summary.bytes, bytes.len() as u64);
         assert!(summary.segments >= 1 && summary.entries > 10, "{summary:?}");
-        assert_eq!(summary.unknown, 0, "this Qdrant writes something new");
+        assert_eq!(
+            summary.unknown, 0,
+            "the snapshot has entries that the verifier does not know"
+        );
 
-        // Cut at every block and beside it, and at every byte of the end.
+        // Truncate at every block boundary, one byte after it, and at every byte of the last three blocks.
         let mut verifier = Verifier::new();
         let (blocks, _) = bytes.as_chunks::<512>();
         for (n, block) in blocks.iter().enumerate() {

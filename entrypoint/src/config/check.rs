@@ -1,12 +1,11 @@
-//! What `check-config` prints. Owns the layout; secrets are hidden before they get here.
+//! Formats the output of `check-config`. Secrets are already hidden in its input.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::{Config, Source, vars::ALL};
+use super::{Config, Effective, OLD_NAMES, Source, vars::ALL};
 
-/// The configuration in effect as lines of text: each variable, its value and where it comes from;
-/// then what is set for Qdrant, then the warnings.
+/// Renders each variable with its effective value and source, followed by the overrides for Qdrant and the warnings.
 pub fn render_check(config: &Config) -> String {
     let width = ALL
         .iter()
@@ -14,7 +13,7 @@ pub fn render_check(config: &Config) -> String {
         .max()
         .unwrap_or_default();
     let mut text = String::new();
-    // Writing to a String cannot fail; the results are of no use.
+    // Writing to a String cannot fail, so the results are ignored.
     for effective in &config.effective {
         let derived = || {
             ALL.iter()
@@ -43,10 +42,16 @@ pub fn render_check(config: &Config) -> String {
     text
 }
 
-/// The same for programs.
+/// The JSON form of [`render_check`].
 pub(crate) fn check_as_json(config: &Config) -> serde_json::Value {
+    // Programs written against earlier releases look variables up by their old names.
+    let aliases = OLD_NAMES.iter().filter_map(|(old, new)| {
+        let effective = config.effective.iter().find(|effective| effective.name == *new)?;
+        Some(Effective { name: old, ..effective.clone() })
+    });
+    let variables: Vec<_> = config.effective.iter().cloned().chain(aliases).collect();
     serde_json::json!({
-        "variables": config.effective,
+        "variables": variables,
         "for_qdrant": BTreeMap::from_iter(config.qdrant_env_overrides().iter().cloned()),
         "warnings": config.warnings,
     })

@@ -1,10 +1,9 @@
-//! Counts the copies that the controller made in place of others that are back, and that are one too
-//! many now.
+//! Tracks the extra replicas that remain when a peer comes back after the controller has replaced its replicas.
 //!
-//! Qdrant does not say why a shard has more copies than its collection asks for. People make copies by
-//! hand, and give a shard key a factor of its own, so more than wanted may be just what they want. So it
-//! is counted how many we made too many, and no more than these are ever dropped. None goes before all
-//! copies of the shard were compared and agree: what came back may lack what was written meanwhile.
+//! Qdrant does not record why a shard has more replicas than its replication factor. Operators add replicas
+//! manually and give shard keys their own factor, so a surplus may be intentional. The controller therefore counts
+//! the extra replicas that it created and never drops more than that. It drops none until all replicas of the shard
+//! have been verified as identical, because the returning replica may have missed writes.
 
 use std::collections::BTreeMap;
 
@@ -12,24 +11,24 @@ use crate::names::{CollectionName, ShardRef};
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::missing_writes::ComparedCopies;
-use crate::repair::shard_health::{ShardHealth, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, desired_replicas};
 
 pub use crate::repair::cluster_view::{ExtraCopies, ExtraCopyCount};
 
-/// Qdrant was asked for this, upon this view.
+/// Updates the counts after `action`, planned from `view`, was sent to Qdrant.
 pub fn begun(extra: &mut ExtraCopies, view: &ClusterView, action: &RepairAction) {
     match action {
         RepairAction::Replicate { shard, to, .. } => {
-            let Some(there) = view.shard(shard) else {
+            let Some(replica_set) = view.shard(shard) else {
                 return;
             };
-            let holders = there.copies.keys();
+            let holders = replica_set.copies.keys();
             let holders = holders.filter(|peer| view.peers.get(peer).is_some_and(may_stay));
-            if !there.copies.contains_key(to) && holders.count() >= wanted(view, shard) {
+            if !replica_set.copies.contains_key(to) && holders.count() >= wanted(view, shard) {
                 extra.entry(shard.clone()).or_default().copies += 1;
             }
         }
-        // Whichever copy goes, one that we made takes its place.
+        // Whichever replica is dropped, one that the controller created takes its place.
         RepairAction::DropReplica { shard, .. } => {
             if let Some(extra) = extra.get_mut(shard) {
                 extra.copies = extra.copies.saturating_sub(1);
@@ -40,34 +39,35 @@ pub fn begun(extra: &mut ExtraCopies, view: &ClusterView, action: &RepairAction)
     extra.retain(|_, extra| extra.copies > 0);
 }
 
-/// Takes in what the comparison found since the last round, and forgets those that went some other way. How
-/// many there are of what could not be read stays as it is.
+/// Records the comparison results since the last iteration, and forgets extra replicas that were removed by other
+/// means. Counts for unreadable collections are unchanged.
 pub fn observe(
     extra: &mut ExtraCopies,
     found: &BTreeMap<ShardRef, ComparedCopies>,
     view: &ClusterView,
 ) {
     let unread = |name: &CollectionName| match view.collections.known() {
-        Some(all) => all.get(name).is_some_and(|there| there.known().is_none()),
+        Some(all) => all.get(name).is_some_and(|read| read.known().is_none()),
         None => true,
     };
     extra.retain(|shard, extra| {
-        let there = view.shard(shard);
-        let complete = there.is_some_and(|there| ShardHealth::of(view, there).is_complete());
+        let replica_set = view.shard(shard);
+        let complete =
+            replica_set.is_some_and(|replica_set| ShardHealth::of(view, replica_set).is_complete());
         extra.compare(complete, found.get(shard));
         if !unread(&shard.collection) {
-            let listed = there.map_or(0, |there| there.copies.len());
+            let listed = replica_set.map_or(0, |replica_set| replica_set.copies.len());
             extra.copies = listed.saturating_sub(wanted(view, shard)).min(extra.copies);
         }
         extra.copies > 0
     });
 }
 
-/// How many copies the shard is to have when everybody answers who may.
+/// The shard's desired replica count once every peer that may come back has done so.
 fn wanted(view: &ClusterView, shard: &ShardRef) -> usize {
     let peers = view.peers.values().filter(|peer| may_stay(peer)).count();
     let collection = view.collection(&shard.collection);
-    collection.map_or(0, |there| wanted_copies(there.factor, peers))
+    collection.map_or(0, |c| desired_replicas(c.factor, peers))
 }
 
 fn may_stay(peer: &Peer) -> bool {

@@ -1,4 +1,4 @@
-//! Counts what every step of the repair plan needs, once a round.
+//! Per-peer and per-collection totals, computed once per iteration and shared by all planning steps.
 
 use std::collections::BTreeMap;
 
@@ -6,62 +6,62 @@ use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef, Zone};
 use crate::repair::cluster_view::{ClusterView, Disk, needed};
 
-/// A peer that may be given copies, and what it carries.
+/// The load on a peer that may receive replicas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLoad<'a> {
     pub(crate) peer: PeerId,
     pub(crate) zone: Option<&'a Zone>,
     pub(crate) disk: Option<Disk>,
-    /// ECS does not stop its task.
+    /// The peer's task has ECS task protection.
     pub(crate) protected: bool,
-    /// Copies of all collections.
+    /// Replicas across all collections.
     pub(crate) copies: u32,
-    /// Bytes of all copies whose size is known.
+    /// The total size of the replicas whose size is known.
     pub(crate) bytes: u64,
 }
 
-/// The counts of one round.
+/// The totals for one iteration.
 #[derive(Debug)]
 pub(crate) struct ClusterCounts<'a> {
-    /// The peers that live, vote and stay, by id.
-    pub(crate) seats: BTreeMap<PeerId, PeerLoad<'a>>,
-    /// Copies of each collection on each peer.
+    /// The live voters that are neither draining nor shutting down, by id.
+    pub(crate) eligible: BTreeMap<PeerId, PeerLoad<'a>>,
+    /// The replica count of each collection on each peer.
     pub(crate) spread: BTreeMap<&'a CollectionName, BTreeMap<PeerId, u32>>,
-    /// What is listed on the peers that do not stay.
-    pub(crate) elsewhere: BTreeMap<PeerId, Vec<ShardRef>>,
-    /// The size of every copy is known.
+    /// The replicas on all other peers: draining, stopping, unreachable, dead or no longer in Raft.
+    pub(crate) on_other_peers: BTreeMap<PeerId, Vec<ShardRef>>,
+    /// The size of every replica is known.
     pub(crate) sized: bool,
-    /// The most that any seat's disk has beyond its reserve.
+    /// The largest free disk space above the reserve on any eligible peer.
     pub(crate) room: u64,
 }
 
 impl<'a> ClusterCounts<'a> {
     pub(crate) fn of(view: &'a ClusterView) -> Self {
-        let seats = view.peers.iter().filter(|(_, there)| there.stays());
+        let eligible = view.peers.iter().filter(|(_, member)| member.stays());
         let mut facts = Self {
-            seats: seats
-                .map(|(peer, there)| {
-                    let seat = PeerLoad {
+            eligible: eligible
+                .map(|(peer, member)| {
+                    let candidate = PeerLoad {
                         peer: *peer,
-                        zone: there.zone.as_ref(),
-                        disk: there.disk,
-                        protected: there.is_protected(),
+                        zone: member.zone.as_ref(),
+                        disk: member.disk,
+                        protected: member.is_protected(),
                         copies: 0,
                         bytes: 0,
                     };
-                    (*peer, seat)
+                    (*peer, candidate)
                 })
                 .collect(),
             spread: BTreeMap::new(),
-            elsewhere: BTreeMap::new(),
+            on_other_peers: BTreeMap::new(),
             sized: true,
             room: 0,
         };
         let spare = |disk: Disk| disk.free.saturating_sub(disk.reserve);
         let rooms = facts
-            .seats
+            .eligible
             .values()
-            .map(|seat| seat.disk.map_or(u64::MAX, spare));
+            .map(|candidate| candidate.disk.map_or(u64::MAX, spare));
         facts.room = rooms.max().unwrap_or(0);
         for (name, collection) in view.known() {
             let spread = facts.spread.entry(name).or_default();
@@ -69,15 +69,20 @@ impl<'a> ClusterCounts<'a> {
                 for (peer, copy) in &shard.copies {
                     *spread.entry(*peer).or_insert(0) += 1;
                     facts.sized &= copy.bytes.is_some();
-                    match facts.seats.get_mut(peer) {
-                        Some(seat) => {
-                            seat.copies += 1;
-                            seat.bytes = seat.bytes.saturating_add(copy.bytes.unwrap_or(0));
+                    match facts.eligible.get_mut(peer) {
+                        Some(candidate) => {
+                            candidate.copies += 1;
+                            candidate.bytes =
+                                candidate.bytes.saturating_add(copy.bytes.unwrap_or(0));
                         }
-                        None => facts.elsewhere.entry(*peer).or_default().push(ShardRef {
-                            collection: name.clone(),
-                            shard: *id,
-                        }),
+                        None => facts
+                            .on_other_peers
+                            .entry(*peer)
+                            .or_default()
+                            .push(ShardRef {
+                                collection: name.clone(),
+                                shard: *id,
+                            }),
                     }
                 }
             }
@@ -85,7 +90,7 @@ impl<'a> ClusterCounts<'a> {
         facts
     }
 
-    /// Counts a copy that is about to come.
+    /// Adds a planned replica to the totals.
     pub(crate) fn place(&mut self, view: &'a ClusterView, name: &ShardRef, peer: PeerId) {
         let all = view.collections.known();
         let collection = all.and_then(|all| all.get_key_value(&name.collection));
@@ -94,16 +99,16 @@ impl<'a> ClusterCounts<'a> {
             *spread.entry(peer).or_insert(0) += 1;
         }
         let needed = view.shard(name).map_or(0, needed);
-        if let Some(seat) = self.seats.get_mut(&peer) {
-            seat.copies += 1;
-            seat.bytes = seat.bytes.saturating_add(needed / 2);
-            if let Some(disk) = &mut seat.disk {
+        if let Some(candidate) = self.eligible.get_mut(&peer) {
+            candidate.copies += 1;
+            candidate.bytes = candidate.bytes.saturating_add(needed / 2);
+            if let Some(disk) = &mut candidate.disk {
                 disk.free = disk.free.saturating_sub(needed);
             }
         }
     }
 
-    /// How many copies of this collection a peer has.
+    /// The number of replicas of this collection on a peer.
     pub(crate) fn of_collection(&self, name: &CollectionName, peer: PeerId) -> u32 {
         let spread = self.spread.get(name);
         spread.and_then(|s| s.get(&peer)).copied().unwrap_or(0)

@@ -1,7 +1,7 @@
-//! Judges from what each round saw whether a peer is alive. Every member keeps these counts, so that
-//! a new controller does not begin at zero.
+//! The failure detector: derives each peer's liveness from successive observations. Every member runs it, so that a
+//! newly elected controller does not have to restart the timeouts.
 //!
-//! Durations are sums of the time between our own rounds; a round after a gap resets them.
+//! Durations add up the time between this task's own iterations, and reset if this task was itself suspended.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,92 +12,92 @@ use crate::repair::liveness::{DeathWitness, Liveness, UnsureReason};
 use crate::repair::settings::ControllerSettings;
 use crate::settings::DNS_ANSWERS;
 
-/// What one round saw of one peer.
+/// The observations of one peer in one iteration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerObservation {
-    /// Its Qdrant, asked at its address. Only an answer that names this peer id is one.
+    /// The result of probing the peer's Qdrant. Only a response with this peer id counts.
     pub qdrant: PeerAnswer,
-    /// Its PID 1. Only an answer that names this peer id is one: a task that joined anew under
-    /// another id is not this peer any more.
+    /// The result of probing the peer's entrypoint. Only a response with this peer id counts: a task that rejoined
+    /// under another id is a different peer.
     pub pid1: PeerAnswer,
-    /// The number of its task's last heartbeat in the store; `Known(None)` when it has no record.
+    /// The sequence number of the task's latest heartbeat in the store; `Known(None)` if it has no record.
     pub heartbeat: Observed<Option<u64>>,
-    /// What this round's DNS answer says of its address.
+    /// Whether this iteration's DNS response lists the peer's address.
     pub dns: Observed<DnsListing>,
-    /// At its address another task, or another peer id of ours, has answered.
+    /// Whether another task, or another peer id of this cluster, responded at the peer's address.
     pub address_taken: Observed<bool>,
-    /// A member that says that this peer answers it.
+    /// A member that reports that it can reach this peer.
     pub heard_by: Option<PeerId>,
 }
 
-/// How a question to a peer ended.
+/// The result of probing a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerAnswer {
-    /// It answered.
+    /// The peer responded.
     Answers,
-    /// Nothing answered.
+    /// Nothing responded.
     Silent,
-    /// We could not ask; for people.
+    /// The probe failed because of a local error, described here.
     Unclear(String),
-    /// Somebody answers whom we cannot read: a stranger at an address that was given anew, or the peer
-    /// itself with another key; for people.
+    /// The response was not usable, as described here. It may come from an unrelated host that reused the address, or
+    /// from the peer itself with a different API key.
     Unreadable(String),
 }
 
-/// What a DNS answer says of an address.
+/// Whether a DNS response lists an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DnsListing {
-    /// It is there. No sign of life: the records of the dead stay for a while.
+    /// The address is listed. This does not prove liveness, because records of dead tasks linger.
     Listed,
-    /// It is not there.
+    /// The address is not listed.
     Absent {
-        /// The answer was shorter than Cloud Map's limit, hence not cut off.
+        /// The response had fewer records than Cloud Map's limit, so it was not truncated.
         complete: bool,
     },
 }
 
-/// The counts for every peer.
+/// The failure detector's timers for every peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LivenessTracker {
-    peers: BTreeMap<PeerId, Counts>,
+    peers: BTreeMap<PeerId, PeerTimers>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Counts {
-    quiet: Duration,
-    silent: Duration,
-    unread: Duration,
+struct PeerTimers {
+    qdrant_down: Duration,
+    unreachable: Duration,
+    unidentified: Duration,
     dead: Duration,
     heartbeat: Option<u64>,
-    still: Duration,
+    heartbeat_age: Duration,
     absent: usize,
     absent_complete: bool,
-    /// Since DNS last listed it.
-    unnamed: Duration,
+    /// The time since DNS last listed the peer.
+    not_in_dns: Duration,
     liveness: Liveness,
 }
 
-impl Counts {
-    /// Every count begins when a peer is first seen, so that a new process is patient from there.
+impl PeerTimers {
+    /// All timers start when a peer is first seen, so a restarted process waits the full timeouts.
     fn new() -> Self {
         Self {
-            quiet: Duration::ZERO,
-            silent: Duration::ZERO,
-            unread: Duration::ZERO,
+            qdrant_down: Duration::ZERO,
+            unreachable: Duration::ZERO,
+            unidentified: Duration::ZERO,
             dead: Duration::ZERO,
             heartbeat: None,
-            still: Duration::ZERO,
+            heartbeat_age: Duration::ZERO,
             absent: 0,
             absent_complete: false,
-            unnamed: Duration::ZERO,
+            not_in_dns: Duration::ZERO,
             liveness: Liveness::Alive,
         }
     }
 }
 
 impl LivenessTracker {
-    /// Takes in one round. `step` is the time since the last one, `None` when this task slept
-    /// between them: then every count begins again, for the silence was ours.
+    /// Records one iteration. `step` is the time since the previous one, or `None` if this task was suspended in
+    /// between. All timers then restart, because the gap says nothing about the peers.
     pub fn observe(
         &mut self,
         settings: &ControllerSettings,
@@ -105,21 +105,21 @@ impl LivenessTracker {
         seen: &BTreeMap<PeerId, PeerObservation>,
     ) {
         self.peers.retain(|peer, _| seen.contains_key(peer));
-        for (peer, sighting) in seen {
+        for (peer, observation) in seen {
             let known = step.and_then(|step| Some((step, self.peers.get(peer)?)));
-            let mut counts = known.map_or_else(Counts::new, |(_, counts)| counts.clone());
+            let mut timers = known.map_or_else(PeerTimers::new, |(_, timers)| timers.clone());
             let step = known.map_or(Duration::ZERO, |(step, _)| step);
-            counts.take_in(settings, step, sighting);
-            self.peers.insert(*peer, counts);
+            timers.record(settings, step, observation);
+            self.peers.insert(*peer, timers);
         }
     }
 
-    /// How long until the silence of some peer is long enough to be judged: worth a round of its own,
-    /// for until then its copies are missing and nobody may do anything about it.
+    /// The time until the next unreachable peer reaches the dead timeout. The caller should run an iteration at that
+    /// moment, because repair of the peer's replicas cannot start earlier.
     pub fn due(&self, settings: &ControllerSettings) -> Option<Duration> {
-        let waits = |counts: &&Counts| {
+        let waits = |timers: &&PeerTimers| {
             matches!(
-                counts.liveness,
+                timers.liveness,
                 Liveness::Unsure {
                     why: UnsureReason::TooSoon,
                     ..
@@ -127,35 +127,37 @@ impl LivenessTracker {
             )
         };
         let waiting = self.peers.values().filter(waits);
-        let left = waiting.map(|counts| settings.dead_timeout.saturating_sub(counts.silent));
+        let left = waiting.map(|timers| settings.dead_timeout.saturating_sub(timers.unreachable));
         left.min()
     }
 
-    /// What is known of this peer's life; never asked for means unsure.
+    /// This peer's liveness; unsure if it has never been probed.
     pub fn liveness(&self, peer: PeerId) -> Liveness {
         self.peers.get(&peer).map_or(
             Liveness::Unsure {
                 why: UnsureReason::TooSoon,
                 lasted: Duration::ZERO,
             },
-            |counts| counts.liveness.clone(),
+            |timers| timers.liveness.clone(),
         )
     }
 }
 
-impl Counts {
-    fn take_in(&mut self, settings: &ControllerSettings, step: Duration, seen: &PeerObservation) {
+impl PeerTimers {
+    fn record(&mut self, settings: &ControllerSettings, step: Duration, seen: &PeerObservation) {
         match &seen.heartbeat {
-            Observed::Known(heartbeat) if *heartbeat == self.heartbeat => self.still += step,
+            Observed::Known(heartbeat) if *heartbeat == self.heartbeat => {
+                self.heartbeat_age += step
+            }
             Observed::Known(heartbeat) => {
                 self.heartbeat = *heartbeat;
-                self.still = Duration::ZERO;
+                self.heartbeat_age = Duration::ZERO;
             }
-            Observed::Unknown(_) => self.still = Duration::ZERO,
+            Observed::Unknown(_) => self.heartbeat_age = Duration::ZERO,
         }
-        self.unnamed = match &seen.dns {
+        self.not_in_dns = match &seen.dns {
             Observed::Known(DnsListing::Listed) => Duration::ZERO,
-            _ => self.unnamed.saturating_add(step),
+            _ => self.not_in_dns.saturating_add(step),
         };
         match &seen.dns {
             Observed::Known(DnsListing::Absent { complete }) => {
@@ -166,29 +168,34 @@ impl Counts {
                 self.absent = 0;
                 self.absent_complete = false;
             }
-            // No answer says nothing; and it is no witness in this round.
+            // A failed lookup leaves the counters unchanged, and confirms nothing in this iteration.
             Observed::Unknown(_) => {}
         }
-        self.liveness = self.judge(settings, step, seen);
+        self.liveness = self.classify(settings, step, seen);
     }
 
-    fn judge(
+    fn classify(
         &mut self,
         settings: &ControllerSettings,
         step: Duration,
         seen: &PeerObservation,
     ) -> Liveness {
         if seen.qdrant == PeerAnswer::Answers {
-            (self.quiet, self.silent, self.unread, self.dead) = Default::default();
+            (
+                self.qdrant_down,
+                self.unreachable,
+                self.unidentified,
+                self.dead,
+            ) = Default::default();
             return Liveness::Alive;
         }
-        self.quiet += step;
-        let lasted = self.quiet;
+        self.qdrant_down += step;
+        let lasted = self.qdrant_down;
         if seen.pid1 == PeerAnswer::Answers {
-            (self.silent, self.unread, self.dead) = Default::default();
+            (self.unreachable, self.unidentified, self.dead) = Default::default();
             return Liveness::Hung { lasted };
         }
-        match self.doubt(settings, step, seen) {
+        match self.confirm_dead(settings, step, seen) {
             Err(why) => {
                 self.dead = Duration::ZERO;
                 Liveness::Unsure { why, lasted }
@@ -203,41 +210,41 @@ impl Counts {
         }
     }
 
-    /// The witnesses of its end, or what keeps us from believing in it.
-    fn doubt(
+    /// The signals that confirm the peer is dead, or the reason why it cannot be declared dead.
+    fn confirm_dead(
         &mut self,
         settings: &ControllerSettings,
         step: Duration,
         seen: &PeerObservation,
     ) -> Result<BTreeSet<DeathWitness>, UnsureReason> {
-        let mut stranger = None;
+        let mut unknown_responder = None;
         for answer in [&seen.qdrant, &seen.pid1] {
             match answer {
                 PeerAnswer::Unclear(why) => {
-                    (self.silent, self.unread) = Default::default();
+                    (self.unreachable, self.unidentified) = Default::default();
                     return Err(UnsureReason::CouldNotAsk(why.clone()));
                 }
-                PeerAnswer::Unreadable(why) => stranger = Some(why),
+                PeerAnswer::Unreadable(why) => unknown_responder = Some(why),
                 PeerAnswer::Answers | PeerAnswer::Silent => {}
             }
         }
-        self.unread += step;
-        self.silent = match stranger {
+        self.unidentified += step;
+        self.unreachable = match unknown_responder {
             Some(_) => Duration::ZERO,
-            None => self.silent + step,
+            None => self.unreachable + step,
         };
         if let Some(peer) = seen.heard_by {
             return Err(UnsureReason::HeardBy(peer));
         }
-        if let Some(why) = stranger {
-            return self.stranger(settings, seen, why);
+        if let Some(why) = unknown_responder {
+            return self.unknown_responder(settings, seen, why);
         }
-        if self.silent < settings.dead_timeout {
+        if self.unreachable < settings.dead_timeout {
             return Err(UnsureReason::TooSoon);
         }
         let heartbeats = matches!(seen.heartbeat, Observed::Known(Some(_)));
         let taken = seen.address_taken == Observed::Known(true);
-        if heartbeats && self.still < settings.dead_timeout {
+        if heartbeats && self.heartbeat_age < settings.dead_timeout {
             return Err(UnsureReason::HeartbeatMoves);
         }
         let absent = self.absent_lately(seen) && self.absent_complete;
@@ -247,25 +254,27 @@ impl Counts {
             (taken, DeathWitness::AddressTaken),
         ]
         .into_iter()
-        .filter_map(|(says, witness)| says.then_some(witness))
+        .filter_map(|(confirmed, witness)| confirmed.then_some(witness))
         .collect();
         match witnesses.is_empty() {
             true => Err(UnsureReason::NoWitness),
             false => Ok(witnesses),
         }
     }
-    /// Whoever answers there may be the peer itself, which refuses our key or speaks another
-    /// version; or the address was given to somebody else after the peer's end. Only the second
-    /// stops the peer's heartbeat *and* takes it out of DNS, so both must say so, and for as long
-    /// as a last copy is waited for.
-    fn stranger(
+    /// Handles an unusable response from the peer's address. It may come from the peer itself, with another API key
+    /// or version, or from a host that reused the address after the peer died. Only in the second case does the
+    /// heartbeat stop *and* the DNS record disappear, so both must hold for the whole of `lost_copy_timeout`.
+    fn unknown_responder(
         &self,
         settings: &ControllerSettings,
         seen: &PeerObservation,
         why: &str,
     ) -> Result<BTreeSet<DeathWitness>, UnsureReason> {
         let heartbeats = matches!(seen.heartbeat, Observed::Known(Some(_)));
-        let lasted = self.still.min(self.unread).min(self.unnamed);
+        let lasted = self
+            .heartbeat_age
+            .min(self.unidentified)
+            .min(self.not_in_dns);
         let stopped = heartbeats && lasted >= settings.lost_copy_timeout;
         match stopped && self.absent_lately(seen) {
             true => Ok([DeathWitness::HeartbeatStopped, DeathWitness::NotInDns].into()),
@@ -273,7 +282,7 @@ impl Counts {
         }
     }
 
-    /// Several answers in a row, the last in this round, do not list its address.
+    /// Whether several consecutive DNS responses, including the current one, omit the peer's address.
     fn absent_lately(&self, seen: &PeerObservation) -> bool {
         let now = matches!(seen.dns, Observed::Known(DnsListing::Absent { .. }));
         now && self.absent >= DNS_ANSWERS

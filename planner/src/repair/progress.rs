@@ -1,21 +1,20 @@
-//! How far a repair is, as the cluster shows it.
+//! Derives the progress of a requested action from the observed cluster state.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::action::RepairAction;
 use crate::repair::cluster_view::{ClusterView, Copy, Transfer};
-use crate::repair::guard::holdings;
+use crate::repair::guard::shards_on;
 
-/// How far an action has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// What it was for can be seen.
+    /// The action's result is visible.
     Done,
-    /// Its transfer can be seen.
+    /// The action's transfer is in progress.
     Running,
-    /// Nothing can be seen of it.
+    /// The action has no visible effect.
     Unseen,
-    /// What it is about could not be read.
+    /// The affected collection could not be read.
     Unknown,
 }
 
@@ -25,7 +24,7 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
             read(view, shard, || transfer(view, shard, *from, *to).is_none())
         }
         RepairAction::RestartTransfer { shard, from, to } => read(view, shard, || {
-            transfer(view, shard, *from, *to).is_none_or(|there| !there.files)
+            transfer(view, shard, *from, *to).is_none_or(|running| !running.files)
         }),
         RepairAction::DropReplica { shard, peer } => {
             read(view, shard, || copy(view, shard, *peer).is_none())
@@ -38,7 +37,7 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
         RepairAction::ForgetUnlisted { peer } => view
             .unknown()
             .is_none()
-            .then(|| holdings(view, *peer).next().is_none()),
+            .then(|| shards_on(view, *peer).next().is_none()),
         RepairAction::Replicate { shard, from, to }
         | RepairAction::MoveReplica { shard, from, to } => {
             if transfer(view, shard, *from, *to).is_some() {
@@ -60,7 +59,7 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
         RepairAction::EndDrain(_) => Some(view.service.orders.leaving.is_none()),
         RepairAction::RaiseFactor { collection, factor } => view
             .collection(collection)
-            .map(|there| there.factor >= *factor),
+            .map(|collection_state| collection_state.factor >= *factor),
     };
     match done {
         Some(true) => Progress::Done,
@@ -72,8 +71,8 @@ pub(crate) fn progress(view: &ClusterView, action: &RepairAction) -> Progress {
 fn read(view: &ClusterView, shard: &ShardRef, what: impl FnOnce() -> bool) -> Option<bool> {
     let all = view.collections.known()?;
     match all.get(&shard.collection) {
-        Some(there) => there.known().map(|_| what()),
-        // It was deleted, and there is nothing left to be done.
+        Some(collection_state) => collection_state.known().map(|_| what()),
+        // The collection was deleted, so there is nothing left to do.
         None => Some(true),
     }
 }

@@ -1,4 +1,4 @@
-//! Whom ECS may end: the precondition of emptying a task, and what its copies may move onto.
+//! The preconditions for draining a task, and the allowed targets for its replicas.
 
 use planner::ids::{PeerId, TaskId};
 use planner::records::{
@@ -22,8 +22,7 @@ fn task(peer: PeerId) -> TaskId {
     TaskId(format!("t{peer}"))
 }
 
-/// Five peers that serve, three of them wanted beside the one that goes; `c/0` and `c/1` on 1 and 2.
-/// Peer 2 is of an old revision.
+/// Five ready peers with a desired count of four, and `c/0` and `c/1` on peers 1 and 2. Peer 2 runs an old revision.
 fn good() -> ClusterView {
     let mut view = crate::guards::good();
     hold(&mut view, 1, TWO, true);
@@ -38,11 +37,11 @@ fn good() -> ClusterView {
         peer.details.revision = Some("app:2".to_owned());
         peer.details.ready = true;
     }
-    said(&mut view, TWO).revision = Some("app:1".to_owned());
+    details(&mut view, TWO).revision = Some("app:1".to_owned());
     view
 }
 
-fn said(view: &mut ClusterView, peer: PeerId) -> &mut planner::records::NodeDetails {
+fn details(view: &mut ClusterView, peer: PeerId) -> &mut planner::records::NodeDetails {
     &mut view.peers.get_mut(&peer).unwrap().details
 }
 
@@ -55,7 +54,7 @@ fn leaving(peer: PeerId, why: DrainReason) -> DrainOrder {
     }
 }
 
-fn evacuate(view: &ClusterView) -> Result<(), Refusal> {
+fn drain_peer_two(view: &ClusterView) -> Result<(), Refusal> {
     may(
         view,
         RepairAction::Drain(leaving(TWO, DrainReason::Revision)),
@@ -63,7 +62,7 @@ fn evacuate(view: &ClusterView) -> Result<(), Refusal> {
 }
 
 #[test]
-fn a_task_of_an_old_revision_goes_from_a_cluster_at_rest() {
+fn an_outdated_task_is_drained_only_from_a_healthy_idle_cluster() {
     let changes: Vec<Change> = vec![
         (unread, dark()),
         (resharding, Refusal::Resharding("c".into())),
@@ -76,11 +75,11 @@ fn a_task_of_an_old_revision_goes_from_a_cluster_at_rest() {
         ),
         (|v| unhold(v, 1, ONE), Refusal::NotWhole(shard(1))),
         (|v| hold(v, 1, ONE, false), Refusal::NotWhole(shard(1))),
-        // A copy on a task that is being stopped is as good as gone.
-        (|v| said(v, ONE).ending = true, Refusal::NoReason),
+        // A task that is shutting down does not count, and neither do its replicas.
+        (|v| details(v, ONE).ending = true, Refusal::NoReason),
         (
             |v| {
-                said(v, ONE).ending = true;
+                details(v, ONE).ending = true;
                 v.wanted_tasks = Some(3);
             },
             Refusal::NotWhole(shard(0)),
@@ -94,16 +93,16 @@ fn a_task_of_an_old_revision_goes_from_a_cluster_at_rest() {
             |v| v.service.orders.leaving = Some(leaving(FOUR, DrainReason::Surplus)),
             Refusal::OtherLeaves(task(FOUR)),
         ),
-        // What is wanted is not known, or it is what this one is.
+        // The target revision or desired count is unknown, or gives no reason to drain this task.
         (|v| v.service.wanted_revision = None, Refusal::NoReason),
-        (|v| said(v, TWO).revision = None, Refusal::NoReason),
+        (|v| details(v, TWO).revision = None, Refusal::NoReason),
         (
-            |v| said(v, TWO).revision = Some("app:2".to_owned()),
+            |v| details(v, TWO).revision = Some("app:2".to_owned()),
             Refusal::NoReason,
         ),
         (|v| v.wanted_tasks = None, Refusal::NoReason),
         (|v| v.wanted_tasks = Some(5), Refusal::NoReason),
-        // Another task has its address, or it does not live.
+        // The peer belongs to another task, or is unreachable.
         (
             |v| v.peers.get_mut(&TWO).unwrap().task = Some(task(FOUR)),
             Refusal::Target(TWO),
@@ -119,7 +118,7 @@ fn a_task_of_an_old_revision_goes_from_a_cluster_at_rest() {
             Refusal::Voters,
         ),
     ];
-    check(&good(), evacuate, changes);
+    check(&good(), drain_peer_two, changes);
 }
 
 fn full_disks(view: &mut ClusterView) {
@@ -129,22 +128,22 @@ fn full_disks(view: &mut ClusterView) {
     }
 }
 
-/// A peer that hangs for ever keeps nobody else from going once its copies were made again.
+/// A peer that hangs forever must not block other drains once its replicas have been replaced.
 #[test]
-fn a_copy_on_a_hung_peer_holds_nobody_up_when_there_are_enough_without_it() {
+fn a_replica_on_an_unresponsive_peer_does_not_block_a_drain_once_replaced() {
     let mut view = good();
     hold(&mut view, 0, FIVE, true);
     live(&mut view, FIVE, unsure());
     view.wanted_tasks = Some(4);
-    assert_eq!(evacuate(&view), Ok(()));
+    assert_eq!(drain_peer_two(&view), Ok(()));
     unhold(&mut view, 0, ONE);
-    assert_eq!(evacuate(&view), Err(Refusal::NotWhole(shard(0))));
+    assert_eq!(drain_peer_two(&view), Err(Refusal::NotWhole(shard(0))));
 }
 
-/// Where ECS has no room for a newcomer, one goes before its successor is there; never so that a
-/// single copy or a single task would be left.
+/// If ECS has no capacity for a new task, an old one is drained first, unless that would leave only one replica or
+/// one task.
 #[test]
-fn one_of_three_with_three_copies_goes_first_where_ecs_has_no_room() {
+fn a_task_is_drained_before_its_replacement_starts_when_ecs_has_no_capacity() {
     let blocked = |view: &ClusterView| {
         let leaving = leaving(TWO, DrainReason::Blocked);
         may(view, RepairAction::Drain(leaving))
@@ -165,21 +164,21 @@ fn one_of_three_with_three_copies_goes_first_where_ecs_has_no_room() {
         vec![
             (|v| v.service.full = false, Refusal::NoReason),
             (
-                |v| said(v, TWO).revision = Some("app:2".to_owned()),
+                |v| details(v, TWO).revision = Some("app:2".to_owned()),
                 Refusal::NoReason,
             ),
-            // Two of four copies would be left.
+            // Only two of four replicas would remain.
             (|v| collection(v).factor = 4, Refusal::NoReason),
             (|v| unhold(v, 0, ONE), Refusal::NotWhole(shard(0))),
         ],
     );
-    // A refusal to protect it says the same, but not that its successor comes: three stay then.
+    // A rejected protection request also shows a blocked deployment, but promises no replacement, so three must remain.
     view.service.full = false;
-    said(&mut view, TWO).protection = Some(Protection::Blocked);
+    details(&mut view, TWO).protection = Some(Protection::Blocked);
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
     collection(&mut view).factor = 2;
     assert_eq!(blocked(&view), Ok(()));
-    // Two tasks with two copies: one copy would be left.
+    // With two tasks and two replicas, only one replica would remain.
     view.peers.remove(&THREE);
     for id in [0, 1] {
         unhold(&mut view, id, THREE);
@@ -188,11 +187,11 @@ fn one_of_three_with_three_copies_goes_first_where_ecs_has_no_room() {
     assert_eq!(blocked(&view), Err(Refusal::NoReason));
 }
 
-/// Peer 2 is protected and goes; 4 and 5 could take its copies.
+/// Peer 2 is protected and due to be drained; peers 4 and 5 could take its replicas.
 fn protected() -> ClusterView {
     let mut view = good();
     for peer in [ONE, TWO, FOUR, FIVE] {
-        said(&mut view, peer).protection = Some(Protection::Held);
+        details(&mut view, peer).protection = Some(Protection::Held);
     }
     view.peers.remove(&THREE);
     view.wanted_tasks = Some(3);
@@ -200,28 +199,28 @@ fn protected() -> ClusterView {
 }
 
 #[test]
-fn the_copies_of_a_protected_task_go_onto_one_that_ecs_protects_too() {
+fn draining_a_protected_task_requires_protected_replicas() {
     let both = |view: &mut ClusterView, protection| {
-        said(view, FOUR).protection = protection;
-        said(view, FIVE).protection = protection;
+        details(view, FOUR).protection = protection;
+        details(view, FIVE).protection = protection;
     };
     let mut view = protected();
-    assert_eq!(evacuate(&view), Ok(()));
-    // While six are protected ECS refuses the seventh: then it may have one copy of a shard, and all
-    // others of it are on protected tasks.
+    assert_eq!(drain_peer_two(&view), Ok(()));
+    // ECS protects at most the desired count of tasks. An unprotected task may therefore take one replica of a shard,
+    // as long as all other replicas are on protected tasks.
     for protection in [None, Some(Protection::Off), Some(Protection::Blocked)] {
         both(&mut view, protection);
-        assert_eq!(evacuate(&view), Ok(()));
+        assert_eq!(drain_peer_two(&view), Ok(()));
     }
-    said(&mut view, ONE).protection = Some(Protection::Blocked);
-    assert_eq!(evacuate(&view), Err(Refusal::Unprotected));
-    // One that is as little protected gives to anybody.
-    said(&mut view, TWO).protection = Some(Protection::Refused);
-    assert_eq!(evacuate(&view), Ok(()));
+    details(&mut view, ONE).protection = Some(Protection::Blocked);
+    assert_eq!(drain_peer_two(&view), Err(Refusal::Unprotected));
+    // If the source is unprotected too, any target is allowed.
+    details(&mut view, TWO).protection = Some(Protection::Refused);
+    assert_eq!(drain_peer_two(&view), Ok(()));
 }
 
 #[test]
-fn a_copy_moves_from_a_protected_task_as_its_task_may_go() {
+fn a_move_off_a_protected_task_follows_the_same_rule_as_its_drain() {
     let mut view = protected();
     view.peers.get_mut(&TWO).unwrap().leaving = true;
     let shift = |view: &ClusterView| {
@@ -239,18 +238,18 @@ fn a_copy_moves_from_a_protected_task_as_its_task_may_go() {
         shift,
         vec![(
             |v| {
-                said(v, FOUR).protection = Some(Protection::Blocked);
-                said(v, ONE).protection = Some(Protection::Refused);
+                details(v, FOUR).protection = Some(Protection::Blocked);
+                details(v, ONE).protection = Some(Protection::Refused);
             },
             Refusal::Unprotected,
         )],
     );
-    said(&mut view, FOUR).protection = Some(Protection::Blocked);
+    details(&mut view, FOUR).protection = Some(Protection::Blocked);
     assert_eq!(shift(&view), Ok(()));
 }
 
 #[test]
-fn a_task_is_let_go_when_it_holds_nothing() {
+fn ecs_may_stop_a_task_once_it_has_no_replicas() {
     let order = leaving(FOUR, DrainReason::Surplus);
     let mut view = good();
     view.service.orders.leaving = Some(order.clone());
@@ -294,11 +293,11 @@ fn a_task_is_let_go_when_it_holds_nothing() {
     );
 }
 
-/// A count that ECS told may be some seconds old.
+/// The desired count from ECS may be several seconds out of date.
 #[test]
-fn a_surplus_has_to_last_before_anybody_goes() {
+fn a_surplus_must_persist_before_a_task_is_drained() {
     let mut view = good();
-    said(&mut view, TWO).revision = Some("app:2".to_owned());
+    details(&mut view, TWO).revision = Some("app:2".to_owned());
     view.service.complete = true;
     let settings = ControllerSettings::default();
     let mut memory = ControllerMemory::default();
@@ -322,7 +321,7 @@ fn a_surplus_has_to_last_before_anybody_goes() {
     }
 }
 
-/// Five tasks of one revision, created in the order of their ids, where four are wanted.
+/// Five tasks of one revision, created in the order of their ids, with a desired count of four.
 fn one_revision() -> ClusterView {
     let mut view = good();
     view.service.complete = true;
@@ -374,7 +373,7 @@ fn a_deployment_of_the_same_revision_replaces_the_tasks_of_other_deployments() {
 }
 
 #[test]
-fn after_a_task_that_ecs_did_not_stop_every_other_is_tried_from_the_oldest_on() {
+fn other_tasks_are_drained_oldest_first_after_ecs_keeps_a_drained_one() {
     let (settings, mut memory) = (ControllerSettings::default(), ControllerMemory::default());
     let view = one_revision();
     let mut drained = Vec::new();
@@ -393,13 +392,13 @@ fn after_a_task_that_ecs_did_not_stop_every_other_is_tried_from_the_oldest_on() 
     assert_eq!(drained, [5, 2, 3, 4, 1, 5]);
 }
 
-/// While all are of one revision ECS stops any that is not protected, as soon as one more than wanted
-/// is healthy.
+/// When all tasks run the same revision, ECS stops any unprotected one as soon as more than the desired count are
+/// healthy.
 #[test]
-fn the_one_more_is_ready_only_when_another_can_be_spared() {
+fn an_extra_task_becomes_ready_only_after_another_is_drained() {
     let mut view = protected();
-    said(&mut view, TWO).revision = Some("app:2".to_owned());
-    said(&mut view, FIVE).ready = false;
+    details(&mut view, TWO).revision = Some("app:2".to_owned());
+    details(&mut view, FIVE).ready = false;
     let serve = |view: &ClusterView| {
         let (kind, task) = (GrantKind::Serve, task(FIVE));
         may(view, RepairAction::Grant(Grant { kind, task }))
@@ -420,7 +419,7 @@ fn the_one_more_is_ready_only_when_another_can_be_spared() {
                 Refusal::StoppedFirst(task(FIVE)),
             ),
             (
-                |v| said(v, FIVE).protection = Some(Protection::Blocked),
+                |v| details(v, FIVE).protection = Some(Protection::Blocked),
                 Refusal::StoppedFirst(task(FIVE)),
             ),
             (
@@ -432,32 +431,31 @@ fn the_one_more_is_ready_only_when_another_can_be_spared() {
             ),
         ],
     );
-    // In a deployment ECS stops an old one, and where nobody is protected it is paced by readiness.
+    // During a deployment ECS stops an old task instead, and without task protection readiness alone paces it.
     view.service.orders.leaving = None;
-    said(&mut view, TWO).revision = Some("app:1".to_owned());
+    details(&mut view, TWO).revision = Some("app:1".to_owned());
     assert_eq!(serve(&view), Ok(()));
-    said(&mut view, TWO).revision = Some("app:2".to_owned());
+    details(&mut view, TWO).revision = Some("app:2".to_owned());
     for peer in [ONE, TWO, FOUR, FIVE] {
-        said(&mut view, peer).protection = Some(Protection::Refused);
+        details(&mut view, peer).protection = Some(Protection::Refused);
     }
     assert_eq!(serve(&view), Ok(()));
 }
 
-/// The only copy, or the last that counts, goes onto a protected task; where the service is one task
-/// there is none.
+/// A shard's last healthy replica may only move to a protected task, except in a single-task service, which has none.
 #[test]
-fn a_last_copy_goes_onto_a_protected_task_only() {
+fn a_last_replica_moves_only_to_a_protected_task() {
     let mut view = protected();
     for peer in [FOUR, FIVE] {
-        said(&mut view, peer).protection = Some(Protection::Blocked);
+        details(&mut view, peer).protection = Some(Protection::Blocked);
     }
-    assert_eq!(evacuate(&view), Ok(()));
+    assert_eq!(drain_peer_two(&view), Ok(()));
     for id in [0, 1] {
         unhold(&mut view, id, ONE);
     }
     collection(&mut view).factor = 1;
-    // Peer 1 is protected and empty, and could take it: 2 may go, though not onto 4.
-    assert_eq!(evacuate(&view), Ok(()));
+    // Peer 1 is protected and empty, so peer 2 may be drained, but its replica may not move to peer 4.
+    assert_eq!(drain_peer_two(&view), Ok(()));
     view.peers.get_mut(&TWO).unwrap().leaving = true;
     let shift = |view: &ClusterView, to: PeerId| {
         let (shard, from) = (shard(0), TWO);
@@ -465,7 +463,7 @@ fn a_last_copy_goes_onto_a_protected_task_only() {
     };
     assert_eq!(shift(&view, FOUR), Err(Refusal::Unprotected));
     assert_eq!(shift(&view, ONE), Ok(()));
-    // A copy that is not Active, or on a peer that does not answer, is none.
+    // A replica does not count if it is not Active or its peer is unreachable.
     hold(&mut view, 0, ONE, false);
     assert_eq!(shift(&view, FOUR), Err(Refusal::Unprotected));
     hold(&mut view, 0, ONE, true);
@@ -477,15 +475,15 @@ fn a_last_copy_goes_onto_a_protected_task_only() {
 }
 
 #[test]
-fn a_task_that_was_let_go_and_holds_copies_again_is_protected_again() {
-    let mut let_go = leaving(FOUR, DrainReason::Surplus);
-    let_go.released = true;
+fn a_drained_task_that_receives_replicas_is_protected_again() {
+    let mut drained_order = leaving(FOUR, DrainReason::Surplus);
+    drained_order.released = true;
     let mut view = good();
-    view.service.orders.leaving = Some(let_go);
+    view.service.orders.leaving = Some(drained_order);
     view.service.complete = true;
     view.peers.get_mut(&FOUR).unwrap().leaving = true;
     hold(&mut view, 0, FOUR, true);
-    said(&mut view, TWO).revision = Some("app:2".to_owned());
+    details(&mut view, TWO).revision = Some("app:2".to_owned());
     let again = || RepairAction::CallBack(leaving(FOUR, DrainReason::Surplus));
     let planned = plan_repairs(
         &ControllerSettings::default(),
@@ -513,9 +511,9 @@ fn a_task_that_was_let_go_and_holds_copies_again_is_protected_again() {
     );
 }
 
-/// ECS stops a task that is being emptied before it is empty: one copy elsewhere is enough then.
+/// If ECS stops a task before its drain has finished, one replica elsewhere is enough to drop the task's own.
 #[test]
-fn a_task_that_is_stopped_before_it_is_empty_hands_over() {
+fn a_task_stopped_during_its_drain_drops_replicas_that_exist_elsewhere() {
     let mut view = good();
     view.peers.get_mut(&TWO).unwrap().leaving = true;
     let drop = RepairAction::DropReplica {
@@ -526,20 +524,20 @@ fn a_task_that_is_stopped_before_it_is_empty_hands_over() {
         may(&view, drop.clone()),
         Err(Refusal::StillWanted(shard(0)))
     );
-    said(&mut view, TWO).ending = true;
+    details(&mut view, TWO).ending = true;
     assert_eq!(may(&view, drop), Ok(()));
 }
 
-/// Of a service of one, ECS stops the other as soon as the newcomer is ready: with the only copies.
+/// In a single-task service, ECS stops the old task as soon as the new one is ready, which would lose its replicas.
 #[test]
-fn the_second_of_one_is_ready_only_when_the_first_holds_nothing() {
+fn a_single_tasks_replacement_becomes_ready_only_after_the_old_task_is_drained() {
     let mut view = good();
     view.wanted_tasks = Some(1);
     view.peers.retain(|peer, _| [TWO, FIVE].contains(peer));
     for id in [0, 1] {
         unhold(&mut view, id, ONE);
     }
-    said(&mut view, FIVE).ready = false;
+    details(&mut view, FIVE).ready = false;
     let serve = |view: &ClusterView| {
         let (kind, task) = (GrantKind::Serve, task(FIVE));
         may(view, RepairAction::Grant(Grant { kind, task }))

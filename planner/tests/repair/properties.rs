@@ -1,5 +1,5 @@
-//! What holds for every cluster, however strange: planning is deterministic and comes to an end,
-//! each action lowers the measure, and zones are spread at rest.
+//! Properties of the planner on arbitrary clusters: it is deterministic and terminates, each action decreases the
+//! measure, and replicas end up spread across zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn settings() -> ControllerSettings {
     }
 }
 
-/// The view once this action has come to its good end and nothing else has happened.
+/// Updates the view as if this action had succeeded and nothing else had happened.
 fn complete(view: &mut ClusterView, action: &RepairAction) {
     let mut copies = std::mem::take(&mut view.service.extra);
     extra_copies::begun(&mut copies, view, action);
@@ -43,7 +43,7 @@ fn complete(view: &mut ClusterView, action: &RepairAction) {
     view.service.extra = copies;
 }
 
-/// All copies are compared, often enough, and are the same.
+/// Records enough comparisons that find all replicas identical.
 fn compare(extra: &mut ExtraCopies, view: &ClusterView) {
     let same = |shard: &ShardRef| {
         let holders = view.shard(shard)?.copies.keys();
@@ -56,12 +56,12 @@ fn compare(extra: &mut ExtraCopies, view: &ClusterView) {
 fn carry_out(view: &mut ClusterView, action: &RepairAction) {
     match action {
         RepairAction::AbortTransfer { shard, from, to } => {
-            let there = collection(view, &shard.collection);
-            let mut transfers = there.transfers.iter();
+            let entry = collection(view, &shard.collection);
+            let mut transfers = entry.transfers.iter();
             let is = |t: &Transfer| t.shard == shard.shard && t.from == *from && t.to == *to;
             let index = transfers.position(is).unwrap();
-            let transfer = there.transfers.remove(index);
-            let copies = &mut there.shards.get_mut(&shard.shard).unwrap().copies;
+            let transfer = entry.transfers.remove(index);
+            let copies = &mut entry.shards.get_mut(&shard.shard).unwrap().copies;
             match transfer.sync {
                 true => drop(copies.insert(*to, copy(false, Some(1), Duration::ZERO))),
                 false => drop(copies.remove(to)),
@@ -73,12 +73,12 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             transfers.find(is).unwrap().files = false;
         }
         RepairAction::DropReplica { shard, peer } => {
-            let there = collection(view, &shard.collection);
-            let shard = there.shards.get_mut(&shard.shard).unwrap();
-            shard.copies.remove(peer).expect("a copy to drop");
+            let entry = collection(view, &shard.collection);
+            let shard = entry.shards.get_mut(&shard.shard).unwrap();
+            shard.copies.remove(peer).expect("a replica to drop");
         }
         RepairAction::Grant(grant) => {
-            // It is used at once.
+            // The task uses the permission immediately.
             view.service.orders.grant = Some(grant.clone());
             match grant.kind {
                 GrantKind::Join => {
@@ -124,11 +124,11 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let Observed::Known(all) = &mut view.collections else {
                 panic!("known");
             };
-            for there in all.values_mut() {
-                let Observed::Known(there) = there else {
+            for entry in all.values_mut() {
+                let Observed::Known(entry) = entry else {
                     panic!("known");
                 };
-                for shard in there.shards.values_mut() {
+                for shard in entry.shards.values_mut() {
                     let held = shard.copies.remove(peer);
                     let force = matches!(action, RepairAction::RemoveLostPeer { .. });
                     assert!(held.is_none() || force, "Qdrant would refuse");
@@ -140,20 +140,20 @@ fn carry_out(view: &mut ClusterView, action: &RepairAction) {
             let Observed::Known(all) = &mut view.collections else {
                 panic!("known");
             };
-            for there in all.values_mut() {
-                let Observed::Known(there) = there else {
+            for entry in all.values_mut() {
+                let Observed::Known(entry) = entry else {
                     panic!("known");
                 };
-                for shard in there.shards.values_mut() {
+                for shard in entry.shards.values_mut() {
                     shard.copies.remove(peer);
                 }
             }
         }
         RepairAction::Replicate { shard, from, to }
         | RepairAction::MoveReplica { shard, from, to } => {
-            let there = collection(view, &shard.collection);
-            let shard = there.shards.get_mut(&shard.shard).unwrap();
-            // A copy is as large as the one it was made from, and lacks as much.
+            let entry = collection(view, &shard.collection);
+            let shard = entry.shards.get_mut(&shard.shard).unwrap();
+            // A new replica has the size of its source, and is missing the same data.
             let (bytes, lacks) = (shard.copies[from].bytes, shard.copies[from].lacks);
             let made = Copy {
                 lacks,
@@ -177,10 +177,10 @@ fn collection<'a>(view: &'a mut ClusterView, name: &CollectionName) -> &'a mut C
     let Observed::Known(all) = &mut view.collections else {
         panic!("known");
     };
-    let Some(Observed::Known(there)) = all.get_mut(name) else {
+    let Some(Observed::Known(entry)) = all.get_mut(name) else {
         panic!("known");
     };
-    there
+    entry
 }
 
 fn copy(active: bool, bytes: Option<u64>, unwell: Duration) -> Copy {
@@ -192,7 +192,7 @@ fn copy(active: bool, bytes: Option<u64>, unwell: Duration) -> Copy {
     }
 }
 
-/// Plans and completes until there is nothing to do; the number of actions.
+/// Plans and applies actions until none is left, and returns the number of plans.
 fn run_to_rest(view: &mut ClusterView) -> usize {
     let (settings, memory) = (settings(), ControllerMemory::default());
     for done in 0..2000 {
@@ -200,7 +200,7 @@ fn run_to_rest(view: &mut ClusterView) -> usize {
         if plan.actions.is_empty() {
             return done;
         }
-        // In whatever order they come to their end.
+        // Apply them in reverse, because concurrent actions may finish in any order.
         for planned in plan.actions.iter().rev() {
             assert_eq!(guard::may_act(&settings, view, &planned.action), Ok(()));
             let before = measure(&settings, view);
@@ -209,7 +209,7 @@ fn run_to_rest(view: &mut ClusterView) -> usize {
             assert!(after < before, "{planned}\n{before:?}\n{after:?}");
         }
     }
-    panic!("no rest");
+    panic!("the planner did not converge");
 }
 
 fn liveness() -> impl Strategy<Value = Liveness> {
@@ -328,7 +328,7 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
                 us: PeerId(1),
                 commits: Observed::Known(true),
                 paused: None,
-                // Everybody is here: no replacement is waited for.
+                // No replacement task is expected.
                 wanted_tasks: Some(0),
                 peers,
                 collections: Observed::Known(names.zip(collections).collect()),
@@ -344,13 +344,13 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
         },
     );
     (view, extra).prop_map(|(mut view, extra)| {
-        // We made so many of every shard that has so many too many.
-        let all = view.known().flat_map(|(name, there)| {
+        // Record up to `extra` of each over-replicated shard's replicas as created by the controller.
+        let all = view.known().flat_map(|(name, entry)| {
             let shard = move |shard: &ShardId| ShardRef {
                 collection: name.clone(),
                 shard: *shard,
             };
-            there.shards.keys().map(shard)
+            entry.shards.keys().map(shard)
         });
         let mut copies = all
             .filter_map(|shard| Some((shard, ExtraCopyCount::of(extra?))))
@@ -362,13 +362,13 @@ fn view(peer: impl Strategy<Value = Peer>) -> impl Strategy<Value = ClusterView>
 }
 
 fn outsider(number: u32) -> (TaskId, WaitingTask) {
-    let there = WaitingTask {
+    let entry = WaitingTask {
         state: NodeState::Empty,
         zone: Some("b".into()),
         peer_id: None,
         details: NodeDetails::default(),
     };
-    (TaskId(format!("outside-{number}")), there)
+    (TaskId(format!("outside-{number}")), entry)
 }
 
 fn healthy_peer() -> impl Strategy<Value = Peer> {
@@ -391,7 +391,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn each_action_lowers_the_measure_until_there_is_none(mut view in view(peer(liveness()))) {
+    fn each_action_decreases_the_measure_until_the_plan_is_empty(mut view in view(peer(liveness()))) {
         run_to_rest(&mut view);
     }
 
@@ -402,7 +402,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_done_behind_a_closed_gate(mut view in view(peer(liveness()))) {
+    fn no_action_runs_while_raft_is_not_committing(mut view in view(peer(liveness()))) {
         let (settings, memory) = (settings(), ControllerMemory::default());
         let open = plan_repairs(&settings, &memory, &view);
         view.commits = Observed::Known(false);
@@ -412,7 +412,7 @@ proptest! {
     }
 
     #[test]
-    fn a_peer_that_is_not_dead_loses_nothing(view in view(peer(liveness()))) {
+    fn nothing_is_removed_from_a_live_peer_without_a_reason(view in view(peer(liveness()))) {
         let plan = plan_repairs(&settings(), &ControllerMemory::default(), &view);
         for planned in plan.actions {
             match planned.action {
@@ -420,13 +420,13 @@ proptest! {
                 | RepairAction::RemoveLearner { peer }
                 | RepairAction::RemoveLostPeer { peer } => prop_assert!(view.dead(peer)),
                 RepairAction::DropReplica { shard, peer } => {
-                    let there = &view.peers[&peer];
+                    let entry = &view.peers[&peer];
                     let extra = view.service.extra.contains_key(&shard);
-                    prop_assert!(view.dead(peer) || there.leaving || there.ends() || extra);
+                    prop_assert!(view.dead(peer) || entry.leaving || entry.ends() || extra);
                 }
                 RepairAction::RemoveStoppingPeer { peer } => {
-                    let there = &view.peers[&peer];
-                    prop_assert!(there.leaving || there.ends());
+                    let entry = &view.peers[&peer];
+                    prop_assert!(entry.leaving || entry.ends());
                 }
                 RepairAction::ForgetUnlisted { peer } => prop_assert!(!view.peers.contains_key(&peer)),
                 _ => {}
@@ -435,27 +435,27 @@ proptest! {
     }
 
     #[test]
-    fn zones_are_spread_at_rest(mut view in view(healthy_peer())) {
-        // Known, quiet, and every shard alive.
+    fn replicas_end_up_spread_across_zones(mut view in view(healthy_peer())) {
+        // Keep only readable, idle collections whose shards all have healthy replicas.
         let Observed::Known(all) = &mut view.collections else { panic!("known") };
-        all.retain(|_, collection| collection.known().is_some_and(|there| !there.resharding));
-        for there in all.values_mut() {
-            let Observed::Known(there) = there else { panic!("known") };
-            there.transfers.clear();
-            for shard in there.shards.values_mut() {
+        all.retain(|_, collection| collection.known().is_some_and(|entry| !entry.resharding));
+        for entry in all.values_mut() {
+            let Observed::Known(entry) = entry else { panic!("known") };
+            entry.transfers.clear();
+            for shard in entry.shards.values_mut() {
                 shard.copies.retain(|peer, _| view.peers.contains_key(peer));
-                shard.copies.values_mut().for_each(|there| *there = copy(true, Some(7), LONG));
+                shard.copies.values_mut().for_each(|entry| *entry = copy(true, Some(7), LONG));
             }
-            there.shards.retain(|_, shard| !shard.copies.is_empty());
+            entry.shards.retain(|_, shard| !shard.copies.is_empty());
         }
         run_to_rest(&mut view);
         let zones: BTreeSet<_> = view.peers.values().map(|peer| &peer.zone).collect();
-        for (name, there) in view.known() {
-            for (id, shard) in &there.shards {
+        for (name, entry) in view.known() {
+            for (id, shard) in &entry.shards {
                 let used: BTreeSet<_> = shard.copies.keys().map(|p| &view.peers[p].zone).collect();
                 let wanted = shard.copies.len().min(zones.len());
                 prop_assert_eq!(used.len(), wanted, "{}/{}", name, id.0);
-                prop_assert!(shard.copies.len() >= (there.factor as usize).min(view.peers.len()));
+                prop_assert!(shard.copies.len() >= (entry.factor as usize).min(view.peers.len()));
             }
         }
     }
@@ -482,7 +482,7 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
             .map(|peer| (PeerId(*peer), copy(true, Some(7), LONG)))
             .collect(),
     });
-    let there = Collection {
+    let entry = Collection {
         factor,
         resharding: false,
         shards: (0..).map(ShardId).zip(shards).collect(),
@@ -492,17 +492,17 @@ fn even_view(zones: &[&str], peers: usize, shards: &[Vec<u64>], factor: u32) -> 
         us: PeerId(1),
         commits: Observed::Known(true),
         paused: None,
-        // Everybody is here: no replacement is waited for.
+        // No replacement task is expected.
         wanted_tasks: Some(0),
         peers: peers.collect(),
-        collections: Observed::Known([("c".into(), Observed::Known(there))].into()),
+        collections: Observed::Known([("c".into(), Observed::Known(entry))].into()),
         age: Duration::ZERO,
         losses: BTreeSet::new(),
         service: Default::default(),
     }
 }
 
-/// All ways to choose three of so many peers.
+/// All combinations of three peers.
 fn threes(peers: u64) -> Vec<Vec<u64>> {
     let mut threes = Vec::new();
     for a in 1..=peers {
@@ -516,15 +516,15 @@ fn threes(peers: u64) -> Vec<Vec<u64>> {
 }
 
 #[test]
-fn six_in_three_zones_end_with_one_copy_each_wherever_they_began() {
+fn six_peers_in_three_zones_converge_to_one_replica_each() {
     let mut most = 0;
     for first in threes(6) {
         for second in threes(6) {
             let began = [first.clone(), second];
             let mut view = even_view(&["a", "b", "c"], 6, &began, 3);
             most = most.max(run_to_rest(&mut view));
-            let there = view.collection(&"c".into()).unwrap();
-            let holders: Vec<PeerId> = there
+            let entry = view.collection(&"c".into()).unwrap();
+            let holders: Vec<PeerId> = entry
                 .shards
                 .values()
                 .flat_map(|s| s.copies.keys().copied())
@@ -535,29 +535,29 @@ fn six_in_three_zones_end_with_one_copy_each_wherever_they_began() {
                 6,
                 "{began:?}"
             );
-            for shard in there.shards.values() {
+            for shard in entry.shards.values() {
                 let zones: BTreeSet<_> = shard.copies.keys().map(|p| &view.peers[p].zone).collect();
                 assert_eq!(zones.len(), 3, "{began:?}");
             }
         }
     }
-    assert!(most <= 6, "{most} moves for six copies");
+    assert!(most <= 6, "{most} moves for six replicas");
 }
 
-/// How many copies the fullest and the emptiest peer have at rest, and how crowded zones are.
+/// Checks the zone spread, and the difference between the most and least loaded peer, after convergence.
 #[test]
-fn other_shapes_come_to_rest_even() {
+fn other_cluster_shapes_converge_to_a_balanced_state() {
     let zones = ["a", "b", "c"];
     for peers in [1_usize, 2, 3, 4, 5, 6, 9] {
         for zones in [&zones[..1], &zones[..2], &zones[..3]] {
             for heap in [1_u64, peers as u64] {
-                // Everything in one place, with one copy of three.
+                // Start with all shards on one peer, each with one of its three replicas.
                 let began = [vec![heap], vec![heap], vec![heap]];
                 let mut view = even_view(zones, peers, &began, 3);
                 run_to_rest(&mut view);
-                let there = view.collection(&"c".into()).unwrap();
+                let entry = view.collection(&"c".into()).unwrap();
                 let copies = 3.min(peers);
-                for shard in there.shards.values() {
+                for shard in entry.shards.values() {
                     assert_eq!(shard.copies.len(), copies, "{peers} peers, {zones:?}");
                     let used: BTreeSet<_> = shard
                         .copies
@@ -569,11 +569,11 @@ fn other_shapes_come_to_rest_even() {
                 }
                 let mut load: BTreeMap<PeerId, usize> =
                     view.peers.keys().map(|peer| (*peer, 0)).collect();
-                for peer in there.shards.values().flat_map(|s| s.copies.keys()) {
+                for peer in entry.shards.values().flat_map(|s| s.copies.keys()) {
                     *load.get_mut(peer).unwrap() += 1;
                 }
                 let (most, fewest) = (load.values().max(), load.values().min());
-                // A zone with one node carries what a zone with two or three shares.
+                // If zones have different sizes, the nodes of a smaller zone hold more replicas each.
                 let uneven = peers % zones.len() != 0;
                 let apart = most.unwrap() - fewest.unwrap();
                 assert!(

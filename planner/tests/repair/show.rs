@@ -1,4 +1,4 @@
-//! The model cluster and its plans as text for people.
+//! Formats the simulated cluster and its repair plans as text.
 
 use std::fmt::Write as _;
 
@@ -7,25 +7,25 @@ use planner::repair::RepairPlan;
 
 use crate::sim::{Sim, Task};
 
-/// One line for each peer: where, how, what it holds.
+/// One line for each peer, with its zone, state and replicas.
 pub fn cluster(sim: &Sim) -> String {
     let mut text = String::new();
-    for (peer, there) in &sim.peers {
-        let zone = there.zone.as_ref().map_or("?", |zone| zone.0.as_str());
-        let task = match there.task {
+    for (peer, entry) in &sim.peers {
+        let zone = entry.zone.as_ref().map_or("?", |zone| zone.0.as_str());
+        let task = match entry.task {
             Task::Up => "up",
             Task::Hung => "hung",
             Task::Slow => "slow",
             Task::Frozen => "frozen",
             Task::Dead => "dead",
         };
-        let serves = sim.complete && there.ready;
+        let serves = sim.complete && entry.ready;
         let mut line = format!("      peer {peer:<2} zone {zone}  {task}");
         for (marked, mark) in [
             (sim.leader == Some(*peer), " leader"),
-            (!there.voter, " learner"),
-            (there.leaving, " leaving"),
-            (there.ending, " ending"),
+            (!entry.voter, " learner"),
+            (entry.leaving, " leaving"),
+            (entry.ending, " ending"),
             (serves, " ready"),
         ] {
             line.push_str(if marked { mark } else { "" });
@@ -41,17 +41,17 @@ pub fn cluster(sim: &Sim) -> String {
     for peer in sim.unlisted.keys() {
         let copies = held(sim, *peer);
         if !copies.is_empty() {
-            let line = format!("      peer {peer:<2} not listed");
+            let line = format!("      peer {peer:<2} not in Raft");
             writeln!(text, "{line:<33} {}", copies.join(" ")).unwrap();
         }
     }
-    for (name, there) in &sim.collections {
-        for transfer in &there.transfers {
+    for (name, entry) in &sim.collections {
+        for transfer in &entry.transfers {
             let kind = if transfer.sync { "copy" } else { "move" };
             let (shard, from, to) = (transfer.shard.0, transfer.from, transfer.to);
             writeln!(
                 text,
-                "      under way: {kind} of {name}/{shard} from {from} to {to}"
+                "      in progress: {kind} of {name}/{shard} from {from} to {to}"
             )
             .unwrap();
         }
@@ -61,8 +61,8 @@ pub fn cluster(sim: &Sim) -> String {
 
 fn held(sim: &Sim, peer: PeerId) -> Vec<String> {
     let mut held = Vec::new();
-    for (name, there) in &sim.collections {
-        for (shard, copies) in &there.shards {
+    for (name, entry) in &sim.collections {
+        for (shard, copies) in &entry.shards {
             if let Some(copy) = copies.get(&peer) {
                 held.push(match copy.is_active() {
                     true => format!("{name}/{}", shard.0),
@@ -74,7 +74,7 @@ fn held(sim: &Sim, peer: PeerId) -> Vec<String> {
     held
 }
 
-/// What a plan does, what it waits for, and its figures.
+/// A plan's actions, reasons for waiting, and summary counts.
 pub fn plan(plan: &RepairPlan) -> String {
     let mut text = String::new();
     for planned in &plan.actions {
@@ -89,17 +89,22 @@ pub fn plan(plan: &RepairPlan) -> String {
     let r = &plan.report;
     writeln!(
         text,
-        "      peers: {} alive, {} hung, {} unsure, {} gone",
+        "      peers: {} alive, {} hung, {} unsure, {} dead",
         r.alive, r.hung, r.unsure, r.dead
     )
     .unwrap();
-    write!(text, "      shards: {} of {} whole", r.complete, r.shards).unwrap();
+    write!(
+        text,
+        "      shards: {} of {} fully replicated",
+        r.complete, r.shards
+    )
+    .unwrap();
     for (count, what) in [
-        (r.single, "with one living copy"),
-        (r.crowded, "crowded in a zone"),
-        (r.spare, "with copies to spare"),
-        (r.dark.len(), "without a living copy"),
-        (r.broken.len(), "broken, to be restored"),
+        (r.single, "with one healthy replica"),
+        (r.crowded, "unevenly spread across zones"),
+        (r.spare, "with extra replicas"),
+        (r.dark.len(), "without a healthy replica"),
+        (r.broken.len(), "lost and in need of a restore"),
     ] {
         if count > 0 {
             write!(text, ", {count} {what}").unwrap();

@@ -1,5 +1,4 @@
-//! Proves that backups which read only what has changed hold exactly what Qdrant held, also when they are brought
-//! back with restic and curl alone.
+//! Checks that incremental backups hold exactly what Qdrant held, and can be restored with only restic and curl.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -10,10 +9,9 @@ use super::prelude::*;
 use crate::direct::{Direct, Weight};
 use crate::world::API_KEY;
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "increments",
-    about: "a backup after each kind of change reads little, and restic and curl bring back every point",
+    about: "incremental backups read little after each kind of change, and restic and curl restore every point",
     cases: &[
         Case {
             name: "changes",
@@ -35,8 +33,8 @@ const WEIGHT: Weight = Weight {
     payload: 50,
 };
 
-/// As `docs/backups.md` has it.
-const BY_HAND: &str = r#"set -e -o pipefail
+/// The documented procedure for restoring a collection with restic and curl.
+const MANUAL_RESTORE: &str = r#"set -e -o pipefail
 restic --no-cache --no-lock check --read-data
 restic --no-cache --no-lock dump latest /collections/notes/create.json |
     curl --fail --header "api-key: $KEY" --request PUT --header 'content-type: application/json' --data @- "$COPY"
@@ -82,7 +80,7 @@ async fn changes(world: &World) -> Result<(), Failure> {
         ),
         ("a deletion", json!({"delete": {"points": [2, 3, POINTS]}})),
         (
-            "another payload",
+            "a payload change",
             json!({"set_payload": {"payload": {"a": 1}, "points": [1, 4]}}),
         ),
     ] {
@@ -94,17 +92,25 @@ async fn changes(world: &World) -> Result<(), Failure> {
         let cost = format!("{what}: {read:.1} % read, {added:.1} % added");
         world.step(cost.clone());
         if read > 50.0 || added > 10.0 {
-            return Err(Failure::new("a backup costs what changed", cost));
+            return Err(Failure::new(
+                "an incremental backup reads and adds little",
+                cost,
+            ));
         }
-        same_by_hand(world, &direct, &host).await.context(what)?;
+        compare_manual_restore(world, &direct, &host)
+            .await
+            .context(what)?;
     }
     match made(world).await?.cost(world)? {
         (_, 0.0) => Ok(()),
-        cost => Err(Failure::new("no change adds nothing", format!("{cost:?}"))),
+        cost => Err(Failure::new(
+            "a backup of unchanged data adds nothing",
+            format!("{cost:?}"),
+        )),
     }
 }
 
-/// It fails on a Qdrant without `patches/0010-pending-deletions`.
+/// Fails on a Qdrant without `patches/0010-pending-deletions`.
 async fn deleted_while_optimized(world: &World) -> Result<(), Failure> {
     let (direct, host) = begin(world).await?;
     let slow = json!({
@@ -127,13 +133,13 @@ async fn deleted_while_optimized(world: &World) -> Result<(), Failure> {
     if info.get("indexed_vectors_count") != Some(&json!(0)) {
         return Err(Failure::missed("a backup during an optimization"));
     }
-    Ok(same_by_hand(world, &direct, &host).await?)
+    Ok(compare_manual_restore(world, &direct, &host).await?)
 }
 
-/// Brings the newest backup back under another name, and compares every point.
-async fn same_by_hand(world: &World, direct: &Direct, host: &str) -> Result<()> {
+/// Restores the newest backup under another name with restic and curl, and compares every point.
+async fn compare_manual_restore(world: &World, direct: &Direct, host: &str) -> Result<()> {
     let done = Command::new("bash")
-        .args(["-c", BY_HAND])
+        .args(["-c", MANUAL_RESTORE])
         .env("RESTIC_REPOSITORY", world.efs.records().join("restic"))
         .env("COPY", format!("http://{host}:6333/collections/copy"))
         .envs([
@@ -152,17 +158,20 @@ async fn same_by_hand(world: &World, direct: &Direct, host: &str) -> Result<()> 
     loop {
         let page =
             json!({"limit": 2000, "offset": offset, "with_payload": true, "with_vector": true});
-        let ours = direct
+        let original = direct
             .post(host, "/collections/notes/points/scroll", &page)
             .await?;
         let copy = direct
             .post(host, "/collections/copy/points/scroll", &page)
             .await?;
         ensure!(
-            ours == copy,
+            original == copy,
             "the restored points differ from offset {offset} on"
         );
-        offset = ours.get("next_page_offset").cloned().unwrap_or_default();
+        offset = original
+            .get("next_page_offset")
+            .cloned()
+            .unwrap_or_default();
         if offset.is_null() {
             return direct.delete(host, "/collections/copy").await.map(drop);
         }

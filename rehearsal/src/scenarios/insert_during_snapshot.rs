@@ -1,9 +1,8 @@
-//! Proves that a backup which is taken while new points are written holds an exact prefix of what was
-//! acknowledged, and that this could be seen if it were not so: Qdrant's own snapshot of a collection
-//! has a hole, unless the build is patched (patches/0003-whole-snapshots): then there must be none.
+//! Checks that a backup taken during inserts holds an exact prefix of the acknowledged writes. As a control, Qdrant's
+//! own collection snapshot must have a gap, unless the build has `patches/0003-whole-snapshots`.
 //!
-//! One writer, one point after the other, each with the next id and only after the one before was
-//! acknowledged: so what a copy holds is a prefix, or something is missing.
+//! A single writer inserts consecutive ids, each after the previous one was acknowledged, so any gap in the restored
+//! ids is a lost write.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,10 +17,9 @@ use super::prelude::*;
 use crate::direct::{Direct, Weight};
 use crate::world::backups::{self, Backup};
 
-/// See the head of this file.
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "insert-during-snapshot",
-    about: "a backup taken under inserts is an exact prefix of what was acknowledged; a collection snapshot only when patched",
+    about: "a backup taken during inserts has no gaps; a collection snapshot has none only on a patched Qdrant",
     cases: &[
         Case {
             name: "backup",
@@ -44,24 +42,23 @@ pub(crate) const SCENARIO: Scenario = Scenario {
     ],
 };
 
-/// The collection that is written to, and what is made of its snapshot.
+/// The collection that is written to, and the one that its snapshot is restored into.
 const COUNTED: &str = "counted";
 const RESTORED: &str = "restored";
-/// Ids from here on are ballast, so that a snapshot takes its time; those of the writer begin with 1.
+/// First id of the filler points that make a snapshot slow. The writer's ids start at 1.
 const BALLAST: u64 = 1 << 40;
-/// `flush_interval_sec` of every Qdrant here.
+/// Qdrant's `flush_interval_sec` in this scenario.
 const FLUSH: Duration = Duration::from_secs(1);
-/// So many writes come before a snapshot, and after it.
+/// Number of writes before a snapshot, and again after it.
 const AROUND: u64 = 300;
-/// How long a snapshot may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn setup(setup: &mut Setup) {
     setup.size = 1;
     setup.longest = Duration::from_secs(900);
     setup.env = vec![
         ("ENTRYPOINT_STOP_TIMEOUT", "120s".to_owned()),
-        // Hardly a slot begins.
+        // Makes a scheduled backup during the test unlikely.
         ("ENTRYPOINT_BACKUP_INTERVAL", "12h".to_owned()),
         ("ENTRYPOINT_BACKUP_KEEP_ALL", "12h".to_owned()),
         (
@@ -69,12 +66,12 @@ fn setup(setup: &mut Setup) {
             FLUSH.as_secs().to_string(),
         ),
     ];
-    // A disk that takes gigabytes lets the store wait.
+    // Writing gigabytes to the disk can make store operations time out.
     setup.allowed.events = vec!["set.missed", "store.*"];
 }
 
-/// The writer, and the only Qdrant.
-struct Under {
+/// A single Qdrant and the client that inserts into it.
+struct Workload {
     task: Arc<Task>,
     host: String,
     direct: Direct,
@@ -85,11 +82,11 @@ struct Under {
     writer: AbortOnDropHandle<Result<()>>,
 }
 
-async fn begin(world: &World) -> Result<Under, Failure> {
+async fn begin(world: &World) -> Result<Workload, Failure> {
     form(world).await?;
     let task = world.leader()?;
     let (host, direct) = (task.address.to_string(), Direct::new()?);
-    // With the real Qdrant about 1.2 GB: the snapshot must last for several flushes.
+    // About 1.2 GB on a real Qdrant, because the snapshot must span several flushes.
     let (ballast, payload) = match world.standin {
         true => (500, 100),
         false => (60_000, 20_000),
@@ -102,7 +99,7 @@ async fn begin(world: &World) -> Result<Under, Failure> {
     let hosts = [host.clone()];
     let ids = BALLAST..BALLAST + ballast;
     direct.fill(&hosts, COUNTED, ids, weight).await?;
-    world.step(format!("{ballast} points of {payload} bytes are there"));
+    world.step(format!("wrote {ballast} points of {payload} bytes"));
     let acknowledged = Arc::new(AtomicU64::new(0));
     let stop = CancellationToken::new();
     let small = Weight {
@@ -119,7 +116,7 @@ async fn begin(world: &World) -> Result<Under, Failure> {
         }
         Ok(())
     });
-    let under = Under {
+    let workload = Workload {
         task,
         host,
         direct,
@@ -129,23 +126,25 @@ async fn begin(world: &World) -> Result<Under, Failure> {
         stop,
         writer: AbortOnDropHandle::new(writer),
     };
-    under.more(world).await?;
-    Ok(under)
+    workload.more(world).await?;
+    Ok(workload)
 }
 
-impl Under {
+impl Workload {
     fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Acquire)
     }
 
-    /// Waits until so many more are acknowledged.
+    /// Waits until [`AROUND`] more writes are acknowledged.
     async fn more(&self, world: &World) -> Result<(), Failure> {
         let enough = self.acknowledged() + AROUND;
         let done = || (self.acknowledged() >= enough || self.writer.is_finished()).then_some(());
-        world.aim("more acknowledged writes", PATIENCE, done).await
+        world
+            .aim("more acknowledged writes", SNAPSHOT_TIMEOUT, done)
+            .await
     }
 
-    /// Ends the writer.
+    /// Stops the writer.
     async fn halt(self) -> Result<Self, Failure> {
         self.stop.cancel();
         let Self { writer, .. } = self;
@@ -157,7 +156,7 @@ impl Under {
         })
     }
 
-    /// The writer's points of a restored copy, once all the ballast is there as well.
+    /// Waits until the restored collection has all filler points, then returns the writer's ids in it.
     async fn found(&self, world: &World) -> Result<BTreeSet<u64>, Failure> {
         let limit = Instant::now() + timing::REST;
         loop {
@@ -168,7 +167,10 @@ impl Under {
             }
             if Instant::now() > limit {
                 let detail = format!("{ballast} of {} points", self.ballast);
-                return Err(Failure::new("what was there before is restored", detail));
+                return Err(Failure::new(
+                    "the points written before the snapshot are restored",
+                    detail,
+                ));
             }
             world.check()?;
             tokio::time::sleep(timing::LOOK_AT_COPIES).await;
@@ -177,95 +179,106 @@ impl Under {
 }
 
 async fn backup_holds_a_prefix(world: &World, increment: bool) -> Result<(), Failure> {
-    let under = begin(world).await?;
+    let workload = begin(world).await?;
     if increment {
-        made(world, &backups::ask(&under.task, Some(COUNTED)).await?).await?;
-        under.more(world).await?;
+        made(world, &backups::ask(&workload.task, Some(COUNTED)).await?).await?;
+        workload.more(world).await?;
     }
-    let before = under.acknowledged();
+    let before = workload.acknowledged();
     let begun = Instant::now();
-    let token = backups::ask(&under.task, Some(COUNTED)).await?;
+    let token = backups::ask(&workload.task, Some(COUNTED)).await?;
     let backup = made(world, &token).await?;
-    let after = under.acknowledged();
+    let after = workload.acknowledged();
     let took = match increment {
         true => begun.elapsed().as_secs_f64(),
-        false => taking(world, &backup)?,
+        false => backup_seconds(world, &backup)?,
     };
-    under.more(world).await?;
-    let under = under.halt().await?;
-    let (host, direct) = (&under.host, &under.direct);
+    workload.more(world).await?;
+    let workload = workload.halt().await?;
+    let (host, direct) = (&workload.host, &workload.direct);
     direct
-        .create(host, RESTORED, under.weight, 1, 1)
+        .create(host, RESTORED, workload.weight, 1, 1)
         .await
-        .context("make the copy")?;
+        .context("create the collection to restore into")?;
     for (path, sha256) in backup.files()? {
         let location = format!("http://{host}:6336/v1/backups/{}/{path}", backup.id);
         let recovered = direct.recover(host, RESTORED, 0, &location, sha256.as_deref());
-        recovered.await.context("restore the copy")?;
+        recovered.await.context("restore the backup")?;
     }
-    let found = under.found(world).await?;
+    let found = workload.found(world).await?;
     let held = is_prefix(&found, before, after + 1);
     let held =
         held.map_err(|why| Failure::new("a backup holds an exact prefix", format!("{why:#}")))?;
     world.step(format!(
         "the backup took {took:.1} s; {before} writes were acknowledged before, {after} at its end, \
-         {} until now; the copy holds the first {held} and no other",
-        under.acknowledged()
+         {} until now; the restored collection holds exactly the first {held}",
+        workload.acknowledged()
     ));
     Ok(())
 }
 
-/// How long the backup was taken; with the real Qdrant it must have been longer than two flushes.
-fn taking(world: &World, backup: &Backup) -> Result<f64, Failure> {
+/// Returns the backup's duration in seconds. On a real Qdrant it must span two flushes.
+fn backup_seconds(world: &World, backup: &Backup) -> Result<f64, Failure> {
     let took = backup.lasted()?;
     if !world.standin && took < 2 * FLUSH {
-        let detail = format!("{:.1} s, {} s between two flushes", took.as_secs_f64(), 1);
-        return Err(Failure::new("it lasts for two flushes", detail));
+        let detail = format!(
+            "it took {:.1} s; the flush interval is {} s",
+            took.as_secs_f64(),
+            1
+        );
+        return Err(Failure::new("the backup spans two flushes", detail));
     }
     Ok(took.as_secs_f64())
 }
 
 async fn collection_snapshot_under_inserts(world: &World) -> Result<(), Failure> {
-    let under = begin(world).await?;
-    let before = under.acknowledged();
-    let (host, direct) = (under.host.clone(), under.direct.clone());
+    let workload = begin(world).await?;
+    let before = workload.acknowledged();
+    let (host, direct) = (workload.host.clone(), workload.direct.clone());
     let begun = Instant::now();
     let path = format!("/collections/{COUNTED}/snapshots?wait=true");
     let made = direct.post(&host, &path, &json!({})).await;
     let made = made.context("take a collection snapshot")?;
-    let (took, after) = (begun.elapsed().as_secs_f64(), under.acknowledged());
-    under.more(world).await?;
-    let under = under.halt().await?;
+    let (took, after) = (begun.elapsed().as_secs_f64(), workload.acknowledged());
+    workload.more(world).await?;
+    let workload = workload.halt().await?;
     let name = made.get("name").and_then(Value::as_str).context("a name")?;
-    let file = under.task.disk.join("snapshots").join(COUNTED).join(name);
+    let file = workload
+        .task
+        .disk
+        .join("snapshots")
+        .join(COUNTED)
+        .join(name);
     let body = json!({"location": format!("file://{}", file.display()), "priority": "snapshot"});
     let path = format!("/collections/{RESTORED}/snapshots/recover?wait=true");
     let recovered = direct.put(&host, &path, &body).await;
     recovered.context("restore the collection snapshot")?;
-    let found = under.found(world).await?;
-    let (last, missing) = hole(&found);
-    let said = format!(
+    let found = workload.found(world).await?;
+    let (last, missing) = gaps(&found);
+    let summary = format!(
         "the collection snapshot took {took:.1} s; {before} writes were acknowledged before, {after} at \
-         its end; its copy goes up to number {last}, of which {} are missing",
+         its end; the restored ids go up to {last}, and {} of them are missing",
         missing.len()
     );
-    world.step(said.clone());
+    world.step(summary.clone());
     if world.qdrant.has_patch("whole-snapshots") {
         let held = is_prefix(&found, before, after + 1);
         let held =
-            held.map_err(|why| Failure::new("a patched snapshot has no hole", format!("{why:#}")))?;
-        world.step(format!("the copy holds the first {held} and no other"));
+            held.map_err(|why| Failure::new("a patched snapshot has no gap", format!("{why:#}")))?;
+        world.step(format!(
+            "the restored collection holds exactly the first {held}"
+        ));
         return Ok(());
     }
     if let (Some(first), Some(end)) = (missing.first(), missing.last()) {
-        world.step(format!("the missing are from number {first} to {end}"));
+        world.step(format!("the missing ids range from {first} to {end}"));
         return Ok(());
     }
-    // With a plain Qdrant that has none the patch, this, and what the documents say, can go.
-    Err(Failure::new("the hole can be seen", said))
+    // If an unpatched Qdrant stops leaving a gap, the patch, this case and their documentation can be removed.
+    Err(Failure::new("an unpatched snapshot has a gap", summary))
 }
 
-/// Waits for the finished backup of this request.
+/// Waits until the backup with this request token has finished.
 async fn made(world: &World, token: &str) -> Result<Backup, Failure> {
     let of = |backup: &Backup| backup.answers(token);
     let finished = || {
@@ -273,28 +286,30 @@ async fn made(world: &World, token: &str) -> Result<Backup, Failure> {
         all.into_iter()
             .find(|backup| of(backup) && (backup.manifest.is_some() || backup.tombstone))
     };
-    world.aim("a backup by hand", PATIENCE, finished).await
+    world
+        .aim("an on-demand backup", SNAPSHOT_TIMEOUT, finished)
+        .await
 }
 
-/// The last of these numbers, and those before it that are not there.
-fn hole(found: &BTreeSet<u64>) -> (u64, Vec<u64>) {
+/// Returns the highest id, and the lower ids that are missing.
+fn gaps(found: &BTreeSet<u64>) -> (u64, Vec<u64>) {
     let last = found.last().copied().unwrap_or(0);
     let missing = (1..=last).filter(|number| !found.contains(number));
     (last, missing.collect())
 }
 
-/// How many of the first numbers these are: at least so many, at most so many, and none is left out.
+/// Checks that `found` is exactly `1..=n` for some `n` in `least..=most`, and returns `n`.
 fn is_prefix(found: &BTreeSet<u64>, least: u64, most: u64) -> Result<u64> {
-    let (last, missing) = hole(found);
+    let (last, missing) = gaps(found);
     if let (Some(first), Some(end)) = (missing.first(), missing.last()) {
         bail!(
-            "of {last} numbers {} are missing, from {first} to {end}",
+            "of {last} ids, {} are missing, from {first} to {end}",
             missing.len()
         );
     }
     match (least..=most).contains(&last) {
         true => Ok(last),
-        false => bail!("it ends with number {last}, which is not between {least} and {most}"),
+        false => bail!("the highest id is {last}, which is not between {least} and {most}"),
     }
 }
 
@@ -312,7 +327,7 @@ mod tests {
         holed.remove(&3);
         let why = is_prefix(&holed, 5, 9).unwrap_err().to_string();
         assert!(why.contains("1 are missing, from 3 to 3"), "{why}");
-        assert_eq!(hole(&holed), (8, vec![3]));
+        assert_eq!(gaps(&holed), (8, vec![3]));
         assert_eq!(is_prefix(&BTreeSet::new(), 0, 9).unwrap(), 0);
     }
 }

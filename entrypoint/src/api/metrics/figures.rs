@@ -1,4 +1,4 @@
-//! Figures on their way out. What is not known is not in here, and so is absent for who reads it: never zero.
+//! Collects metric samples and renders them. Unknown values are omitted, never reported as zero.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -13,75 +13,75 @@ pub(crate) type Label<'a> = (&'static str, &'a str);
 /// One value of a metric.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// What tells it from the metric's other values.
+    /// The labels that distinguish this sample from others of the same metric.
     pub labels: Vec<(&'static str, String)>,
-    /// The value.
+    /// The sample's value, which is always finite.
     pub value: f64,
 }
 
-/// What can be a value.
-pub trait Figure {
-    /// As the formats have it.
+/// A type that converts to a metric value.
+pub trait MetricValue {
+    /// Converts to the `f64` that Prometheus and CloudWatch use.
     fn number(self) -> f64;
 }
 
-impl Figure for f64 {
+impl MetricValue for f64 {
     fn number(self) -> f64 {
         self
     }
 }
 
-impl Figure for u64 {
+impl MetricValue for u64 {
     fn number(self) -> f64 {
-        // Exact up to 8 PiB, and nearly so above.
+        // Exact up to 2^53 (8 PiB), and close enough above that.
         self as f64
     }
 }
 
-impl Figure for i64 {
-    fn number(self) -> f64 {
-        self as f64
-    }
-}
-
-impl Figure for usize {
+impl MetricValue for i64 {
     fn number(self) -> f64 {
         self as f64
     }
 }
 
-impl Figure for bool {
+impl MetricValue for usize {
+    fn number(self) -> f64 {
+        self as f64
+    }
+}
+
+impl MetricValue for bool {
     fn number(self) -> f64 {
         f64::from(u8::from(self))
     }
 }
 
-impl Figure for Duration {
+impl MetricValue for Duration {
     fn number(self) -> f64 {
         self.as_secs_f64()
     }
 }
 
-/// All that is known now.
+/// The samples of one scrape, by metric name.
 #[derive(Debug, Default)]
-pub struct Figures {
+pub struct Samples {
     all: HashMap<&'static str, Vec<Sample>>,
 }
 
-impl Figures {
-    /// The value of a metric that has one; `None` says nothing.
-    pub fn put<F: Figure>(&mut self, metric: &'static Metric, value: Option<F>) {
+impl Samples {
+    /// Adds a sample without labels. `None` adds nothing.
+    pub fn put<F: MetricValue>(&mut self, metric: &'static Metric, value: Option<F>) {
         self.with(metric, &[], value);
     }
 
-    /// One of several values of a metric.
-    pub fn with<F: Figure>(
+    /// Adds a sample with labels. `None` and non-finite values add nothing.
+    pub fn with<F: MetricValue>(
         &mut self,
         metric: &'static Metric,
         labels: &[Label<'_>],
         value: Option<F>,
     ) {
-        let value = value.map(Figure::number);
+        let value = value.map(MetricValue::number);
         let Some(value) = value.filter(|value| value.is_finite()) else {
             return;
         };
@@ -93,15 +93,15 @@ impl Figures {
         samples.push(Sample { labels, value });
     }
 
-    /// The values of a metric.
+    /// Returns the samples of a metric.
     pub fn of(&self, metric: &Metric) -> &[Sample] {
         self.all.get(metric.name).map_or(&[], Vec::as_slice)
     }
 
-    /// In the text format of Prometheus (0.0.4), in the order of the list.
+    /// Renders the Prometheus text format (0.0.4), in declaration order.
     ///
-    /// The library that Qdrant uses cannot write untyped metrics, and the one for OpenMetrics writes names of
-    /// counters that `promtool check metrics` does not take.
+    /// This is handwritten because the library that Qdrant uses cannot write untyped metrics, and the OpenMetrics
+    /// library writes counter names that `promtool check metrics` rejects.
     pub fn text(&self) -> String {
         let mut text = String::with_capacity(16 << 10);
         for metric in ALL {
@@ -110,7 +110,7 @@ impl Figures {
                 continue;
             }
             let (name, kind) = (metric.name, metric.kind.name());
-            // Writing to a String cannot fail; the results are of no use.
+            // Writing to a String cannot fail, so the results are ignored.
             let _ = writeln!(text, "# HELP {name} {}\n# TYPE {name} {kind}", metric.help);
             for sample in samples {
                 text.push_str(name);
@@ -128,7 +128,7 @@ impl Figures {
     }
 }
 
-/// A user's text stays text.
+/// Escapes a label value, which may be user-supplied.
 fn escaped(value: &str) -> Cow<'_, str> {
     match value.contains(['\\', '"', '\n']) {
         false => value.into(),
@@ -146,20 +146,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_in_a_label_stays_one_value() {
-        let mut figures = Figures::default();
-        figures.with(&list::ALARM, &[("name", "a\"} 1\nb\\")], Some(1.0));
-        let text = figures.text();
+    fn label_values_are_escaped() {
+        let mut samples = Samples::default();
+        samples.with(&list::ALARM, &[("name", "a\"} 1\nb\\")], Some(1.0));
+        let text = samples.text();
         let last = text.lines().last().unwrap();
         assert_eq!(last, r#"entrypoint_alarm{name="a\"} 1\nb\\"} 1"#);
         assert_eq!(text.lines().count(), 3);
     }
 
     #[test]
-    fn what_is_not_known_is_absent() {
-        let mut figures = Figures::default();
-        figures.put(&list::READY, None::<u64>);
-        figures.put(&list::SET_AGE, Some(f64::NAN));
-        assert_eq!(figures.text(), "");
+    fn unknown_values_are_omitted() {
+        let mut samples = Samples::default();
+        samples.put(&list::READY, None::<u64>);
+        samples.put(&list::SET_AGE, Some(f64::NAN));
+        assert_eq!(samples.text(), "");
     }
 }

@@ -1,4 +1,4 @@
-//! May a copy be made, moved or dropped? May a transfer be ended?
+//! Preconditions for creating, moving and dropping replicas, and for aborting and restarting transfers.
 
 use crate::ids::PeerId;
 use crate::names::{CollectionName, ShardRef};
@@ -7,7 +7,8 @@ use crate::repair::cluster_view::{
 };
 use crate::repair::guard::Refusal;
 use crate::repair::guard::checks::{
-    known_shard, lives, lives_on, not_dead, readable, replacing, under_way,
+    has_healthy_replica, has_replacement_on, known_shard, not_dead, readable, replacement_peers,
+    transfer_refusal,
 };
 use crate::repair::guard::drain::safe;
 use crate::repair::guard::peers::expected;
@@ -15,11 +16,11 @@ use crate::repair::liveness::Liveness;
 use crate::repair::missing_writes::MissingData;
 use crate::repair::placement::has_room_for;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, crowd, kept_copies, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, crowd, desired_replicas, min_remaining_replicas};
 use crate::repair::transfer_limits::may_transfer;
-use crate::repair::transfer_method::is_too_new;
+use crate::repair::transfer_method::is_snapshot_to_older_version;
 
-/// May this transfer be ended? Only when one of its ends is dead, or nothing moves in it.
+/// A transfer may only be aborted if it cannot finish or is no longer useful.
 pub(super) fn may_abort(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -28,20 +29,20 @@ pub(super) fn may_abort(
     to: PeerId,
 ) -> Result<(), Refusal> {
     let transfer = known_transfer(view, shard, from, to)?;
-    match doomed(settings, view, &shard.collection, transfer) {
+    match should_abort(settings, view, &shard.collection, transfer) {
         true => Ok(()),
         false => Err(Refusal::Healthy),
     }
 }
 
-/// May this transfer be begun anew point by point? Only when it brings files to an older Qdrant.
+/// A transfer may only be restarted with `stream_records` if it sends a snapshot to an older Qdrant version.
 pub(super) fn may_restart(
     view: &ClusterView,
     shard: &ShardRef,
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
-    match is_too_new(view, known_transfer(view, shard, from, to)?) {
+    match is_snapshot_to_older_version(view, known_transfer(view, shard, from, to)?) {
         true => Ok(()),
         false => Err(Refusal::Healthy),
     }
@@ -58,8 +59,8 @@ fn known_transfer<'a>(
     transfers.find(same).ok_or(Refusal::NotThere)
 }
 
-/// One end is dead, the target is being stopped, or nothing moves.
-pub(crate) fn doomed(
+/// Whether a transfer should be aborted: its source or target is gone, its target is shutting down, or it stalled.
+pub(crate) fn should_abort(
     settings: &ControllerSettings,
     view: &ClusterView,
     name: &CollectionName,
@@ -69,28 +70,30 @@ pub(crate) fn doomed(
         collection: name.clone(),
         shard: transfer.shard,
     };
-    in_vain(view, &shard, transfer)
+    is_pointless(view, &shard, transfer)
         || away(settings, view, transfer.from)
         || away(settings, view, transfer.to)
         || transfer.stalled >= settings.stall_timeout
 }
 
-/// The target is being stopped, and the shard lives where nobody is: what arrives there is dropped.
-fn in_vain(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
+/// Whether the target is shutting down and an eligible peer has the shard, so the new replica would just be dropped.
+fn is_pointless(view: &ClusterView, shard: &ShardRef, transfer: &Transfer) -> bool {
     let ends = view.peers.get(&transfer.to).is_some_and(Peer::ends);
     ends && view
         .shard(shard)
-        .is_some_and(|there| lives_on(view, there, transfer.to, Peer::stays))
+        .is_some_and(|replica_set| has_replacement_on(view, replica_set, transfer.to, Peer::stays))
 }
 
-/// Dead, or out of the address book and not expected back.
+/// Whether the peer is dead, or is no longer a Raft member and not expected to rejoin.
 pub(crate) fn away(settings: &ControllerSettings, view: &ClusterView, peer: PeerId) -> bool {
     view.dead(peer) || (view.liveness(peer).is_none() && expected(settings, view, peer).is_zero())
 }
 
-/// May the copy on this peer be dropped? The peer must be dead and the shard live on one that stays
-/// for a while; or its task must be ending and another copy live on one that stays; or it must be
-/// leaving and all wanted copies be on others; or the shard must have one that we made too many.
+/// A replica may be dropped in four cases:
+/// * its peer is dead, and the shard has a healthy replica elsewhere;
+/// * its peer is shutting down, and an eligible peer has an Active replica;
+/// * its peer is draining, and other peers have the desired number of replicas;
+/// * the controller created an extra replica of the shard.
 pub(super) fn may_drop(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -98,92 +101,96 @@ pub(super) fn may_drop(
     peer: PeerId,
 ) -> Result<(), Refusal> {
     let collection = readable(view, &shard.collection)?;
-    let there = known_shard(collection, shard)?;
-    if !there.copies.contains_key(&peer) {
+    let replica_set = known_shard(collection, shard)?;
+    if !replica_set.copies.contains_key(&peer) {
         return Err(Refusal::NotThere);
     }
     no_transfer(collection, shard, peer)?;
     let listed = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
     match &listed.liveness {
-        Liveness::Dead { .. } if !lives(view, there) => Err(Refusal::LastCopy(shard.clone())),
+        Liveness::Dead { .. } if !has_healthy_replica(view, replica_set) => {
+            Err(Refusal::LastCopy(shard.clone()))
+        }
         Liveness::Dead { lasted, .. } => {
-            // Those that are left are known to lack something: what only this one has is waited for.
+            // If all remaining replicas are missing data, wait in case the only complete one comes back.
             let left = settings.lost_copy_timeout.saturating_sub(*lasted);
-            let active = there.copies.get(&peer).is_some_and(Copy::is_active);
+            let active = replica_set.copies.get(&peer).is_some_and(Copy::is_active);
             match active
                 && !left.is_zero()
-                && !lives_on(view, there, peer, |other| !other.details.ending)
+                && !has_replacement_on(view, replica_set, peer, |other| !other.details.ending)
             {
                 true => Err(Refusal::TooSoon { left }),
                 false => Ok(()),
             }
         }
         Liveness::Alive if listed.details.ending => {
-            match lives_on(view, there, peer, Peer::stays) {
+            match has_replacement_on(view, replica_set, peer, Peer::stays) {
                 true => Ok(()),
                 false => Err(Refusal::LastCopy(shard.clone())),
             }
         }
         Liveness::Alive if listed.leaving => {
-            let rest = replacing(there, peer).filter(|p| stays(view, *p)).count();
-            match rest >= kept_copies(told_factor(view, &shard.collection)?, view) {
+            let rest = replacement_peers(replica_set, peer)
+                .filter(|p| stays(view, *p))
+                .count();
+            match rest >= min_remaining_replicas(reported_factor(view, &shard.collection)?, view) {
                 true => Ok(()),
                 false => Err(Refusal::StillWanted(shard.clone())),
             }
         }
         Liveness::Alive => match view.service.extra.get(shard) {
-            Some(extra) => may_drop_extra(view, shard, there, extra),
+            Some(extra) => may_drop_extra(view, shard, replica_set, extra),
             None => Err(Refusal::Answers(peer)),
         },
         _ => Err(not_dead(view, peer)),
     }
 }
 
-/// May any copy of this shard go because we made one too many? Only while nobody is away or about to go and
-/// nothing is on its way, so that it is not missed a moment later; while as many as are wanted are left; and
-/// when all copies were compared and are the same, so that none has what the others lack.
+/// An extra replica may only be dropped while all peers are eligible and no transfer is running, so that it is not
+/// needed again a moment later. The desired number of replicas must remain, and all must be verified as identical so
+/// that the dropped one holds no unique data.
 fn may_drop_extra(
     view: &ClusterView,
     shard: &ShardRef,
-    there: &Shard,
+    replica_set: &Shard,
     extra: &ExtraCopyCount,
 ) -> Result<(), Refusal> {
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
-    nothing_under_way(view)?;
+    no_transfer_anywhere(view)?;
     if let Some((other, _)) = view.peers.iter().find(|(_, other)| !other.stays()) {
         return Err(Refusal::Unsettled(*other));
     }
     let complete = |(holder, copy): (&PeerId, &Copy)| copy.is_active() && stays(view, *holder);
-    if !there.copies.iter().all(complete) {
+    if !replica_set.copies.iter().all(complete) {
         return Err(Refusal::NotWhole(shard.clone()));
     }
-    // Missing writes are remembered although later ones hide them.
-    if !extra.agree(there) || there.copies.values().any(|copy| copy.lacks.is_some()) {
+    // Check the marks too: a replica stays marked for missed writes even after later writes hide the gap.
+    if !extra.agree(replica_set) || replica_set.copies.values().any(|copy| copy.lacks.is_some()) {
         return Err(Refusal::NotCompared(shard.clone()));
     }
-    let wanted = wanted_copies(told_factor(view, &shard.collection)?, view.peers.len());
-    match there.copies.len() > wanted.max(1) {
+    let wanted = desired_replicas(reported_factor(view, &shard.collection)?, view.peers.len());
+    match replica_set.copies.len() > wanted.max(1) {
         true => Ok(()),
         false => Err(Refusal::StillWanted(shard.clone())),
     }
 }
 
-/// How many copies the collection wants, for whoever takes one away. What is only remembered may have been
-/// raised since.
-fn told_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Refusal> {
+/// The replication factor as Qdrant reports it now. A cached value is not safe for removing a replica, because the
+/// factor may have been raised since.
+fn reported_factor(view: &ClusterView, name: &CollectionName) -> Result<u32, Refusal> {
     match view.service.remembered.contains(name) {
         true => Err(Refusal::Unread(
             Some(name.clone()),
-            "Qdrant does not say its factor".to_owned(),
+            "Qdrant did not report its replication factor".to_owned(),
         )),
         false => Ok(readable(view, name)?.factor),
     }
 }
 
-/// May a copy be made on `to` from the one on `from`? A copy that is there already may be made again when
-/// Qdrant has given it up, or when it is known to lack what the others have.
+/// Checks that a shard may be replicated from `from` to `to`. An existing replica on `to` may be overwritten if
+/// Qdrant has stopped trying to recover it, or if it is known to be missing data.
 pub(super) fn may_replicate(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -191,12 +198,12 @@ pub(super) fn may_replicate(
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
-    let there = transferable(view, shard, from, to)?;
+    let replica_set = transferable(view, shard, from, to)?;
     may_transfer(view, shard, from, to)?;
-    if let Some(copy) = there.copies.get(&to) {
-        // Making it again destroys what is there.
+    if let Some(copy) = replica_set.copies.get(&to) {
+        // The transfer overwrites the existing replica.
         if copy.is_active() {
-            return may_remake(settings, view, shard, there, (from, to));
+            return may_rebuild(settings, view, shard, replica_set, (from, to));
         }
         let left = settings.resync_timeout.saturating_sub(copy.unwell);
         if !left.is_zero() {
@@ -206,17 +213,17 @@ pub(super) fn may_replicate(
     Ok(())
 }
 
-/// May this Active copy be made anew? What it lacks must be proven, its source must lack nothing, every
-/// copy be Active on a peer that stays, and none be missing: for a while the shard has one copy less.
-fn may_remake(
+/// An Active replica may only be rebuilt if it is proven to be missing data and the source is complete. The shard
+/// has one replica fewer during the rebuild, so all desired replicas must be Active on eligible peers.
+fn may_rebuild(
     settings: &ControllerSettings,
     view: &ClusterView,
     shard: &ShardRef,
-    there: &Shard,
+    replica_set: &Shard,
     (from, to): (PeerId, PeerId),
 ) -> Result<(), Refusal> {
-    nothing_under_way(view)?;
-    let lacks = |peer| there.copies.get(&peer).and_then(|copy| copy.lacks);
+    no_transfer_anywhere(view)?;
+    let lacks = |peer| replica_set.copies.get(&peer).and_then(|copy| copy.lacks);
     if !lacks(to).is_some_and(MissingData::is_proven) {
         return Err(Refusal::Target(to));
     }
@@ -226,43 +233,43 @@ fn may_remake(
     if view.age > settings.fresh {
         return Err(Refusal::Stale(view.age));
     }
-    let seats = view.peers.values().filter(|peer| peer.stays()).count();
-    let wanted = wanted_copies(told_factor(view, &shard.collection)?, seats);
+    let eligible = view.peers.values().filter(|peer| peer.stays()).count();
+    let wanted = desired_replicas(reported_factor(view, &shard.collection)?, eligible);
     let intact = |(peer, copy): (&PeerId, &Copy)| copy.is_active() && stays(view, *peer);
-    match there.copies.len() >= wanted && there.copies.iter().all(intact) {
+    match replica_set.copies.len() >= wanted && replica_set.copies.iter().all(intact) {
         true => Ok(()),
         false => Err(Refusal::NotWhole(shard.clone())),
     }
 }
 
-/// May the copy on `from` move to `to`? Off a peer that leaves, or is being stopped, always; else only while the
-/// shard is whole and the zones are not more crowded for it.
+/// A replica may move off a peer that is draining or shutting down. Any other move requires that all replicas of the
+/// shard are healthy and that their spread across zones does not get worse.
 pub(super) fn may_move(
     view: &ClusterView,
     shard: &ShardRef,
     from: PeerId,
     to: PeerId,
 ) -> Result<(), Refusal> {
-    // It can wait until every collection was read, and with it every transfer under way.
+    // A move is not urgent, so wait until every collection, and hence every running transfer, is known.
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
-    nothing_under_way(view)?;
-    let there = transferable(view, shard, from, to)?;
-    if there.copies.contains_key(&to) {
+    no_transfer_anywhere(view)?;
+    let replica_set = transferable(view, shard, from, to)?;
+    if replica_set.copies.contains_key(&to) {
         return Err(Refusal::Target(to));
     }
-    // Whatever protects it from ECS has not helped.
+    // The source is already shutting down, so task protection no longer matters.
     if view.peers.get(&from).is_some_and(Peer::ends) {
         return Ok(());
     }
-    if !safe(view, from, to, there) {
+    if !safe(view, from, to, replica_set) {
         return Err(Refusal::Unprotected);
     }
     if view.peers.get(&from).is_some_and(|peer| peer.leaving) {
         return Ok(());
     }
-    if !ShardHealth::of(view, there).is_complete() {
+    if !ShardHealth::of(view, replica_set).is_complete() {
         return Err(Refusal::NotWhole(shard.clone()));
     }
     let zone = |peer| view.peers.get(&peer).and_then(|p| p.zone.as_ref());
@@ -272,7 +279,7 @@ pub(super) fn may_move(
     if zone(from).is_none() || zone(to).is_none() {
         return Err(Refusal::Crowds(None));
     }
-    let crowd = crowd(view, there, None);
+    let crowd = crowd(view, replica_set, None);
     let of = |peer| crowd.get(&zone(peer)).copied().unwrap_or(0);
     match of(from) > of(to) {
         true => Ok(()),
@@ -280,16 +287,16 @@ pub(super) fn may_move(
     }
 }
 
-/// May the collection's factor be raised to this?
+/// Checks that the collection's replication factor may be raised to `factor`.
 pub(super) fn may_raise_factor(
     view: &ClusterView,
     name: &CollectionName,
     factor: u32,
 ) -> Result<(), Refusal> {
-    if told_factor(view, name)? >= factor {
+    if reported_factor(view, name)? >= factor {
         return Err(Refusal::FactorReached);
     }
-    // A user may be recovering a snapshot on a peer that cannot be asked. New replicas would stay empty.
+    // A user may be recovering a snapshot on an unreachable peer. New replicas would then stay empty.
     let mut peers = view.peers.iter();
     match peers.find(|(id, peer)| !view.alive(**id) && !peer.liveness.is_dead()) {
         Some((id, _)) => Err(Refusal::Unsettled(*id)),
@@ -297,7 +304,7 @@ pub(super) fn may_raise_factor(
     }
 }
 
-/// What every transfer needs: a source that has it, and a target that can take it.
+/// The preconditions of every transfer: a healthy source replica, and an eligible target with enough disk space.
 fn transferable<'a>(
     view: &'a ClusterView,
     shard: &ShardRef,
@@ -305,27 +312,29 @@ fn transferable<'a>(
     to: PeerId,
 ) -> Result<&'a Shard, Refusal> {
     let collection = readable(view, &shard.collection)?;
-    let there = known_shard(collection, shard)?;
-    let source = there.copies.get(&from);
+    let replica_set = known_shard(collection, shard)?;
+    let source = replica_set.copies.get(&from);
     if !view.alive(from) || !source.is_some_and(|copy| copy.is_active()) {
         return Err(Refusal::Source(from));
     }
-    if there.is_outdone(view, from) {
+    if replica_set.has_better_replica(view, from) {
         return Err(Refusal::Outdone(from));
     }
     if !stays(view, to) || from == to {
         return Err(Refusal::Target(to));
     }
     let disk = view.peers.get(&to).and_then(|peer| peer.disk);
-    match has_room_for(disk, there) {
-        true => Ok(there),
+    match has_room_for(disk, replica_set) {
+        true => Ok(replica_set),
         false => Err(Refusal::NoRoom(to)),
     }
 }
 
-fn nothing_under_way(view: &ClusterView) -> Result<(), Refusal> {
+fn no_transfer_anywhere(view: &ClusterView) -> Result<(), Refusal> {
     let first = view.transfers().next();
-    first.map_or(Ok(()), |(name, transfer)| Err(under_way(name, transfer)))
+    first.map_or(Ok(()), |(name, transfer)| {
+        Err(transfer_refusal(name, transfer))
+    })
 }
 
 /// The peer must not take part in a transfer of another shard either: an unpatched Qdrant that replays
@@ -333,7 +342,7 @@ fn nothing_under_way(view: &ClusterView) -> Result<(), Refusal> {
 fn no_transfer(collection: &Collection, shard: &ShardRef, peer: PeerId) -> Result<(), Refusal> {
     let affected = |t: &&Transfer| t.shard == shard.shard || t.from == peer || t.to == peer;
     let transfer = collection.transfers.iter().find(affected);
-    transfer.map_or(Ok(()), |t| Err(under_way(&shard.collection, t)))
+    transfer.map_or(Ok(()), |t| Err(transfer_refusal(&shard.collection, t)))
 }
 
 fn stays(view: &ClusterView, peer: PeerId) -> bool {

@@ -1,5 +1,5 @@
-//! May a task be drained, so that ECS can end it? Only while the cluster is at rest, for a known
-//! reason, and onto tasks that are as safe.
+//! Preconditions for draining a task so that ECS can stop it. The cluster must be fully replicated and idle, the
+//! drain must have a reason, and the replicas must move to tasks that are equally safe from being stopped.
 
 use crate::ids::PeerId;
 use crate::names::ShardRef;
@@ -7,13 +7,13 @@ use crate::records::{DrainOrder, DrainReason, Protection};
 use crate::repair::action::Purpose;
 use crate::repair::cluster_view::{ClusterView, Peer, Shard};
 use crate::repair::guard::Refusal;
-use crate::repair::guard::checks::under_way;
+use crate::repair::guard::checks::transfer_refusal;
 use crate::repair::guard::orders::readable;
-use crate::repair::guard::peers::{holdings, holds_nothing};
+use crate::repair::guard::peers::{has_no_replicas, shards_on};
 use crate::repair::liveness::Liveness;
 use crate::repair::placement::has_room_for;
 use crate::repair::settings::ControllerSettings;
-use crate::repair::shard_health::{ShardHealth, kept_copies, wanted_copies};
+use crate::repair::shard_health::{ShardHealth, desired_replicas, min_remaining_replicas};
 
 pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     readable(view)?;
@@ -21,11 +21,11 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
         return Err(Refusal::OtherLeaves(other.task.clone()));
     }
     let peer = leaving.peer;
-    let there = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
-    if !there.stays() || there.task.as_ref() != Some(&leaving.task) {
+    let member = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
+    if !member.stays() || member.task.as_ref() != Some(&leaving.task) {
         return Err(Refusal::Target(peer));
     }
-    reason(view, leaving, there)?;
+    reason(view, leaving, member)?;
     let all = view.peers.iter().filter(|(id, p)| **id != peer && p.voter);
     let alive = all
         .clone()
@@ -37,13 +37,13 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
-    let seats = view.peers.values().filter(|p| p.stays()).count();
+    let eligible = view.peers.values().filter(|p| p.stays()).count();
     for (name, collection) in view.known() {
         if collection.resharding {
             return Err(Refusal::Resharding(name.clone()));
         }
         if let Some(transfer) = collection.transfers.first() {
-            return Err(under_way(name, transfer));
+            return Err(transfer_refusal(name, transfer));
         }
         for (id, shard) in &collection.shards {
             let short = ShardRef {
@@ -53,16 +53,17 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
             if view.losses.contains(&short) && !shard.copies.contains_key(&peer) {
                 continue;
             }
-            // Copies on peers that do not answer are made again by another step; a peer that hangs for
-            // ever must not keep everybody else from going.
+            // Another step replaces the replicas on unresponsive peers. A peer that hangs forever must not block the
+            // draining of all other tasks.
             let health = ShardHealth::of(view, shard);
             let staying = |peer: &&PeerId| view.peers.get(peer).is_some_and(Peer::stays);
-            let living = health.living.iter().filter(staying).count();
-            if living < wanted_copies(collection.factor, seats) {
+            let healthy = health.healthy.iter().filter(staying).count();
+            if healthy < desired_replicas(collection.factor, eligible) {
                 return Err(Refusal::NotWhole(short));
             }
-            let kept = kept_copies(collection.factor, view).min(seats.saturating_sub(1));
-            if shard.copies.contains_key(&peer) && living <= kept {
+            let kept =
+                min_remaining_replicas(collection.factor, view).min(eligible.saturating_sub(1));
+            if shard.copies.contains_key(&peer) && healthy <= kept {
                 target(view, peer, shard)?;
             }
         }
@@ -70,7 +71,7 @@ pub(super) fn may_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), 
     Ok(())
 }
 
-/// Somebody can take this copy: with room for it, and protected from ECS when the one that gives it is.
+/// Checks that some peer can take this replica: it has the disk space, and the move is safe from ECS stopping it.
 fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal> {
     let mut roomy = view
         .peers
@@ -90,9 +91,9 @@ fn target(view: &ClusterView, from: PeerId, shard: &Shard) -> Result<(), Refusal
     }
 }
 
-/// ECS may end the one that takes a copy no sooner than the one that gives it. Or, since ECS protects
-/// no more tasks than are wanted and a newcomer comes on top of them: there are other copies of the
-/// shard, and all that count are on protected tasks. A service of one task has nobody else.
+/// Whether a move is safe from ECS stopping the target: the target has task protection, or the source has none
+/// either. ECS protects at most the desired count of tasks, so a new task may be unprotected; it is then enough that
+/// the shard's other replicas are all on protected tasks. A single-task service has no alternative, so it is exempt.
 pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) -> bool {
     let held = |peer: &PeerId| view.peers.get(peer).is_some_and(Peer::is_protected);
     let active = shard.copies.iter().filter(|(_, copy)| copy.is_active());
@@ -103,14 +104,14 @@ pub(super) fn safe(view: &ClusterView, from: PeerId, to: PeerId, shard: &Shard) 
     !held(&from) || held(&to) || alone || (others.peek().is_some() && others.all(held))
 }
 
-/// Why this task goes, as things are now. On a revision that nobody knows nobody goes.
-fn reason(view: &ClusterView, leaving: &DrainOrder, there: &Peer) -> Result<(), Refusal> {
-    let outdated = view.service.is_outdated(&there.details);
+/// Checks that the reason for the drain still applies. No task is drained while the revisions are unknown.
+fn reason(view: &ClusterView, leaving: &DrainOrder, member: &Peer) -> Result<(), Refusal> {
+    let outdated = view.service.is_outdated(&member.details);
     let outdated = outdated.ok_or(Refusal::NoReason)?;
     let holds = match leaving.why {
         DrainReason::Revision => outdated,
         DrainReason::Surplus => !outdated,
-        DrainReason::Blocked => blocks(view, there),
+        DrainReason::Blocked => blocks(view, member),
     };
     match holds && enough_stay(view, leaving) {
         true => Ok(()),
@@ -118,9 +119,9 @@ fn reason(view: &ClusterView, leaving: &DrainOrder, there: &Peer) -> Result<(), 
     }
 }
 
-/// ECS can start no task of the wanted revision before this one ends: it has no room for one, or
-/// says again and again that protected tasks are in the way. Where ECS itself told which revision is
-/// wanted, no task of that one can be in the way.
+/// Whether this task blocks the deployment: ECS has no capacity for a new task, or rejects its protection request
+/// because protected tasks block a deployment. If ECS itself reported the target revision, a task that already runs
+/// that revision never blocks.
 pub(crate) fn blocks(view: &ClusterView, peer: &Peer) -> bool {
     let service = &view.service;
     let old = service.is_outdated(&peer.details) == Some(true);
@@ -128,8 +129,8 @@ pub(crate) fn blocks(view: &ClusterView, peer: &Peer) -> bool {
     (service.full && old) || (refused && (old || !service.told))
 }
 
-/// So many tasks stay without it as are wanted. Where one has to go before another can come, it is
-/// enough that one copy of a shard is missing meanwhile, and never that a single one is left.
+/// Whether enough tasks remain without this one. That is normally the desired count. If a task must stop before its
+/// replacement can start, shards may temporarily miss one replica, but at least two tasks must remain.
 fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
     let others = others(view, leaving.peer);
     match leaving.why {
@@ -137,43 +138,43 @@ fn enough_stay(view: &ClusterView, leaving: &DrainOrder) -> bool {
             view.limit().is_some_and(|wanted| others >= wanted)
         }
         DrainReason::Blocked => {
-            // Where only the tasks' refusals say it, fewer may be wanted than anybody knows: no copy is
-            // given up for that.
+            // If the only evidence is rejected protection requests, the desired count may be lower than it appears,
+            // so no replica may be sacrificed.
             let fewer = usize::from(view.service.full);
             let copies = largest_factor(view).saturating_sub(fewer);
-            others >= copies.max(FEWEST)
+            others >= copies.max(MIN_REMAINING_TASKS)
         }
     }
 }
 
-/// So many tasks stay when one goes before its successor is there.
-const FEWEST: usize = 2;
+/// The minimum number of tasks that must remain when one stops before its replacement has started.
+const MIN_REMAINING_TASKS: usize = 2;
 
-/// The voters besides this one that are not dead and do not leave.
+/// The number of other voters that are not dead, draining or shutting down.
 fn others(view: &ClusterView, but: PeerId) -> usize {
     let stay = |p: &Peer| p.voter && !p.leaving && !p.details.ending && !p.liveness.is_dead();
     let others = view.peers.iter().filter(|(id, p)| **id != but && stay(p));
     others.count()
 }
 
-/// The most copies that any collection wants.
+/// The highest replication factor of any collection.
 fn largest_factor(view: &ClusterView) -> usize {
-    let factors = view.known().map(|(_, there)| there.factor);
+    let factors = view.known().map(|(_, collection)| collection.factor);
     factors
         .max()
         .map_or(0, |most| usize::try_from(most).unwrap_or(usize::MAX))
 }
 
-/// Why the order that is out has no ground any more, as things are now.
-pub(crate) fn baseless(
+/// The reason to cancel the current drain order, if there is one.
+pub(crate) fn obsolete_drain(
     settings: &ControllerSettings,
     view: &ClusterView,
     leaving: &DrainOrder,
 ) -> Option<Purpose> {
-    let there = view.peers.get(&leaving.peer)?;
-    match there.liveness {
+    let member = view.peers.get(&leaving.peer)?;
+    match member.liveness {
         Liveness::Dead { .. } => return Some(Purpose::PeerDead),
-        // It cannot be drained now, and whoever else is to go waits for it.
+        // The task cannot be drained now, and its order blocks the draining of other tasks.
         Liveness::Hung { lasted } | Liveness::Unsure { lasted, .. }
             if lasted >= settings.patience =>
         {
@@ -181,37 +182,37 @@ pub(crate) fn baseless(
         }
         _ => {}
     }
-    let current = view.service.is_outdated(&there.details) == Some(false);
+    let current = view.service.is_outdated(&member.details) == Some(false);
     let reverted = current && leaving.why == DrainReason::Revision;
-    // Unknown ends nothing that was begun upon knowledge, unless too few would be left.
+    // An unknown desired count does not cancel a drain that started while the count was known.
     let unknown = view.limit().is_none() && leaving.why != DrainReason::Blocked;
     let stands = !reverted && (unknown || enough_stay(view, leaving));
     (!stands).then_some(Purpose::ReasonGone)
 }
 
-/// May ECS end it? It must hold nothing, as far as everything was read.
+/// ECS may only stop the task if every collection was read and the task holds no replicas.
 pub(super) fn may_let_ecs_stop(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     may_end_drain(view, leaving)?;
-    holds_nothing(view, leaving.peer)
+    has_no_replicas(view, leaving.peer)
 }
 
-/// Must it be protected again? It was drained and holds something.
+/// Task protection is only re-enabled for a drained task that has received new replicas.
 pub(super) fn may_call_back(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     may_end_drain(view, leaving)?;
-    let let_go = view.service.orders.leaving.as_ref();
-    match let_go.is_some_and(|there| there.released)
-        && holdings(view, leaving.peer).next().is_some()
+    let current = view.service.orders.leaving.as_ref();
+    match current.is_some_and(|order| order.released)
+        && shards_on(view, leaving.peer).next().is_some()
     {
         true => Ok(()),
         false => Err(Refusal::NotThere),
     }
 }
 
-/// Taking the order back harms nobody.
+/// Clearing a drain order is always safe, provided that it is still the current order.
 pub(super) fn may_end_drain(view: &ClusterView, leaving: &DrainOrder) -> Result<(), Refusal> {
     readable(view)?;
     match &view.service.orders.leaving {
-        Some(there) if there.task == leaving.task => Ok(()),
+        Some(order) if order.task == leaving.task => Ok(()),
         _ => Err(Refusal::NotLeaving(leaving.peer)),
     }
 }

@@ -1,4 +1,4 @@
-//! May a peer be removed from the cluster?
+//! Preconditions for removing a peer from the cluster.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -7,42 +7,44 @@ use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Peer};
 use crate::repair::guard::Refusal;
-use crate::repair::guard::checks::{known_shard, lives, not_dead, readable, under_way};
+use crate::repair::guard::checks::{
+    has_healthy_replica, known_shard, not_dead, readable, transfer_refusal,
+};
 use crate::repair::liveness::Liveness;
 use crate::repair::settings::ControllerSettings;
 
-/// May this voter be removed, without force? It must be dead and hold nothing, and every collection
-/// must have been read to know that.
+/// A voter may be removed without `force` if it is dead and holds no replicas. Every collection must have been read
+/// to establish that.
 pub(super) fn may_remove(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if !dead(view, peer)?.voter {
         return Err(Refusal::WrongRole(peer));
     }
-    holds_nothing(view, peer)?;
+    has_no_replicas(view, peer)?;
     enough_voters(view, peer)
 }
 
-/// May this dead learner be removed? As a voter, only that it never was one.
+/// A learner may be removed if it is dead and holds no replicas. It does not affect the quorum.
 pub(super) fn may_remove_learner(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if dead(view, peer)?.voter {
         return Err(Refusal::WrongRole(peer));
     }
-    holds_nothing(view, peer)
+    has_no_replicas(view, peer)
 }
 
-/// May this living peer be removed because it is being stopped? It must hold nothing and have served its last
-/// clients, somebody must stay, and the voters that remain must be able to commit.
+/// A live peer that is shutting down may be removed once it holds no replicas and has finished serving clients. An
+/// eligible peer must remain, and the remaining voters must have a quorum.
 pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
-    let there = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
-    if !there.details.ending {
+    let member = view.peers.get(&peer).ok_or(Refusal::NoSuchPeer(peer))?;
+    if !member.details.ending {
         return Err(Refusal::NotEnding(peer));
     }
-    if there.details.lingers == Some(true) {
+    if member.details.lingers == Some(true) {
         return Err(Refusal::Lingers(peer));
     }
-    if there.liveness != Liveness::Alive {
+    if member.liveness != Liveness::Alive {
         return Err(not_dead(view, peer));
     }
-    holds_nothing(view, peer)?;
+    has_no_replicas(view, peer)?;
     enough_voters(view, peer)?;
     let voters = || view.peers.iter().filter(|(id, p)| **id != peer && p.voter);
     let alive = voters()
@@ -55,8 +57,7 @@ pub(super) fn may_release(view: &ClusterView, peer: PeerId) -> Result<(), Refusa
     }
 }
 
-/// May the loss of these shards be recorded? Every peer with an Active copy must have been dead for
-/// so long that it does not come back.
+/// Shards may be recorded as lost once every peer with an Active replica has been dead for `lost_copy_timeout`.
 pub(super) fn may_record_loss(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -68,21 +69,21 @@ pub(super) fn may_record_loss(
     }
     shards
         .iter()
-        .try_for_each(|shard| is_lost_for_good(settings, view, shard, peer))
+        .try_for_each(|shard| is_permanently_lost(settings, view, shard, peer))
 }
 
-/// May this dead peer be removed with the copies that Qdrant lists on it? Each must be lost for
-/// good, as things are now, and on record.
+/// A dead peer may be removed together with its replicas if each shard is still permanently lost and is recorded as
+/// lost.
 pub(super) fn may_remove_lost(
     settings: &ControllerSettings,
     view: &ClusterView,
     peer: PeerId,
 ) -> Result<(), Refusal> {
     dead(view, peer)?;
-    undisturbed(view, peer)?;
+    no_conflicting_operation(view, peer)?;
     enough_voters(view, peer)?;
-    for shard in holdings(view, peer) {
-        is_lost_for_good(settings, view, &shard, peer)?;
+    for shard in shards_on(view, peer) {
+        is_permanently_lost(settings, view, &shard, peer)?;
         if !view.losses.contains(&shard) {
             return Err(Refusal::NotRecorded(shard));
         }
@@ -90,9 +91,8 @@ pub(super) fn may_remove_lost(
     Ok(())
 }
 
-/// May Qdrant be made to forget the copies listed on this peer, which is not in the address book?
-/// Each must live elsewhere, or be lost for good and on record, and the peer must not be one of
-/// those that a quorum recovery expects back.
+/// The replicas of a former Raft member may be removed if each shard has a healthy replica elsewhere or is recorded
+/// as permanently lost. The peer must not be a survivor of a quorum recovery that is still expected to rejoin.
 pub(super) fn may_forget_unlisted(
     settings: &ControllerSettings,
     view: &ClusterView,
@@ -105,18 +105,18 @@ pub(super) fn may_forget_unlisted(
     if !left.is_zero() {
         return Err(Refusal::TooSoon { left });
     }
-    undisturbed(view, peer)?;
-    let mut held = holdings(view, peer).peekable();
+    no_conflicting_operation(view, peer)?;
+    let mut held = shards_on(view, peer).peekable();
     if held.peek().is_none() {
         return Err(Refusal::NotThere);
     }
     held.try_for_each(|shard| {
-        let there = view.shard(&shard).ok_or(Refusal::NotThere)?;
-        // Also one that lacks writes: who is not expected any more never joins with its data.
-        if lives(view, there) {
+        let replica_set = view.shard(&shard).ok_or(Refusal::NotThere)?;
+        // Even an incomplete replica is enough: a peer that is no longer expected can never rejoin with its data.
+        if has_healthy_replica(view, replica_set) {
             return Ok(());
         }
-        is_lost_for_good(settings, view, &shard, peer)?;
+        is_permanently_lost(settings, view, &shard, peer)?;
         match view.losses.contains(&shard) {
             true => Ok(()),
             false => Err(Refusal::NotRecorded(shard)),
@@ -124,35 +124,38 @@ pub(super) fn may_forget_unlisted(
     })
 }
 
-/// For how much longer a peer that is not in the address book may be expected there: for a moment
-/// anybody, and a survivor of a quorum recovery as long as a lost copy.
+/// The remaining time to wait for a peer that is not a Raft member: a short grace period for any peer, and
+/// `lost_copy_timeout` for a survivor of a quorum recovery.
 pub(crate) fn expected(
     settings: &ControllerSettings,
     view: &ClusterView,
     peer: PeerId,
 ) -> Duration {
     let lasted = view.service.unlisted.get(&peer).copied();
-    let patience = match view.service.survivors.contains(&peer) {
+    let timeout = match view.service.survivors.contains(&peer) {
         true => settings.lost_copy_timeout,
         false => settings.unlisted_timeout,
     };
-    patience.saturating_sub(lasted.unwrap_or_default())
+    timeout.saturating_sub(lasted.unwrap_or_default())
 }
 
-/// The shard is lost for good: whoever has an Active copy has been dead for the whole time-out. So
-/// has `peer`, which holds a copy of whatever state. One that is out of the address book can only
-/// return as another peer, and its disk is asked for what it holds as long as that of a dead one.
-pub(crate) fn is_lost_for_good(
+/// Checks that a shard is permanently lost: `peer`, whose replica may be in any state, and every peer with an Active
+/// replica have been dead for `lost_copy_timeout`. A former Raft member can only return under a new peer id, but its
+/// disk may still hold the data, so the same timeout applies.
+pub(crate) fn is_permanently_lost(
     settings: &ControllerSettings,
     view: &ClusterView,
     shard: &ShardRef,
     peer: PeerId,
 ) -> Result<(), Refusal> {
-    let there = known_shard(readable(view, &shard.collection)?, shard)?;
-    if !there.copies.contains_key(&peer) {
+    let replica_set = known_shard(readable(view, &shard.collection)?, shard)?;
+    if !replica_set.copies.contains_key(&peer) {
         return Err(Refusal::NotThere);
     }
-    let active = there.copies.iter().filter(|(_, copy)| copy.is_active());
+    let active = replica_set
+        .copies
+        .iter()
+        .filter(|(_, copy)| copy.is_active());
     for holder in active.map(|(holder, _)| *holder).chain([peer]) {
         match view.liveness(holder) {
             Some(Liveness::Dead { lasted, .. }) => {
@@ -177,25 +180,25 @@ pub(crate) fn is_lost_for_good(
     Ok(())
 }
 
-/// The peer, when it is listed and dead.
+/// The peer, if it is a Raft member and dead.
 fn dead(view: &ClusterView, peer: PeerId) -> Result<&Peer, Refusal> {
     match view.peers.get(&peer) {
-        Some(there) if peer != view.us && there.liveness.is_dead() => Ok(there),
+        Some(member) if peer != view.us && member.liveness.is_dead() => Ok(member),
         _ => Err(not_dead(view, peer)),
     }
 }
 
-pub(super) fn holds_nothing(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
-    undisturbed(view, peer)?;
-    match holdings(view, peer).count() {
+pub(super) fn has_no_replicas(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
+    no_conflicting_operation(view, peer)?;
+    match shards_on(view, peer).count() {
         0 => Ok(()),
         copies => Err(Refusal::Holds(peer, copies)),
     }
 }
 
-/// Everything was read, nothing is resharded (a removal aborts it), and no transfer has this peer
-/// at one of its ends.
-pub(super) fn undisturbed(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
+/// Checks that every collection was read, none is being resharded (a peer removal aborts resharding), and no transfer
+/// involves this peer.
+pub(super) fn no_conflicting_operation(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     if let Some((name, why)) = view.unknown() {
         return Err(Refusal::Unread(name.cloned(), why.to_owned()));
     }
@@ -205,14 +208,14 @@ pub(super) fn undisturbed(view: &ClusterView, peer: PeerId) -> Result<(), Refusa
         }
         let mut transfers = collection.transfers.iter();
         if let Some(transfer) = transfers.find(|t| t.from == peer || t.to == peer) {
-            return Err(under_way(name, transfer));
+            return Err(transfer_refusal(name, transfer));
         }
     }
     Ok(())
 }
 
-/// The shards of which Qdrant lists a copy on this peer.
-pub(crate) fn holdings(view: &ClusterView, peer: PeerId) -> impl Iterator<Item = ShardRef> {
+/// The shards for which Qdrant lists a replica on this peer.
+pub(crate) fn shards_on(view: &ClusterView, peer: PeerId) -> impl Iterator<Item = ShardRef> {
     view.known().flat_map(move |(name, collection)| {
         let held = collection.shards.iter();
         let held = held.filter(move |(_, shard)| shard.copies.contains_key(&peer));
@@ -223,7 +226,7 @@ pub(crate) fn holdings(view: &ClusterView, peer: PeerId) -> impl Iterator<Item =
     })
 }
 
-/// Removing the last voter breaks every node for good, and Qdrant does not refuse it (docs/qdrant.md).
+/// Removing the last voter permanently breaks every node, and Qdrant does not prevent it (docs/qdrant.md).
 fn enough_voters(view: &ClusterView, peer: PeerId) -> Result<(), Refusal> {
     let mut others = view.peers.iter().filter(|(id, _)| **id != peer);
     match others.any(|(_, p)| p.voter && p.liveness == Liveness::Alive) {

@@ -1,20 +1,20 @@
 //! The precondition for overwriting single points of an Active replica.
 
-use super::checks::{known_shard, readable, under_way};
+use super::checks::{known_shard, readable, transfer_refusal};
 use super::{Refusal, changes_allowed};
 use crate::ids::PeerId;
 use crate::names::ShardRef;
 use crate::repair::cluster_view::{ClusterView, Copy, Peer};
 use crate::repair::missing_writes::MissingData;
 
-/// May outvoted points on `to` be overwritten with their values on `from`?
+/// Checks that outvoted points on `to` may be overwritten with their values from `from`.
 ///
-/// The overwrite can undo a client's concurrent write on `to`, until the next read finds that. So `to` must
-/// already be marked in the cluster metadata, which keeps it from being a source or outvoting another replica.
-/// And all replicas, at least three, must be Active, so that two others take that write.
+/// The overwrite can undo a client's concurrent write on `to` until the next read detects that. So `to` must already
+/// be marked as incomplete in the cluster metadata, which stops it from being a source or outvoting another replica.
+/// All replicas, at least three, must also be Active, so that two others receive that write.
 ///
 /// # Errors
-/// The reason against it.
+/// The first precondition that does not hold.
 pub fn may_rewrite(
     view: &ClusterView,
     shard: &ShardRef,
@@ -25,7 +25,7 @@ pub fn may_rewrite(
     let collection = readable(view, &shard.collection)?;
     let replicas = &known_shard(collection, shard)?.copies;
     if let Some(transfer) = collection.transfers.iter().find(|t| t.shard == shard.shard) {
-        return Err(under_way(&shard.collection, transfer));
+        return Err(transfer_refusal(&shard.collection, transfer));
     }
     let intact = |(peer, replica): (&PeerId, &Copy)| {
         replica.is_active()

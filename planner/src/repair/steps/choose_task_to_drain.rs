@@ -1,5 +1,5 @@
-//! Steps: choose the task that ECS may end next, and follow the order to drain it. Its copies are
-//! moved by [`super::drain_task`].
+//! Steps: choose the next task to drain, and clear its drain order afterwards. [`super::drain_task`] moves the
+//! replicas.
 
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,35 +9,35 @@ use crate::names::Zone;
 use crate::records::{DrainOrder, DrainReason};
 use crate::repair::action::{Purpose, RepairAction};
 use crate::repair::cluster_view::{ClusterView, Peer};
-use crate::repair::guard::{baseless, blocks};
+use crate::repair::guard::{blocks, obsolete_drain};
 use crate::repair::plan_builder::PlanBuilder;
 use crate::repair::waiting::Waiting;
 
-/// Looks after the order that is out.
-pub(crate) fn follow_drain_order(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+/// Clears the current drain order if it is no longer needed, its task is gone, or ECS has not stopped the task in time.
+pub(crate) fn follow_drain_order(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     if view.service.orders_unread.is_some() {
         return false;
     }
     let Some(leaving) = view.service.orders.leaving.clone() else {
         return false;
     };
-    let there = view.peers.contains_key(&leaving.peer);
-    let seen = there || view.service.outside.contains_key(&leaving.task);
-    let (age, unseen) = round.memory.leaving();
-    let baseless = baseless(round.settings, view, &leaving);
-    let end = baseless.or(match leaving.released {
-        _ if !seen && unseen >= round.settings.sight_timeout => Some(Purpose::OutOfSight(unseen)),
-        true if age >= round.settings.release_timeout => Some(Purpose::NotEnded(age)),
+    let is_member = view.peers.contains_key(&leaving.peer);
+    let seen = is_member || view.service.outside.contains_key(&leaving.task);
+    let (age, unseen) = builder.memory.leaving();
+    let obsolete_drain = obsolete_drain(builder.settings, view, &leaving);
+    let end = obsolete_drain.or(match leaving.released {
+        _ if !seen && unseen >= builder.settings.sight_timeout => Some(Purpose::OutOfSight(unseen)),
+        true if age >= builder.settings.release_timeout => Some(Purpose::NotEnded(age)),
         _ => None,
     });
-    end.is_some_and(|purpose| round.offer(RepairAction::EndDrain(leaving), purpose))
+    end.is_some_and(|purpose| builder.offer(RepairAction::EndDrain(leaving), purpose))
 }
 
-/// Drains one task of the fullest zone: of an earlier deployment, one of too many, or one that blocks a
-/// deployment. The controller's own comes last, except for those that ECS did not stop after their drain.
-pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
-    let view = round.view;
+/// Drains one task that is outdated, surplus or blocking a deployment, from the zone with the most peers. The
+/// controller's own task comes last, followed only by tasks that ECS did not stop after an earlier drain.
+pub(crate) fn choose_task_to_drain(builder: &mut PlanBuilder<'_>) -> bool {
+    let view = builder.view;
     let service = &view.service;
     if service.wanted_revision.is_none() {
         return false;
@@ -59,17 +59,17 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
         let old = staying.into_iter().filter(|(_, p)| old(p));
         (DrainReason::Revision, old.collect())
     } else if too_many {
-        // What is wanted is asked of ECS every few seconds: for a moment a task that was just wanted
-        // besides looks like one too many.
-        let left = (round.settings.surplus_delay).saturating_sub(round.memory.surplus());
+        // The desired count is polled from ECS every few seconds, so just after a scale-out a new task briefly looks
+        // like a surplus one.
+        let left = (builder.settings.surplus_delay).saturating_sub(builder.memory.surplus());
         if !left.is_zero() {
-            round.wait(Waiting::Surplus { left });
+            builder.wait(Waiting::Surplus { left });
             return false;
         }
         (DrainReason::Surplus, staying)
-    } else if successor_comes(view) {
+    } else if replacement_pending(view) {
         if staying.iter().any(|(_, p)| blocks(view, p)) {
-            round.wait(Waiting::Successor);
+            builder.wait(Waiting::Successor);
         }
         return false;
     } else {
@@ -77,11 +77,11 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
             .into_iter()
             .filter(|(_, p)| blocks(view, p) && (old(p) || !any_old))
             .collect();
-        // What a task says of its protection is as old as its last question.
-        let left = (round.settings.surplus_delay).saturating_sub(round.memory.blocked());
+        // A task's protection status is only as recent as its last request to ECS.
+        let left = (builder.settings.surplus_delay).saturating_sub(builder.memory.blocked());
         if !service.full && !left.is_zero() {
             if !blocked.is_empty() {
-                round.wait(Waiting::Blocked { left });
+                builder.wait(Waiting::Blocked { left });
             }
             return false;
         }
@@ -91,9 +91,9 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
     for peer in view.peers.values().filter(|peer| peer.stays()) {
         *zones.entry(peer.zone.as_ref()).or_default() += 1;
     }
-    // After a scale-in ECS stops any task, and the youngest holds least. If it has started one more by itself, as
-    // when Fargate retires tasks, or has kept a drained one, it wants an old one.
-    let kept = round.memory.kept_by_ecs();
+    // On scale-in ECS stops any task, so drain the youngest, which holds the least data. If ECS started an extra task
+    // by itself (Fargate task retirement) or did not stop a drained one, it wants to replace an old task instead.
+    let kept = builder.memory.not_stopped_by_ecs();
     let replaces = !kept.is_empty() || view.peers.values().any(|p| p.stays() && !p.details.ready);
     let oldest_first = why == DrainReason::Surplus && replaces;
     let mut candidates: Vec<_> = candidates
@@ -103,7 +103,7 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
             let key = (
                 kept.iter().position(|task| p.task.as_ref() == Some(task)),
                 id == view.us,
-                // ECS stops what is healthy.
+                // Prefer ready tasks, because ECS stops healthy ones.
                 !p.details.ready,
                 Reverse(zone),
                 p.details.created.filter(|_| oldest_first),
@@ -124,13 +124,13 @@ pub(crate) fn choose_task_to_drain(round: &mut PlanBuilder<'_>) -> bool {
             why,
             released: false,
         };
-        round.offer(RepairAction::Drain(leaving), Purpose::ToGo(why))
+        builder.offer(RepairAction::Drain(leaving), Purpose::ToGo(why))
     })
 }
 
-/// A task of the wanted revision is on its way in, or the place of one that went is still open: who
-/// blocks a deployment goes one at a time.
-fn successor_comes(view: &ClusterView) -> bool {
+/// Whether a replacement task is still missing, joining or not ready. Tasks that block a deployment are drained one
+/// at a time, so the next one waits for that.
+fn replacement_pending(view: &ClusterView) -> bool {
     let mut outside = view.service.outside.values();
     let newer = outside.any(|task| view.service.is_outdated(&task.details) == Some(false));
     let peers = || view.peers.values().filter(|peer| peer.stays());

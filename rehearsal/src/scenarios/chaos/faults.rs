@@ -1,6 +1,6 @@
-//! The faults: which there are, how they are drawn, and how they begin and end.
+//! The faults of the chaos scenario: how they are chosen, injected and ended.
 //!
-//! What would lose data by its nature is not drawn: at most two tasks are hit between two repairs.
+//! At most two tasks are hit between two repairs, because hitting more could make data loss unavoidable.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -10,19 +10,19 @@ use crate::efs;
 use crate::lock;
 use crate::scenarios::prelude::*;
 use crate::scenarios::rolling::good;
-use crate::scenarios::victims::Who;
+use crate::scenarios::victims::Victims;
 use crate::world::absence::Away;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     /// SIGKILL; the tasks lose their disks.
-    Kill(Who),
+    Kill(Victims),
     /// ECS stops the tasks.
-    Stop(Who),
-    /// SIGKILL to Qdrant alone; its entrypoint and its disk stay.
-    Crash(Who),
-    /// The tasks are frozen or cut off, and return.
-    Away(Who, Away),
+    Stop(Victims),
+    /// SIGKILL to Qdrant only; the entrypoint and the disk survive.
+    Crash(Victims),
+    /// The tasks are frozen or partitioned, and later return.
+    Away(Victims, Away),
     Deploy,
     RollBack,
     ScaleOut,
@@ -32,23 +32,23 @@ pub(super) enum Fault {
     DnsStale,
 }
 
-/// Every fault with its weight. A rolling update takes as long as many other faults.
+/// Every fault with its weight. Rolling updates are rare because they take much longer than other faults.
 const ALL: [(Fault, usize); 22] = [
-    (Fault::Kill(Who::Follower), 6),
-    (Fault::Kill(Who::Leader), 6),
-    (Fault::Kill(Who::Zone), 4),
-    (Fault::Stop(Who::Follower), 6),
-    (Fault::Stop(Who::Leader), 6),
-    (Fault::Crash(Who::Follower), 8),
-    (Fault::Crash(Who::Leader), 8),
-    (Fault::Away(Who::Follower, Away::Frozen), 8),
-    (Fault::Away(Who::Leader, Away::Frozen), 8),
-    (Fault::Away(Who::Zone, Away::Frozen), 4),
-    (Fault::Away(Who::Follower, Away::CutOff), 6),
-    (Fault::Away(Who::Leader, Away::CutOff), 6),
-    (Fault::Away(Who::Zone, Away::CutOff), 4),
-    (Fault::Away(Who::Follower, Away::CutOffFromStore), 4),
-    (Fault::Away(Who::Zone, Away::CutOffFromStore), 2),
+    (Fault::Kill(Victims::Follower), 6),
+    (Fault::Kill(Victims::Leader), 6),
+    (Fault::Kill(Victims::Zone), 4),
+    (Fault::Stop(Victims::Follower), 6),
+    (Fault::Stop(Victims::Leader), 6),
+    (Fault::Crash(Victims::Follower), 8),
+    (Fault::Crash(Victims::Leader), 8),
+    (Fault::Away(Victims::Follower, Away::Frozen), 8),
+    (Fault::Away(Victims::Leader, Away::Frozen), 8),
+    (Fault::Away(Victims::Zone, Away::Frozen), 4),
+    (Fault::Away(Victims::Follower, Away::CutOff), 6),
+    (Fault::Away(Victims::Leader, Away::CutOff), 6),
+    (Fault::Away(Victims::Zone, Away::CutOff), 4),
+    (Fault::Away(Victims::Follower, Away::CutOffFromStore), 4),
+    (Fault::Away(Victims::Zone, Away::CutOffFromStore), 2),
     (Fault::Deploy, 1),
     (Fault::RollBack, 1),
     (Fault::ScaleOut, 3),
@@ -58,12 +58,12 @@ const ALL: [(Fault, usize); 22] = [
     (Fault::DnsStale, 3),
 ];
 
-/// How long a lasting fault lasts, in milliseconds: around the write timeouts, an election and the
-/// dead timeout, and sometimes until the replicas are rebuilt elsewhere.
+/// Durations of lasting faults, in milliseconds. Most are near the write timeouts, the election timeout or the dead
+/// timeout; the longest lets the replicas be rebuilt elsewhere.
 const DURATIONS_MS: [u64; 8] = [500, 1000, 1500, 2500, 3000, 4000, 5000, 12_000];
 
 impl Fault {
-    /// Whether this machine can cause it.
+    /// Whether this machine supports injecting the fault.
     fn possible(self, setup: &Setup) -> bool {
         match self {
             Self::Away(_, Away::CutOff) => setup.breakable_network,
@@ -75,7 +75,7 @@ impl Fault {
         }
     }
 
-    /// Whether it goes on until it is ended.
+    /// Whether the fault persists until it is explicitly ended.
     fn lasts(self) -> bool {
         !matches!(
             self,
@@ -88,7 +88,7 @@ impl Fault {
         matches!(self, Self::Kill(_) | Self::Stop(_))
     }
 
-    fn victims(self) -> Option<Who> {
+    fn victims(self) -> Option<Victims> {
         match self {
             Self::Kill(who) | Self::Stop(who) | Self::Crash(who) | Self::Away(who, _) => Some(who),
             _ => None,
@@ -98,14 +98,14 @@ impl Fault {
     /// How many tasks it hits.
     fn hits(self) -> usize {
         match self.victims() {
-            Some(Who::Zone) => 2,
-            Some(Who::Follower | Who::Leader) => 1,
+            Some(Victims::Zone) => 2,
+            Some(Victims::Follower | Victims::Leader) => 1,
             None => 0,
         }
     }
 }
 
-/// One fault, or two at once, by the seed.
+/// Picks one fault, or two simultaneous ones, from the seed.
 pub(super) fn draw(world: &World) -> Result<Vec<Fault>, Failure> {
     let filter = world.fault_filter.as_deref().unwrap_or_default();
     let deck: Vec<Fault> = ALL
@@ -122,8 +122,8 @@ pub(super) fn draw(world: &World) -> Result<Vec<Fault>, Failure> {
     Ok([first].into_iter().chain(second).collect())
 }
 
-/// Causes the faults and ends those that last. Adds each victim to `touched` before it is harmed, and
-/// returns the tasks that came back.
+/// Injects the faults and ends the lasting ones. Adds each victim to `touched` before hitting it, and returns the tasks
+/// that came back.
 pub(super) async fn cause(
     world: &World,
     faults: &[Fault],
@@ -174,7 +174,7 @@ pub(super) async fn cause(
 
 fn crash(world: &World, task: &Arc<Task>) {
     world.repairing.harm(task);
-    world.fault(&[task], "kill -9 of its Qdrant alone");
+    world.fault(&[task], "kill -9 of its Qdrant only");
     task.crash();
 }
 
