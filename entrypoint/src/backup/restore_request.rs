@@ -64,6 +64,36 @@ pub enum Taken {
     Wish(RestoreDecision),
 }
 
+impl Taken {
+    /// One line for the log.
+    pub(crate) fn summary(&self) -> String {
+        match self {
+            Self::Job(job) => {
+                let names: Vec<_> = job.pieces.keys().map(ToString::to_string).collect();
+                format!(
+                    "{} requested a restore of {} from backup {}{}",
+                    job.by,
+                    names.join(", "),
+                    job.backup,
+                    job.in_store()
+                )
+            }
+            Self::Wish(RestoreDecision { by, what, lost, .. }) => {
+                let lost: Vec<_> = lost.iter().map(ToString::to_string).collect();
+                let lost = lost.join(", ");
+                match what {
+                    DecidedRestore::Use(backup) => format!(
+                        "{by} chose backup {backup} for disaster recovery; lost collections: [{lost}]"
+                    ),
+                    DecidedRestore::AcceptLoss => {
+                        format!("{by} accepted data loss; lost collections: [{lost}]")
+                    }
+                }
+            }
+        }
+    }
+}
+
 /// The response of `GET /v1/restores`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {

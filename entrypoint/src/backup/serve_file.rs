@@ -32,7 +32,7 @@ pub(super) const ROOT: &str = "/v1/";
 
 /// How long a request queues while the limit of concurrent reads is reached. It is long because Qdrant waits for the
 /// response indefinitely but does not retry, so a rejection fails the shard's recovery.
-const WAIT: Duration = Duration::from_secs(600);
+pub(super) const WAIT: Duration = Duration::from_secs(600);
 /// How long a client may stop reading; Qdrant uses the same limit for its own streams. Without it, a frozen client
 /// would hold the file and a read slot forever.
 const IDLE: Duration = Duration::from_secs(300);

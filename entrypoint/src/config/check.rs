@@ -46,8 +46,14 @@ pub fn render_check(config: &Config) -> String {
 pub(crate) fn check_as_json(config: &Config) -> serde_json::Value {
     // Programs written against earlier releases look variables up by their old names.
     let aliases = OLD_NAMES.iter().filter_map(|(old, new)| {
-        let effective = config.effective.iter().find(|effective| effective.name == *new)?;
-        Some(Effective { name: old, ..effective.clone() })
+        let effective = config
+            .effective
+            .iter()
+            .find(|effective| effective.name == *new)?;
+        Some(Effective {
+            name: old,
+            ..effective.clone()
+        })
     });
     let variables: Vec<_> = config.effective.iter().cloned().chain(aliases).collect();
     serde_json::json!({

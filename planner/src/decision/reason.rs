@@ -173,7 +173,7 @@ impl fmt::Display for Reason {
             } => {
                 write!(
                     f,
-                    "no member of the current generation {generation} is reachable (no activity for {:.0} s"
+                    "no member of the current generation {generation} is reachable (no activity for {:.0} s",
                     silent.as_secs_f64()
                 )?;
                 match hindrance {

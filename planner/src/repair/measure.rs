@@ -36,7 +36,7 @@ pub struct Measure {
     /// The total shortfall of the collections' replication factors against the configured one.
     pub factors: u64,
     /// Transfers that must be aborted.
-    should_abort: u64,
+    to_abort: u64,
     /// Snapshot transfers to an older Qdrant version.
     older_targets: u64,
     /// Lost shards that are not recorded as lost yet.
@@ -98,7 +98,7 @@ pub fn measure(settings: &ControllerSettings, view: &ClusterView) -> Measure {
         sum.factors += u64::from(factor.saturating_sub(collection.factor));
         let wanted = desired_replicas(collection.factor, facts.eligible.len());
         let transfers = collection.transfers.iter();
-        sum.doomed += count(
+        sum.to_abort += count(
             transfers
                 .filter(|t| should_abort(settings, view, name, t))
                 .count(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::backup::restore::replicas::{
-    Load, LoadState, Loads, all_loads_ended, has_lost_holder, may_load, may_resume,
+    Load, LoadState, Loads, all_loads_ended, has_lost_holder, may_interrupt, may_load, may_resume,
 };
 use planner::ids::PeerId;
 use planner::names::ShardId;
@@ -84,6 +84,13 @@ fn a_resumed_collection_is_not_finished_while_a_peer_may_still_load_it() {
     }
     loaded.remove(&PeerId(2));
     assert!(all_loads_ended(&view, &loaded).is_err());
+    assert_eq!(all_loads_ended(&with_dead(&[2]), &loaded), Ok(()));
+}
+
+#[test]
+fn a_collection_is_not_deleted_while_a_replica_is_being_loaded() {
+    assert!(may_interrupt(&reports("new", LoadState::Running)).is_err());
+    assert_eq!(may_interrupt(&reports("new", LoadState::Loaded)), Ok(()));
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
                 bad.archives();
                 bad.allowed.events.push("restore.*");
             },
-            run: |world| Box::pin(newest_is_bad(world, Backup::corrupt)),
+            run: |world| Box::pin(newest_is_bad(world, Backup::spoil)),
         },
         Case {
             name: "newest-packs-are-bad",

@@ -8,16 +8,18 @@ use planner::backup::restore::replicas;
 use planner::ids::PeerId;
 use planner::names::CollectionName;
 use planner::observed::Observed;
+use planner::records::backup::ids::BackupId;
 use planner::records::backup::{BackupManifest, CollectionEntry, FileEntry};
 use planner::repair::cluster_view::ClusterView;
 use qdrant_api::CollectionIdentity;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 use super::coalesce::Coalesced;
 use super::collection::{CollectionRestore, carries_mark};
 use super::context::RestoreContext;
 use super::driver::{Restore, RestoreRecord};
-use super::outcome::{StepError, StepResult, transient};
+use super::lapse::retry_briefly;
+use super::outcome::{StepError, StepResult};
 use super::progress::Progress;
 use crate::backup::serve_file;
 use crate::events;
@@ -63,16 +65,10 @@ pub(super) struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    pub(super) async fn load_slot(&self, peer: PeerId) -> StepResult<OwnedSemaphorePermit> {
-        let slots = {
-            let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
-            let new = || Arc::new(Semaphore::new(LOADS_PER_TASK));
-            loads.entry(peer).or_insert_with(new).clone()
-        };
-        slots
-            .acquire_owned()
-            .await
-            .map_err(|error| transient(&error))
+    pub(super) fn load_slots(&self, peer: PeerId) -> Arc<Semaphore> {
+        let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = || Arc::new(Semaphore::new(LOADS_PER_TASK));
+        loads.entry(peer).or_insert_with(new).clone()
     }
 }
 
@@ -134,14 +130,7 @@ impl<R: RestoreRecord> Restore<'_, R> {
                 "cannot read the replicas of {name}"
             )));
         };
-        let peers = view
-            .peers
-            .iter()
-            .filter(|(_, peer)| !peer.liveness.is_dead());
-        let reports = self
-            .context
-            .load_reports(peers.map(|(id, _)| *id).collect(), uuid)
-            .await?;
+        let reports = self.context.load_reports(view, uuid).await?;
         let files = source.entry.files.iter();
         let files = files
             .map(|file| (file.shard, source.path(self.context, file)))
@@ -151,6 +140,44 @@ impl<R: RestoreRecord> Restore<'_, R> {
             tracing::debug!("Cannot resume the restore of {name}: {why}");
         }
         Ok(verdict.is_ok())
+    }
+
+    /// Fails while a replica of the collection is being loaded. This precedes each deletion of a restore's collection.
+    pub(super) async fn ensure_not_loading(&self, name: &CollectionName) -> StepResult<()> {
+        let identity = self.context.identities().await?.remove(&name.0);
+        let Some(uuid) = identity.and_then(|identity| identity.uuid) else {
+            return Ok(());
+        };
+        let view = self.context.survey(&self.scope).await?;
+        replicas::may_interrupt(&self.context.load_reports(&view, &uuid).await?).map_err(|why| {
+            StepError::Transient(format!("waiting to delete collection {name}: {why}"))
+        })
+    }
+
+    /// Writes the outcome of a batch. `after_corruption` returns the record that counts a corrupt collection, and
+    /// whether its backup is abandoned.
+    pub(super) async fn record_outcome(
+        &self,
+        Outcome { record, failures }: Outcome<R>,
+        after_corruption: impl FnOnce(&R, BackupId, &CollectionName, &str) -> (R, bool),
+    ) -> StepResult<()> {
+        let mut first_failure = None;
+        for (name, failure) in failures {
+            if let StepError::Corrupt(backup, why) = failure {
+                let after =
+                    after_corruption(record.as_ref().unwrap_or(&self.record), backup, &name, &why);
+                return self.count_failure(after, backup, why).await;
+            }
+            first_failure = first_failure.or(Some(failure));
+        }
+        let Some(record) = record else {
+            return first_failure.map_or(Ok(()), Err);
+        };
+        // The restore has advanced, so a failure that the next step retries must not raise the alarm yet.
+        if let Some(failure) = first_failure {
+            tracing::warn!(event = events::RESTORE_WAITS, "{}", failure.into_message());
+        }
+        retry_briefly(|| self.write(&record)).await
     }
 
     /// Restores `sources`. Those that `existing` does not resume must not exist.

@@ -5,9 +5,11 @@ use std::time::Instant;
 
 use tokio::sync::Mutex;
 
+use super::outcome::StepResult;
+
 /// Callers that queue behind a running read share the next one. A result always comes from a read that began after
 /// the call, so it is as fresh as a read of the caller's own.
-pub(super) struct Coalesced<T>(Mutex<Option<(Instant, Arc<T>)>>);
+pub(super) struct Coalesced<T>(Mutex<Option<(Instant, StepResult<Arc<T>>)>>);
 
 impl<T> Default for Coalesced<T> {
     fn default() -> Self {
@@ -16,21 +18,21 @@ impl<T> Default for Coalesced<T> {
 }
 
 impl<T> Coalesced<T> {
-    pub(super) async fn get<E>(
+    pub(super) async fn get(
         &self,
-        read: impl Future<Output = Result<T, E>>,
-    ) -> Result<Arc<T>, E> {
+        read: impl Future<Output = StepResult<T>>,
+    ) -> StepResult<Arc<T>> {
         let called = Instant::now();
         let mut last = self.0.lock().await;
         if let Some((began, value)) = &*last
             && *began > called
         {
-            return Ok(value.clone());
+            return value.clone();
         }
         let began = Instant::now();
-        let value = Arc::new(read.await?);
+        let value = read.await.map(Arc::new);
         *last = Some((began, value.clone()));
-        Ok(value)
+        value
     }
 }
 
@@ -47,7 +49,7 @@ mod tests {
             shared.get(async {
                 let number = reads.replace(reads.get() + 1);
                 tokio::task::yield_now().await;
-                Ok::<_, ()>(number)
+                Ok(number)
             })
         };
         let all = futures::future::try_join_all([get(), get(), get()]).await;

@@ -69,7 +69,19 @@ impl CollectionRestore<'_> {
         // This also removes a mark that an earlier job left in the backup.
         config.mark(MARK, self.mark.map(|mark| mark.0.as_str()));
         let uuid = match self.resumed {
-            Some(uuid) => uuid.to_owned(),
+            Some(uuid) => {
+                // An earlier step may have finished this collection and applied its strict mode.
+                let limits = config.create.get("strict_mode_config").cloned();
+                self.apply_strict_mode(
+                    &Recreation {
+                        limits,
+                        ..config.clone()
+                    },
+                    uuid,
+                )
+                .await?;
+                uuid.to_owned()
+            }
             None => {
                 enter(Phase::Creating);
                 let _slot = self

@@ -16,6 +16,12 @@ use crate::qdrant::other_qdrant::qdrant_of;
 /// An exact count collects the ids of all points.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Only a lasting mismatch discards the loaded data. After any other failure the restore is resumed.
+enum Counts {
+    Match,
+    Mismatch(String),
+}
+
 impl CollectionRestore<'_> {
     pub(super) async fn compare(&self, holders: &Holders, uuid: &str) -> StepResult<()> {
         let (name, began) = (self.source.name, Instant::now());
@@ -30,13 +36,15 @@ impl CollectionRestore<'_> {
                 Ok(view) => self.compare_once(&view, holders, uuid).await,
                 Err(failed) => Err(failed),
             };
+            let is_late = began.elapsed() > SETTLE;
             match compared {
-                Err(StepError::Transient(why)) if began.elapsed() > SETTLE => {
-                    return Err(self.start_over(uuid, &why));
-                }
-                Err(StepError::Transient(_)) => self.context.next_iteration().await?,
-                result => return result,
+                Ok(Counts::Match) => return Ok(()),
+                Ok(Counts::Mismatch(why)) if is_late => return Err(self.start_over(uuid, &why)),
+                Ok(Counts::Mismatch(_)) => {}
+                Err(StepError::Transient(_)) if !is_late => {}
+                Err(failure) => return Err(failure),
             }
+            self.context.next_iteration().await?;
         }
     }
 
@@ -50,13 +58,11 @@ impl CollectionRestore<'_> {
         view: &ClusterView,
         holders: &Holders,
         uuid: &str,
-    ) -> StepResult<()> {
+    ) -> StepResult<Counts> {
         let (context, name) = (self.context, self.source.name);
         everything::copies_are_placed(view, name, self.source.entry)?;
         if self.resumed.is_some() {
-            let reports = context
-                .load_reports(view.peers.keys().copied().collect(), uuid)
-                .await?;
+            let reports = context.load_reports(view, uuid).await?;
             replicas::all_loads_ended(view, &reports)?;
         }
         let info = &context.info().await?;
@@ -75,14 +81,14 @@ impl CollectionRestore<'_> {
             let shard = file.shard;
             match everything::agree(file, &counts) {
                 Err(differ) => {
-                    return Err(StepError::Transient(format!(
+                    return Ok(Counts::Mismatch(format!(
                         "the replicas of shard {shard} differ: {differ}"
                     )));
                 }
                 Ok(Agreement::Agrees) => {}
                 // Repair may have replaced the loaded replicas by transfers from one that was still empty.
                 Ok(Agreement::Differs { restored: 0 }) if self.resumed.is_some() => {
-                    return Err(StepError::Transient(format!("shard {shard} is empty")));
+                    return Ok(Counts::Mismatch(format!("shard {shard} is empty")));
                 }
                 Ok(Agreement::Differs { restored }) => tracing::warn!(
                     event = events::RESTORE_COUNTS,
@@ -93,6 +99,7 @@ impl CollectionRestore<'_> {
             }
         }
         // The counts are valid only if the collection was not replaced meanwhile.
-        self.ensure_ours(uuid).await
+        self.ensure_ours(uuid).await?;
+        Ok(Counts::Match)
     }
 }

@@ -12,7 +12,6 @@ use planner::records::backup::ids::BackupId;
 use serde::Serialize;
 
 use super::context::{Baseline, ClusterScope, RestoreContext};
-use super::lapse::retry_briefly;
 use super::outcome::{StepError, StepResult, qdrant_error};
 use crate::events;
 use crate::qdrant::metadata::COMMIT_TIMEOUT;
@@ -106,10 +105,5 @@ impl<'a, R: RestoreRecord> Restore<'a, R> {
         let client = self.context.client.with_timeout(COMMIT_TIMEOUT);
         let deleted = client.delete_collection(&name.0).await;
         deleted.map_err(|error| qdrant_error(name, &error))
-    }
-
-    /// Writes the record after a batch. Losing this write would repeat the batch's comparisons.
-    pub(super) async fn write_with_retries(&self, after: &R) -> StepResult<()> {
-        retry_briefly(|| self.write(after)).await
     }
 }

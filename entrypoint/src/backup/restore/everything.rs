@@ -229,27 +229,23 @@ impl Restore<'_, RestoreProgress> {
         loop {
             let mut refused: BTreeMap<BackupId, (Vec<String>, String)> = BTreeMap::new();
             for pending in everything::pending(&self.record).chunks(BATCH) {
-                let Outcome { record, failures } = self.restore_pending(pending).await?;
-                let mut first_failure = None;
-                for (name, failed) in failures {
-                    match (failed, everything::source(&self.record, &name)) {
-                        (StepError::Refused(why), Some(backup)) => {
-                            let (names, _) = refused.entry(backup).or_insert((Vec::new(), why));
-                            names.push(name.0);
-                        }
-                        (StepError::Corrupt(backup, why), _) => {
-                            let before = record.as_ref().unwrap_or(&self.record);
-                            let after = everything::collection_failed(before, backup, &name);
-                            return self.count_failure(after, backup, why).await;
-                        }
-                        (failed, _) => first_failure = first_failure.or(Some(failed)),
-                    }
-                }
-                if let Some(record) = &record {
-                    self.write_with_retries(record).await?;
-                }
-                if record.is_some() || first_failure.is_some() {
-                    return first_failure.map_or(Ok(()), Err);
+                let mut outcome = self.restore_pending(pending).await?;
+                outcome.failures.retain(|(name, failure)| {
+                    let (StepError::Refused(why), Some(backup)) =
+                        (failure, everything::source(&self.record, name))
+                    else {
+                        return true;
+                    };
+                    let (names, _) = refused.entry(backup).or_insert((Vec::new(), why.clone()));
+                    names.push(name.0.clone());
+                    false
+                });
+                if outcome.record.is_some() || !outcome.failures.is_empty() {
+                    return self
+                        .record_outcome(outcome, |record, backup, name, _| {
+                            everything::collection_failed(record, backup, name)
+                        })
+                        .await;
                 }
             }
             let whys: Vec<_> = refused.values().map(|(_, why)| why.as_str()).collect();
@@ -362,6 +358,7 @@ impl Restore<'_, RestoreProgress> {
         everything::may_delete(&self.record, &self.scope.generation, name).map_err(|why| {
             StepError::Transient(format!("refusing to delete collection {name}: {why}"))
         })?;
+        self.ensure_not_loading(name).await?;
         probe_commit(client)
             .await
             .map_err(|error| transient(&error))?;

@@ -9,9 +9,10 @@ use planner::backup::restore::everything::Holders;
 use planner::backup::restore::replicas::{LoadState, Loads};
 use planner::ids::PeerId;
 use planner::records::backup::FileEntry;
+use planner::repair::cluster_view::ClusterView;
 use qdrant_api::ClusterInfo;
 
-use super::collection::Making;
+use super::collection::CollectionRestore;
 use super::context::RestoreContext;
 use super::lapse::{GRACE_PERIOD, retry_briefly};
 use super::loader::{self, LoadOrder, LoadRequest};
@@ -75,12 +76,18 @@ impl RestoreContext {
         self.request_loads(info, &request).await
     }
 
-    /// The loads of a collection on those of `peers` that respond.
+    /// The loads of a collection on the peers that respond.
     pub(super) async fn load_reports(
         &self,
-        peers: Vec<PeerId>,
+        view: &ClusterView,
         uuid: &str,
     ) -> StepResult<BTreeMap<PeerId, Loads>> {
+        let peers: Vec<_> = view
+            .peers
+            .keys()
+            .copied()
+            .filter(|peer| !view.dead(*peer))
+            .collect();
         let info = self.info().await?;
         let responses = join_all(peers.iter().map(|peer| self.loads_on(&info, *peer, uuid))).await;
         let mut reports = BTreeMap::new();
@@ -162,7 +169,11 @@ impl CollectionRestore<'_> {
         caller: Caller,
     ) -> StepResult<LoadState> {
         let context = self.context;
-        let _slot = self.batch.load_slot(peer).await?;
+        let slots = self.batch.load_slots(peer);
+        let _slot = slots
+            .acquire()
+            .await
+            .context("an earlier request to this peer failed")?;
         let order = LoadOrder {
             term: self.baseline.term,
             collection: self.source.name.clone(),
@@ -176,7 +187,11 @@ impl CollectionRestore<'_> {
             // A controller that was frozen must not overwrite what its successor has finished.
             self.ensure_ours(uuid).await?;
             let state = match caller {
-                Caller::Holder => self.load_through_holder(info, peer, uuid, &order).await?,
+                Caller::Holder => {
+                    let state = self.load_through_holder(info, peer, uuid, &order).await;
+                    // The peer's queued loads fail at once, so that repair can replace it sooner.
+                    state.inspect_err(|_| slots.close())?
+                }
                 Caller::Controller => {
                     let control_port = SocketAddr::new(host_of_peer(info, peer)?, context.port);
                     let qdrant = qdrant_of(&context.client, info, peer)?;
@@ -204,7 +219,7 @@ impl CollectionRestore<'_> {
         peer: PeerId,
         uuid: &str,
         order: &LoadOrder,
-    ) -> Result<LoadState> {
+    ) -> StepResult<LoadState> {
         let mut request = LoadRequest {
             peer,
             uuid: uuid.to_owned(),
@@ -212,12 +227,13 @@ impl CollectionRestore<'_> {
             wait_for: Some(order.shard),
         };
         loop {
-            let loads = self.context.request_loads(info, &request).await?;
+            let poll = || async { Ok(self.context.request_loads(info, &request).await?) };
+            let loads = retry_briefly(poll).await?;
             let load = loads.and_then(|mut loads| loads.remove(&order.shard));
             match load.filter(|load| load.file == order.file) {
                 Some(load) if load.state == LoadState::Running => request.start = None,
                 Some(load) => return Ok(load.state),
-                None => return Err(anyhow!("the task reports no load of {}", order.file)),
+                None => return Err(anyhow!("the task reports no load of {}", order.file).into()),
             }
         }
     }

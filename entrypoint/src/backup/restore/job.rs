@@ -13,7 +13,7 @@ use planner::records::{
 use qdrant_api::{Alias, AliasChange, CollectionIdentity};
 
 use super::APPLY_SECS;
-use super::batch::{Outcome, Source};
+use super::batch::Source;
 use super::context::BackupLookup;
 use super::driver::{Restore, RestoreRecord};
 use super::outcome::{StepError, StepResult, qdrant_error, transient};
@@ -124,26 +124,16 @@ impl Restore<'_, RestoreJob> {
                 return self.abort(why).await;
             }
         }
-        let Outcome { record, failures } = self.restore_batch(&sources, &existing).await;
-        let mut first_failure = None;
-        for (_, failed) in failures {
-            if let StepError::Corrupt(backup, why) = failed {
-                let after = record
-                    .as_ref()
-                    .unwrap_or(&self.record)
-                    .after_bad_backup(backup, &why);
-                return self.count_failure(after, backup, why).await;
-            }
-            first_failure = first_failure.or(Some(failed));
-        }
-        if let Some(record) = &record {
-            self.write_with_retries(record).await?;
-        }
-        first_failure.map_or(Ok(()), Err)
+        let outcome = self.restore_batch(&sources, &existing).await;
+        self.record_outcome(outcome, |job, backup, _, why| {
+            job.after_bad_backup(backup, why)
+        })
+        .await
     }
 
     /// Deletes the collection if it exists and this job created it.
     async fn delete_own(&self, name: &CollectionName) -> StepResult<Deletion> {
+        self.ensure_not_loading(name).await?;
         let Some(identity) = self.identity(name).await? else {
             return Ok(Deletion::Gone);
         };

@@ -16,6 +16,7 @@ use qdrant_api::{Client, Cluster, Recovery};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::backup::serve_file;
 use crate::config::Secret;
 use crate::log::chain;
 use crate::qdrant::other_qdrant::host_of_peer;
@@ -23,7 +24,7 @@ use crate::qdrant::other_qdrant::host_of_peer;
 pub(crate) const ROUTE: &str = "/v1/replica-loads";
 /// The longest time for which a response waits for a running load.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(2);
-/// A load times out after a minute, plus a second for this many bytes.
+/// Besides its wait for a reader of the store, a load may take a minute, plus a second for this many bytes.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// Asks a task for its loads of one collection.
@@ -64,7 +65,7 @@ impl LoadOrder {
             sha256: self.sha256.clone(),
             api_key: key.map(|key| key.expose().to_owned()),
         };
-        let timeout = Duration::from_secs(60 + self.bytes / BYTES_PER_SECOND);
+        let timeout = serve_file::WAIT + Duration::from_secs(60 + self.bytes / BYTES_PER_SECOND);
         let recovery = qdrant.recover_shard(&self.collection.0, self.shard.0, &from, timeout);
         match recovery.await {
             Ok(()) => LoadState::Loaded,

@@ -7,7 +7,7 @@ use planner::records::backup::ids::BackupId;
 use crate::log::chain;
 
 /// Why a step failed. Each variant carries a message for the operator.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum StepError {
     /// A transient error that does not count against the backup. The step is retried.
     Transient(String),

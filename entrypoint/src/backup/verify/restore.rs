@@ -16,7 +16,7 @@ use qdrant_api::{PayloadIndex, Recovery, Recreation};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
-use super::read::describes;
+use super::read::recreation_of;
 use super::scratch::Scratch;
 use super::throttle::ReadThrottle;
 use crate::backup::folder::required;

@@ -82,7 +82,7 @@ impl SpawnError {
                 .get(part.clone())
                 .is_some_and(|bytes| Some(bytes) == ours.get(part))
         };
-        if it.starts_with(b"#!") || (same(0..6) && same(18..ELF_HEADER)) {
+        if theirs.starts_with(b"#!") || (same(0..6) && same(18..ELF_HEADER)) {
             return Ok(());
         }
         Err(Self::WrongFormat {

@@ -84,7 +84,7 @@ fn is_gone(view: &ClusterView, peer: PeerId) -> bool {
         .is_none_or(|liveness| liveness.is_dead())
 }
 
-/// Checks that no peer can still overwrite or add a replica of a resumed collection. An earlier controller may have
+/// Checks that no live peer can still overwrite or add a replica of a resumed collection. An earlier controller may have
 /// ordered a load on a peer that is no longer a holder.
 ///
 /// # Errors
@@ -93,7 +93,8 @@ pub fn all_loads_ended(
     view: &ClusterView,
     reports: &BTreeMap<PeerId, Loads>,
 ) -> Result<(), Obstacle> {
-    for peer in view.peers.keys() {
+    // Repair cannot remove a dead peer during the load, so waiting for its report would never end.
+    for peer in view.peers.keys().filter(|peer| !is_gone(view, **peer)) {
         let loads = reports.get(peer);
         let loads = loads.ok_or_else(|| format!("peer {peer} has not reported its loads"))?;
         for (shard, load) in loads {
@@ -103,6 +104,22 @@ pub fn all_loads_ended(
         }
     }
     Ok(())
+}
+
+/// Checks that a collection with these loads can be deleted now. Qdrant stops applying Raft's log until the recoveries
+/// of a deleted collection have ended.
+///
+/// # Errors
+/// The peer that is still loading.
+pub fn may_interrupt(reports: &BTreeMap<PeerId, Loads>) -> Result<(), Obstacle> {
+    let is_running = |load: &Load| load.state == LoadState::Running;
+    match reports
+        .iter()
+        .find(|(_, loads)| loads.values().any(is_running))
+    {
+        Some((peer, _)) => Err(format!("peer {peer} is still loading a replica").into()),
+        None => Ok(()),
+    }
 }
 
 /// Checks that a task in Raft term `current` may start a load that was ordered in term `ordered`.
