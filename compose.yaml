@@ -1,18 +1,18 @@
-# The service on one machine: six identical containers of ONE service form a Qdrant cluster.
+# Runs the service on one machine: six identical containers of one Compose service form a Qdrant cluster.
 #
 #   docker compose up --build --detach --scale qdrant=6
-#   docker compose port --index 1 qdrant 6333            where container 1 answers; the dashboard is at /dashboard
+#   docker compose port --index 1 qdrant 6333            address of container 1; the dashboard is at /dashboard
 #   docker compose exec --index 2 qdrant /qdrant/entrypoint status
 #
-# Lose one with its disk, and start an empty one in its place, as ECS would:
+# Destroy one container with its disk and start an empty replacement, as ECS would:
 #
 #   docker rm --force --volumes "$(docker compose ps --quiet qdrant | head -n 1)"
 #   docker compose up --detach --no-recreate --scale qdrant=6
 #
-# Another number: QDRANT_CLUSTER_SIZE=3, in .env or with each of these commands, for all are made anew when it changes.
+# For another size, set QDRANT_CLUSTER_SIZE=3 in .env or on every command: changing it recreates all containers.
 #
-# Stands for ECS: the engine's DNS answers `qdrant` with the addresses of all containers (Cloud Map), the
-# volume `shared` is the EFS file system, an anonymous volume is each task's own disk.
+# In place of AWS: Docker's DNS resolves `qdrant` to the addresses of all containers (Cloud Map), the volume `shared`
+# is the EFS file system, and an anonymous volume is each task's own disk.
 
 services:
   qdrant:
@@ -20,21 +20,21 @@ services:
     build:
       context: .
       args:
-        # Minutes. `source` has our patches and takes half an hour or more.
+        # `official` builds in minutes. `source` includes our patches and takes half an hour or more.
         QDRANT_FROM: ${QDRANT_FROM:-official}
     environment:
       ENTRYPOINT_CLUSTER_SIZE: ${QDRANT_CLUSTER_SIZE:-6}
       ENTRYPOINT_SERVICE: qdrant
       ENTRYPOINT_DNS_NAME: qdrant
       ENTRYPOINT_LOG: ${ENTRYPOINT_LOG:-text}
-      # Below stop_grace_period, so that the engine never kills a task that is still stopping.
+      # Shorter than stop_grace_period, so that Docker never kills a task that is still shutting down.
       ENTRYPOINT_STOP_TIMEOUT: 30s
       QDRANT__TELEMETRY_DISABLED: ${QDRANT_TELEMETRY_DISABLED:-false}
       # For a trial on your own machine only.
       QDRANT__SERVICE__API_KEY: ${QDRANT_API_KEY:-only-for-a-trial}
     deploy:
       replicas: ${QDRANT_CLUSTER_SIZE:-6}
-    # ECS never starts a stopped task again: it starts a new one with an empty disk.
+    # ECS never restarts a stopped task: it starts a new one with an empty disk.
     restart: "no"
     stop_grace_period: 40s
     read_only: true
@@ -45,7 +45,7 @@ services:
       - /qdrant/storage
       - /qdrant/storage.proof
       - shared:/qdrant/snapshots
-    # Free ports on loopback: fixed ones cannot be shared by several containers.
+    # Random host ports on loopback, because several containers cannot share a fixed port.
     ports:
       - "127.0.0.1::6333"
       - "127.0.0.1::6336"

@@ -1,6 +1,6 @@
-//! What `--version` says about this build. The names are filled in when the patches are applied.
+//! The output of `--version`. The placeholders are filled in when the patches are applied.
 
-/// The release, then the patches in it, then a fingerprint over their text.
+/// The Qdrant version, the names of the applied patches, and a fingerprint of their contents.
 pub const VERSION: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     " (qdrant-ecs patches: @patches@; @fingerprint@)"

@@ -1,19 +1,19 @@
-//! A new cluster is founded on purpose only. Owns the question whether this start would found one, and the answer.
+//! Prevents a node from bootstrapping a new cluster by accident.
 
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Says that this process is to found the cluster: `true` or `1`.
+/// Allows this process to bootstrap a cluster if set to `true` or `1`.
 const VARIABLE: &str = "QDRANT_FOUNDER";
 
-/// EX_CONFIG of sysexits.h; Qdrant itself ends with 0, 1, 2 or 101.
+/// EX_CONFIG from sysexits.h. Qdrant itself exits with 0, 1, 2 or 101.
 const EXIT_CODE: i32 = 78;
 
-/// Ends the process when it would found a cluster without having been told to. To be called before any state is written.
+/// Exits if this start would bootstrap a cluster without permission. Call it before any state is written.
 pub fn refuse_accident(distributed: bool, bootstrap: bool, storage: impl AsRef<Path>) {
     let told = std::env::var(VARIABLE).is_ok_and(|value| value == "true" || value == "1");
     if would_found(distributed, bootstrap, storage.as_ref()) && !told {
-        // Not through the log: its level may hide the only line that explains the exit.
+        // Bypass the logger: the log level could hide the only line that explains the exit.
         eprintln!(
             "qdrant: refusing to found a new cluster: cluster mode is on, {} has not been in a cluster, and no other \
              peer is given with --bootstrap; give one, or set {VARIABLE}=true on the one peer that is to be the first",
@@ -27,9 +27,9 @@ fn would_found(distributed: bool, bootstrap: bool, storage: &Path) -> bool {
     distributed && !bootstrap && !has_been_in_a_cluster(storage)
 }
 
-/// Term 0 is what a join that failed leaves behind. What cannot be read counts as history: Qdrant will say what is wrong.
+/// A failed join leaves term 0 behind. An unreadable state file counts as membership, so that Qdrant reports the error.
 fn has_been_in_a_cluster(storage: &Path) -> bool {
-    // The name of old releases, which only wrote it once they were in a cluster.
+    // Old releases use this file name, and write the file only after joining a cluster.
     if storage.join("raft_state").exists() {
         return true;
     }

@@ -1,7 +1,7 @@
-//! Snapshots in a directory that is remote and shared with other nodes.
+//! Stores snapshots safely in a network directory that is shared with other nodes.
 //!
-//! Owns: flushing a copy, the order in which a snapshot becomes visible, names that tell peers apart, and what is read
-//! from such a directory while others write in it.
+//! It flushes copied files, publishes the checksum before the archive, gives each peer distinct file names, and
+//! tolerates concurrent deletions while listing.
 
 use std::io;
 use std::path::Path;
@@ -29,15 +29,15 @@ pub async fn copy(from: &Path, to: &Path) -> io::Result<()> {
 fn copy_blocking(from: &Path, to: &Path) -> io::Result<()> {
     let source = fs::File::open(from)?;
     let target = fs::File::create(to)?;
-    // Before there is anything to read in it.
+    // Set the permissions before the file has any content.
     target.set_permissions(source.metadata()?.permissions())?;
     io::copy(&mut source.file(), &mut target.file())?;
-    // Through the descriptor that wrote: a network file system reports a failed write there and nowhere else.
+    // Flush through the descriptor that wrote: a network file system reports failed writes only there.
     target.sync_all()?;
     sync_folder_of(to)
 }
 
-/// Gives an archive and its checksum their names: both flushed before, the checksum first, the directory after.
+/// Flushes an archive and its checksum, then renames them into place, checksum first, and flushes the directory.
 pub async fn publish(
     archive: TempPath,
     archive_name: &Path,
@@ -62,7 +62,7 @@ fn publish_blocking(
     fs::File::open(&archive)?.sync_all()?;
     fs::File::open(&checksum)?.sync_all()?;
     checksum.persist(checksum_name).map_err(|err| err.error)?;
-    // Before the archive has its name, or a crash may leave that one alone.
+    // Make the checksum durable first, or a crash could leave the archive without it.
     if let Err(err) = sync_folder_of(checksum_name) {
         withdraw(checksum_name);
         return Err(err);
@@ -85,7 +85,7 @@ fn withdraw(path: &Path) {
     }
 }
 
-/// A name lasts once its directory is flushed.
+/// A new or renamed file survives a crash only after its directory is flushed.
 fn sync_folder_of(path: &Path) -> io::Result<()> {
     let folder = match path.parent() {
         _ if !cfg!(unix) => return Ok(()),
@@ -94,7 +94,7 @@ fn sync_folder_of(path: &Path) -> io::Result<()> {
         Some(folder) => folder,
     };
     match fs::File::open(folder)?.sync_all() {
-        // File systems without such a notion say so in these two ways.
+        // File systems that cannot flush a directory return one of these errors.
         Err(err)
             if matches!(
                 err.kind(),
@@ -107,7 +107,7 @@ fn sync_folder_of(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Puts the peer in front of the time in a snapshot's name, so that two peers never mean the same file.
+/// Inserts the peer id before the timestamp in a snapshot name, so that two peers never use the same file.
 pub fn name_of_peer(name: &str, peer: PeerId) -> String {
     match time_at(name) {
         Some((before, time)) => format!("{before}{peer}-{time}{EXTENSION}"),
@@ -121,7 +121,7 @@ pub fn time_in_name(name: &str) -> Option<NaiveDateTime> {
     NaiveDateTime::parse_from_str(time, TIME_FORMAT).ok()
 }
 
-/// What is in front of the time in a snapshot's name, and the time.
+/// Splits a snapshot name into its prefix and its timestamp.
 fn time_at(name: &str) -> Option<(&str, &str)> {
     let stem = name.strip_suffix(EXTENSION)?;
     let (before, time) = stem.split_at_checked(stem.len().checked_sub(TIME_LENGTH)?)?;
@@ -129,7 +129,7 @@ fn time_at(name: &str) -> Option<(&str, &str)> {
     before.ends_with('-').then_some((before, time))
 }
 
-/// Describes a snapshot; nothing when somebody deleted it since the directory was read.
+/// Describes a snapshot, or returns `None` if it was deleted after the directory was listed.
 pub async fn describe_unless_gone(path: &Path) -> CollectionResult<Option<SnapshotDescription>> {
     let described = get_snapshot_description(path).await;
     match described {
@@ -141,7 +141,7 @@ pub async fn describe_unless_gone(path: &Path) -> CollectionResult<Option<Snapsh
     }
 }
 
-/// Deleted here, or by another client of a network file system.
+/// Whether the file was deleted, locally or by another client of a network file system.
 fn is_gone(kind: io::ErrorKind) -> bool {
     matches!(
         kind,
@@ -242,7 +242,7 @@ mod tests {
     async fn what_cannot_be_published_leaves_nothing() {
         let folder = tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
-        // A directory has the name: the archive cannot take it.
+        // A directory with the archive's name makes the rename fail.
         fs::create_dir_all(at("a.snapshot").join("full")).unwrap();
         publish(
             temporary(folder.path(), "a.tmp"),
@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
-    // Of this error upstream makes its own with a call that may block, as of a description below.
+    // Upstream converts this error with a blocking call, which needs the multi-threaded runtime.
     #[cfg(target_os = "linux")]
     #[tokio::test(flavor = "multi_thread")]
     async fn what_cannot_be_flushed_is_not_published() {
@@ -265,7 +265,7 @@ mod tests {
             let folder = tempdir().unwrap();
             let at = |name: &str| folder.path().join(name);
             let [archive, checksum] = ["a.tmp", "c.tmp"].map(|name| match name == broken {
-                // Nothing is behind it that could be flushed, and the kernel says so.
+                // The kernel rejects fsync on /dev/null.
                 true => {
                     std::os::unix::fs::symlink("/dev/null", at(name)).unwrap();
                     TempPath::try_from_path(at(name)).unwrap()
@@ -278,7 +278,7 @@ mod tests {
         }
     }
 
-    // Upstream describes a snapshot with calls that may block, which it allows with several threads only.
+    // Upstream describes a snapshot with blocking calls, which need the multi-threaded runtime.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_deleted_snapshot_is_left_out_of_a_list() {
         let folder = tempdir().unwrap();

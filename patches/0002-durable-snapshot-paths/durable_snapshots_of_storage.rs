@@ -1,16 +1,16 @@
-//! The storage crate's part of a snapshot directory that is shared with other nodes; see the module of that name in `collection`.
+//! The storage crate's support for a shared snapshot directory. See the module of the same name in `collection`.
 
 use std::path::PathBuf;
 
 use collection::shards::shard::PeerId;
 
-/// A time in a name, with the peer in front of it, so that two peers never mean the same file.
+/// Prefixes the timestamp in a file name with the peer id, so that two peers never use the same file.
 pub fn time_of_peer(time: &str, peer: PeerId) -> String {
     format!("{peer}-{time}")
 }
 
-/// The temporary files in the snapshot directory, if they can only be this node's own: with a temporary directory of
-/// its own it puts none there, so what is there belongs to other nodes.
+/// Returns the temporary directory inside the snapshot directory if this node uses it. A node with a separate temporary
+/// directory writes nothing there, so any files belong to other nodes.
 pub fn own_temporary_files(in_snapshots: PathBuf, has_temporary_directory: bool) -> Option<PathBuf> {
     (!has_temporary_directory).then_some(in_snapshots)
 }

@@ -1,7 +1,7 @@
-//! Keeps the write-ahead log of a shard whole while a snapshot is made that includes it.
+//! Keeps a shard's write-ahead log (WAL) from being truncated while a snapshot that includes it is taken.
 //!
-//! Owns the list of such snapshots. It is one list for the process, so that neither the shard nor its workers need to
-//! know of it: a log is told from others by its address, which a guard keeps from being used again.
+//! Running snapshots are tracked in one process-wide list, so the shard and its workers need no new state. A WAL is
+//! identified by its memory address, which cannot be reused while a guard holds a reference to it.
 
 use std::sync::Arc;
 
@@ -9,23 +9,23 @@ use parking_lot::Mutex;
 
 use crate::wal_delta::LockedWal;
 
-/// For each running snapshot the address of its log, and the first entry that it needs.
+/// For each running snapshot, the address of its WAL and the first entry that it needs.
 static KEPT: Mutex<Vec<(usize, u64)>> = Mutex::new(Vec::new());
 
-/// While this lives, the log is not acknowledged from where it began when the guard was made.
+/// Guard that retains all WAL entries from the first index at the time of its creation.
 pub struct Kept {
     log: LockedWal,
     from: u64,
 }
 
-/// To be called before the segments are frozen, and to be held until the log is in the archive.
+/// Retains the WAL. Call it before the segments are frozen, and hold the guard until the WAL is archived.
 ///
-/// What the flush worker acknowledges between the look at the log and the note of it was flushed before, so it is in
-/// the segments that are frozen afterwards.
+/// The flush worker may acknowledge entries between reading the first index and registering it. That is safe: those
+/// entries are already flushed, so they are in the segments that are frozen afterwards.
 ///
 /// # Panics
 ///
-/// In an asynchronous context, for it waits for the log.
+/// If called in an async context, because it blocks on the WAL's lock.
 #[must_use = "the log is kept as long as this is"]
 pub fn keep(log: &LockedWal) -> Kept {
     let from = log.blocking_lock().first_index();
@@ -47,7 +47,7 @@ impl Drop for Kept {
     }
 }
 
-/// From where on this log must not be acknowledged: the least of what `asked` says and what its snapshots need.
+/// The first WAL entry that must not be acknowledged: the minimum of `asked` and the entries that snapshots need.
 pub fn keep_from(log: &LockedWal, asked: u64) -> u64 {
     KEPT.lock()
         .iter()

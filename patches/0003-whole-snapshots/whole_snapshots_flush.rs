@@ -1,15 +1,15 @@
-//! Lets a test make the flush worker's rounds one by one, at the moments it chooses.
+//! Lets a test run single iterations of the flush worker.
 
 use std::time::Instant;
 
 use super::*;
 
-/// A flush of a few points that takes longer hangs.
+/// A flush of a few points that takes longer than this is considered hung.
 const LONGEST: Duration = Duration::from_secs(60);
 
 impl UpdateWorkers {
-    /// Flushes in the background until everything in the log is confirmed, and makes the round in which the worker
-    /// acknowledges what is. To be called while nobody writes.
+    /// Flushes until every WAL entry is persisted, then runs one worker iteration, which acknowledges the entries. Call
+    /// it only while no writes are running.
     ///
     /// # Panics
     ///

@@ -1,5 +1,5 @@
-//! A snapshot that lasts several rounds of the flush worker, with inserts meanwhile. What happens when is up to nobody's clock: the archive
-//! stops the snapshot once the segments are frozen, and goes on when the inserts were made and flushed.
+//! Tests a snapshot with concurrent inserts and flushes. The test does not depend on timing: the archive writer pauses
+//! the snapshot once the segments are frozen, and resumes it after the inserts are flushed.
 
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
@@ -32,10 +32,10 @@ use crate::update_workers::UpdateWorkers;
 
 const BEFORE: u64 = 20;
 const MEANWHILE: u64 = 50;
-/// A snapshot of so little that writes nothing for longer has failed.
+/// A snapshot this small has failed if it writes nothing for this long.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// An archive that asks before each write until it is told to go on for good.
+/// An archive writer that waits for the test's permission before each write, until it receives `true`.
 struct Asking {
     file: File,
     asks: Option<(mpsc::Sender<()>, mpsc::Receiver<bool>)>,
@@ -69,7 +69,7 @@ async fn whole_snapshots_hold_every_acknowledged_insert() {
     let folder = tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let mut config = create_collection_config();
-    // The worker's rounds are made by hand.
+    // The test runs the flush worker manually.
     config.optimizer_config.flush_interval_sec = 24 * 60 * 60;
     let schema = Arc::new(SaveOnDisk::load_or_init_default(at("schema.json")).unwrap());
 

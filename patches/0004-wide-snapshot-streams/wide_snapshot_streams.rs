@@ -1,11 +1,11 @@
-//! The pipe between the thread that archives a shard and the request that streams the archive.
+//! Buffer sizes for the pipe between the thread that archives a shard and the request that streams the archive.
 //!
-//! Owns: how wide it is. Each time one end waits for the other it costs a switch between threads, whatever was handed over.
+//! Every wait of one end for the other costs a context switch, regardless of how many bytes were transferred.
 
-/// What the thread may be ahead of the request by, in bytes. Each stream holds as much while it lasts.
+/// The pipe's capacity in bytes. Each running stream holds this much memory.
 pub const WIDTH: usize = 512 * 1024;
 
-/// The largest piece that is handed on at once, in bytes: what the buffer of pieces keeps as its size, which is no more.
+/// The largest chunk that is passed to the connection at once, in bytes. The read buffer keeps this size.
 pub const PIECE: usize = 64 * 1024;
 
 #[cfg(test)]
@@ -19,7 +19,7 @@ mod tests {
 
     use super::*;
 
-    /// More than a read of a disk brings at once.
+    /// More than a single disk read returns.
     const AHEAD: usize = 256 * 1024;
 
     #[tokio::test]

@@ -1,7 +1,7 @@
-//! When a write may be acknowledged: every holder whose copy counts now has confirmed it.
+//! Acknowledges a write only when every replica that Raft currently requires has confirmed it.
 //!
-//! The list that a write was sent by may have been old, and a holder that failed is skipped by the writes that follow,
-//! whether or not Raft has decided that it is dead. So the list is read again once all have answered.
+//! A write may have been sent using a stale replica list, and later writes skip a failed replica even before Raft has
+//! marked it Dead. So the list is read again after all replicas have responded.
 
 use std::time::Duration;
 
@@ -14,19 +14,19 @@ use crate::holders;
 use crate::operations::types::{CollectionError, CollectionResult, UpdateResult};
 use crate::shards::shard::PeerId;
 
-/// How long a write is sent again while the holders change, or this node does not catch up.
+/// How long a write is retried while the replicas change or this node is behind.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long Raft may take to decide that a holder which failed is dead.
+/// How long to wait for Raft to mark a failed replica Dead.
 const DECISION: Duration = Duration::from_secs(30);
 
-/// What whoever refused lacked itself is there after about so long.
+/// The delay before a retry. A replica that rejected the write because it was behind catches up in about this time.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The error of a write that has to be sent again. Nobody has failed.
+/// The error for a write that must be retried although no replica has failed.
 const AGAIN: &str = "The copies of this shard changed while it was written to";
 
-/// The error of a write that waits for Raft in vain. Nobody else has failed.
+/// The error for a write that timed out waiting for Raft. It does not indicate a further replica failure.
 const UNDECIDED: &str = "The cluster did not decide whether those are dead who do not answer";
 
 /// Whether the write has to be sent again because the replicas have changed.
@@ -37,7 +37,7 @@ pub(super) fn is_again(error: &CollectionError) -> bool {
 /// The errors of replicas that answered and rejected a write, for example by a rate limit.
 pub(super) type Rejections = Vec<(PeerId, CollectionError)>;
 
-/// How often a write is sent.
+/// The retry deadline of a write.
 pub(super) struct Rounds(Instant);
 
 impl Rounds {
@@ -45,7 +45,7 @@ impl Rounds {
         Self(Instant::now() + PATIENCE)
     }
 
-    /// Whether `result` says that the write has to be sent again, and there is time for it. Not at once.
+    /// Whether `result` calls for a retry and the deadline allows one. Sleeps briefly before it returns `true`.
     pub(super) async fn again<T>(&self, result: &CollectionResult<T>) -> bool {
         // An ordered write is retried by its first replica, which has to renew its term first.
         let ordered = raft_position::order().is_some();
@@ -73,18 +73,18 @@ impl ShardReplicaSet {
         ))
     }
 
-    /// Whose copies count, and who is skipped because it failed.
+    /// The peers that must have every write, but are locally disabled after a failure.
     fn skipped(&self) -> Vec<PeerId> {
         let mut peers = missing(&self.replica_state.read(), &[]);
         peers.retain(|peer| self.is_locally_disabled(*peer));
         peers
     }
 
-    /// Waits until Raft has decided on every holder that failed, for until then no write can be acknowledged. Before a write
-    /// takes a place in a queue: those that wait hold up nobody, and what fails here is on no copy.
+    /// Waits until Raft has resolved every replica failure, because no write can be acknowledged before that. Call it
+    /// before the write is queued: it then blocks no other write, and has reached no replica if it fails here.
     ///
     /// # Errors
-    /// Raft does not decide.
+    /// Raft does not resolve the failures in time.
     pub(super) async fn decided(&self) -> CollectionResult<()> {
         if !self.shared_storage_config.is_distributed {
             return Ok(());
@@ -102,18 +102,18 @@ impl ShardReplicaSet {
         }
     }
 
-    /// Whether this node, which has followed Raft so far, may write to the copies at all.
+    /// Checks that this node, at Raft index `applied`, may write to the replicas.
     ///
     /// # Errors
-    /// The write has to be sent later. It is on no copy.
+    /// The write must be retried later.
     pub(super) fn may_write(&self, applied: u64) -> CollectionResult<()> {
         holders::check(&self.collection_id, self.shard_id, applied).map_err(|_| self.again())
     }
 
-    /// Waits, if a holder refused a write because this node is behind, until it has caught up.
+    /// If a replica rejected the write because this node is behind, waits until this node has caught up.
     ///
     /// # Errors
-    /// The write has to be sent again, to whoever is a holder then.
+    /// The write must be retried with the updated replica list.
     pub(super) async fn catch_up(
         &self,
         failures: &[(PeerId, CollectionError)],
@@ -123,16 +123,16 @@ impl ShardReplicaSet {
             let rejections = failures.iter().filter(|(_, error)| !error.is_transient());
             return Ok(rejections.cloned().collect());
         };
-        // Without it the write is refused again, and then there is no time left.
+        // If this times out, the retry deadline has passed too, so the result can be ignored.
         raft_position::reach(entry, PATIENCE).await;
         Err(self.again())
     }
 
-    /// Waits until everybody whose copy counts has a write: those who `confirmed` it, and those that failed once Raft has
-    /// decided that they are dead. `applied` is how far this node was before it read the list of holders.
+    /// Waits until every required replica has `confirmed` the write or has been marked Dead by Raft. `applied` is this
+    /// node's Raft index from before it read the replica list.
     ///
     /// # Errors
-    /// A replica has joined, and the write has to be sent again; an Active one has rejected it; or Raft does not decide.
+    /// A replica was added and the write must be retried, an Active replica rejected it, or Raft timed out.
     pub(super) async fn all_have_it(
         &self,
         applied: u64,
@@ -142,13 +142,13 @@ impl ShardReplicaSet {
         if !self.shared_storage_config.is_distributed {
             return Ok(());
         }
-        // The list changes with an applied entry only, and is watched from before it is read.
+        // The list changes only when an entry is applied. Subscribe before reading it, so that no change is missed.
         let mut changes = raft_position::applied();
         let deadline = Instant::now() + DECISION;
         loop {
             let missing = missing(&self.replica_state.read(), confirmed);
             if missing.is_empty() {
-                // A copy may have been filled anew since it confirmed, from one that had not got the write yet.
+                // A replica may have been rebuilt since it confirmed, from a source that did not have the write yet.
                 return self.may_write(applied);
             }
             // Sending again would add load on every replica where a limit is meant to shed it.
@@ -166,7 +166,7 @@ impl ShardReplicaSet {
     }
 }
 
-/// Whose copies count and may lack the write.
+/// The peers that must have the write but have not confirmed it.
 fn missing(holders: &ReplicaSetState, confirmed: &[(PeerId, UpdateResult)]) -> Vec<PeerId> {
     let counted = holders.peers().iter().filter(|(_, state)| {
         state.can_be_source_of_truth() || **state == ReplicaState::Initializing
@@ -199,9 +199,9 @@ mod tests {
             missing
         };
         assert_eq!(lacking(&[(1, Active), (2, Active)]), []);
-        // Who failed counts until Raft says that it is dead, and who joined meanwhile counts too.
+        // A failed replica is required until Raft marks it Dead, and so is one that was added in the meantime.
         assert_eq!(lacking(&[(1, Active), (3, Active), (4, Initializing)]), [3, 4]);
-        // Who is being filled gets the write from the source.
+        // The target of a transfer gets the write from the source.
         assert_eq!(lacking(&[(1, Active), (3, Dead), (4, Partial)]), []);
     }
 }

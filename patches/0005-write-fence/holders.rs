@@ -1,8 +1,8 @@
-//! Who may change a copy on this node: only who knows of everything that made copies count since.
+//! Fencing: only a sender that knows all current replicas of a shard may write to the local replica.
 //!
-//! While a copy is being filled, the source of the transfer forwards every write to it, and may overwrite what others sent.
-//! When the transfer is over nobody forwards any more. From then on the holders refuse whoever has not applied the Raft entry
-//! that ended it; the sender has to catch up and send again, to all who hold the shard now.
+//! During a transfer, the source forwards every write to the target and may overwrite what other nodes sent. Forwarding
+//! stops when the transfer ends. From then on, replicas reject senders that have not applied the Raft entry that ended
+//! it. Such a sender must catch up and retry with the new replica list.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
@@ -17,18 +17,18 @@ use crate::shards::shard::{PeerId, ShardId};
 
 const REFUSED: &str = "Refused: the sender has to apply Raft entry ";
 
-/// What is known of one shard since this process began.
+/// The in-memory fencing state of one shard.
 #[derive(Default)]
 struct Holders {
-    /// Whose copies count.
+    /// The peers whose replicas must have every write.
     counted: HashSet<PeerId>,
     /// The entry at which the shard was created, loaded or replaced by a Raft snapshot.
     since: u64,
-    /// Whoever has not applied this entry may not know all of them.
+    /// A sender that has not applied this entry may not know all replicas.
     fence: u64,
-    /// The entry that began the last transfer into the copy on this node.
+    /// The entry that started the last transfer to the local replica.
     filled_since: u64,
-    /// This node was the source of a transfer when it ended, and forwards nothing any more.
+    /// This node was restarted while it was the source of a transfer, and no longer forwards writes.
     interrupted: bool,
 }
 
@@ -44,12 +44,12 @@ fn change(collection: &str, shard: ShardId, change: impl FnOnce(&mut Holders)) {
     }
 }
 
-/// A copy that is being made together with its shard has nothing to be filled with.
+/// Whether a replica must have every write. That includes an Initializing one, because no transfer fills it.
 fn counts(state: ReplicaState) -> bool {
     state.can_be_source_of_truth() || state == ReplicaState::Initializing
 }
 
-/// All holders of a shard were set at once: it was made, loaded, or comes out of a snapshot of Raft's state.
+/// Records all replicas of a shard after it was created, loaded or replaced by a Raft snapshot.
 pub fn set_all(collection: &str, shard: ShardId, states: &HashMap<PeerId, ReplicaState>) {
     let counted = states.iter().filter(|(_, state)| counts(**state));
     let holders = Holders {
@@ -63,7 +63,7 @@ pub fn set_all(collection: &str, shard: ShardId, states: &HashMap<PeerId, Replic
     shards.insert(shard, holders);
 }
 
-/// The state of one holder was set, or the holder removed.
+/// Records the new state of one replica, or its removal.
 pub fn set_one(collection: &str, shard: ShardId, peer: PeerId, state: Option<ReplicaState>) {
     change(collection, shard, |holders| {
         if !state.is_some_and(counts) {
@@ -74,7 +74,7 @@ pub fn set_one(collection: &str, shard: ShardId, peer: PeerId, state: Option<Rep
     });
 }
 
-/// The copy on this node is going to be filled. What an earlier transfer still has under way is refused.
+/// Records the start of a transfer to the local replica. Requests in flight from earlier transfers are then rejected.
 pub fn begin_to_fill(collection: &str, shard: ShardId) {
     change(collection, shard, |holders| {
         holders.fence = raft_position::applying();
@@ -82,11 +82,11 @@ pub fn begin_to_fill(collection: &str, shard: ShardId) {
     });
 }
 
-/// The download of a snapshot for a source that had applied so much, until another transfer begins to fill the copy: that one
-/// would wait for it, and a source that is frozen sends nothing.
+/// Runs a snapshot download from a source at Raft index `applied`, and cancels it when a later transfer to the replica
+/// starts. Otherwise that transfer would wait for the download, which never ends if its source is frozen.
 ///
 /// # Errors
-/// Those of `download`, or a later transfer has begun.
+/// `download` fails, or a later transfer has started.
 pub async fn until_replaced<T, E: From<CollectionError>>(
     collection: &str,
     shard: ShardId,
@@ -109,7 +109,7 @@ pub async fn until_replaced<T, E: From<CollectionError>>(
     }
 }
 
-/// Changes when the shard is deleted, or another takes its name and number.
+/// Identifies this instance of the shard. It changes when the shard is deleted or recreated with the same name and id.
 pub fn since(collection: &str, shard: ShardId) -> Option<u64> {
     Some(SHARDS.read().get(collection)?.get(&shard)?.since)
 }
@@ -121,23 +121,23 @@ pub fn complete_since(collection: &str, shard: ShardId) -> u64 {
     holders.map_or(0, |holders| holders.since.max(holders.filled_since))
 }
 
-/// The collection is deleted.
+/// Drops the state of a deleted collection.
 pub fn forget(collection: &str) {
     SHARDS.write().remove(collection);
 }
 
-/// Whether a transfer from this node is listed that an earlier process began. Raft may be just about to finish it, so that
-/// nothing may be written here until it has ended.
+/// Records whether Raft lists a transfer from this node that started before a restart. Raft may be about to finish that
+/// transfer, so the local replica rejects writes until it has ended.
 pub fn set_interrupted(collection: &str, shard: ShardId, interrupted: bool) {
     change(collection, shard, |holders| {
         holders.interrupted = interrupted;
     });
 }
 
-/// Whether a node that has applied so much of Raft's log may change the copy on this node.
+/// Checks that a node at Raft index `applied` may write to the local replica.
 ///
 /// # Errors
-/// It has to catch up and send again.
+/// The node must catch up and retry.
 pub fn check(collection: &str, shard: ShardId, applied: u64) -> CollectionResult<()> {
     let shards = SHARDS.read();
     let shards = shards.get(collection);
@@ -166,20 +166,20 @@ pub fn refusal(wanted: u64, collection: &str, shard: ShardId) -> CollectionError
     ))
 }
 
-/// The same for the node that sent the current request. Nodes that do not say how far they are may always.
+/// Runs [`check`] for the sender of the current request. Unpatched senders, which send no index, always pass.
 ///
 /// # Errors
-/// It has to catch up and send again.
+/// The sender must catch up and retry.
 pub fn check_sender(collection: &str, shard: ShardId) -> CollectionResult<()> {
     let applied = raft_position::sender().applied;
     applied.map_or(Ok(()), |applied| check(collection, shard, applied))
 }
 
-/// The sender of the current request takes this node for a holder, and it has no copy. Who has not followed Raft as far as this node
-/// may not know that the copy has left.
+/// Checks the sender of a request for a replica that this node does not have. A sender that is behind this node may not
+/// know that the replica was removed.
 ///
 /// # Errors
-/// It has to catch up and send again.
+/// The sender must catch up and retry.
 pub fn check_who_misses_a_copy(collection: &str, shard: ShardId) -> CollectionResult<()> {
     let here = raft_position::applying();
     let applied = raft_position::sender().applied;
@@ -204,7 +204,7 @@ mod tests {
         refused_until(&check("c", 0, applied).err()?)
     }
 
-    // One test: what is being applied is known to the whole process.
+    // A single test, because the Raft position is process-wide state.
     #[tokio::test]
     async fn who_may_not_know_a_holder_is_refused() {
         set_applying(10);
@@ -213,7 +213,7 @@ mod tests {
         set_one("c", 0, 1, Some(Active));
         assert_eq!((refused(9), refused(10)), (Some(10), None));
 
-        // While a copy is being filled its source forwards what others do not send it.
+        // During a transfer, the source forwards the writes that other nodes do not send to the target.
         set_applying(20);
         set_one("c", 0, 3, Some(Recovery));
         set_one("c", 0, 3, Some(Partial));
@@ -222,7 +222,7 @@ mod tests {
         set_one("c", 0, 3, Some(Active));
         assert_eq!((refused(29), refused(30)), (Some(30), None));
 
-        // A copy that counted before and is filled anew is another copy.
+        // A rebuilt replica counts as a new one.
         set_applying(40);
         set_one("c", 0, 3, Some(Partial));
         assert_eq!(refused(30), None);
@@ -238,7 +238,7 @@ mod tests {
         };
         assert!(ended(Some(49)) && !ended(Some(50)) && !ended(None));
 
-        // The end of the transfer that was interrupted is not even in the log yet.
+        // The entry that ends the interrupted transfer is not in the log yet.
         set_interrupted("c", 0, true);
         assert_eq!(refused(50), Some(51));
         set_interrupted("c", 0, false);

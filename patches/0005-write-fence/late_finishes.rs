@@ -1,7 +1,7 @@
-//! The word that a transfer is finished must not finish a later one between the same nodes, whose target has half a copy.
+//! Keeps a delayed `Finish` proposal from finishing a later, incomplete transfer between the same nodes.
 //!
-//! The source vouches for the entries that it has applied, and the leader looks at the rest of its log before it appends the
-//! proposal. So what an entry means stays as it is, and nodes with and without this rule never differ in what they apply.
+//! The source checks the entries that it has applied, and the leader checks the rest of its log before it appends the
+//! proposal. The meaning of entries does not change, so patched and unpatched nodes always apply the same operations.
 
 use api::grpc::raft_position;
 use collection::shards::transfer::{ShardTransfer, ShardTransferKey};
@@ -13,7 +13,7 @@ use storage::content_manager::collection_meta_ops::{
 use storage::content_manager::consensus_ops::ConsensusOperations;
 use storage::own_transfers::{self, Progress};
 
-/// What this node proposes for `operation`, if anything, with the context of that entry.
+/// Returns the entry context and the operation to propose for `operation`, or `None` to drop it.
 pub fn proposal<S: Storage>(
     raft: &Raft<S>,
     operation: ConsensusOperations,
@@ -35,7 +35,7 @@ pub fn proposal<S: Storage>(
     }
 }
 
-/// Whether `message` proposes a finish that has to be dropped. A source proposes a true one again when Raft is idle.
+/// Whether `message` proposes a stale finish that must be dropped. The source repeats a valid one when Raft is idle.
 pub fn is_late<S: Storage>(raft: &Raft<S>, message: &Message) -> bool {
     let late = |entry: &Entry| {
         let applied = u64::from_be_bytes(entry.context.as_slice().try_into().ok()?);
@@ -47,7 +47,7 @@ pub fn is_late<S: Storage>(raft: &Raft<S>, message: &Message) -> bool {
         && message.entries.iter().any(|entry| late(entry) == Some(true))
 }
 
-/// Only the leader's log is what will stand before the proposal.
+/// Only the leader can check this, because only its log is certain to precede the proposal.
 fn may_have_begun_again<S: Storage>(
     raft: &Raft<S>,
     collection: &str,
@@ -62,7 +62,7 @@ fn may_have_begun_again<S: Storage>(
         let operation = ConsensusOperations::try_from(entry);
         operation.is_ok_and(|operation| start_in(&operation) == Some((collection, transfer.key())))
     };
-    // Entries that are compacted may have said anything.
+    // Compacted entries cannot be inspected, so assume that they restarted the transfer.
     let again = since.map_or(true, |entries| entries.iter().any(begins));
     if again {
         log::info!("Not finishing transfer {:?} of {collection}: it may have begun again", transfer.key());
@@ -129,7 +129,7 @@ mod tests {
         message
     }
 
-    /// After the leader's own first entry: the transfer in question begins at 2 and at 3, and another one at 4.
+    /// A leader whose log starts the tested transfer at entries 2 and 3, and a different transfer at entry 4.
     fn leader() -> Raft<MemStorage> {
         let storage = MemStorage::new_with_conf_state((vec![1], vec![]));
         let logger = slog::Logger::root(slog::Discard, slog::o!());

@@ -1,8 +1,8 @@
-//! What a node has given up and sent again may still arrive, and must not overwrite what came after it.
+//! Keeps a request that its sender has abandoned and retried from overwriting later ones when it arrives late.
 //!
-//! A copy takes the same write twice, for the source of a transfer forwards what others have sent already; and what a transfer
-//! sends has no clock, or is forced past it. But a transfer sends one thing after the other, and so does each clock. So a lower
-//! number than the last one of the same stream is of a request that its sender has given up.
+//! Qdrant's clocks do not prevent this: a replica accepts the same write twice, because a transfer's source forwards
+//! writes that other nodes have already sent, and a transfer's own requests have no clock tag or a forced one. But each
+//! transfer and each clock sends sequentially, so a number lower than the stream's latest marks an abandoned request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -16,26 +16,27 @@ use crate::operations::types::{CollectionError, CollectionResult};
 use crate::shards::CollectionId;
 use crate::shards::shard::{PeerId, ShardId};
 
-/// Who waits holds locks that a snapshot which has the turn may come to need.
+/// Breaks a deadlock: a waiting request holds locks that the snapshot recovery ahead of it may need.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What is sent to a shard in order: the writes of one clock, or else what a transfer sends.
+/// A sequence of ordered requests to a shard: the writes of one clock, or (`None`) the requests of a transfer.
 type Lane = (ShardId, Option<(PeerId, u32)>);
 
-/// For each stream the count of its newest request.
+/// The count of the latest request in each stream.
 type Newest = HashMap<u64, u64>;
 
 type Lanes = HashMap<CollectionId, HashMap<Lane, Arc<Mutex<Newest>>>>;
 
 static LANES: LazyLock<parking_lot::Mutex<Lanes>> = LazyLock::new(Default::default);
 
-/// While it is held, nothing else of its lane changes the copy.
+/// Guard that keeps other requests of the same lane from changing the replica.
 pub type Turn = Option<OwnedMutexGuard<Newest>>;
 
-/// Waits until earlier requests have done with the copy. Those of old nodes have no number and wait for nobody.
+/// Waits for the earlier requests of the lane. Requests from unpatched nodes have no number and do not wait.
 ///
 /// # Errors
-/// A later request was there before, or an earlier one does not end. Both are transient: a source skips what is refused for good.
+/// A later request has already arrived, or an earlier one does not finish in time. Both errors are transient, because
+/// a transfer's source skips updates that are rejected permanently.
 pub async fn turn(
     collection: &str,
     shard: ShardId,
@@ -57,7 +58,7 @@ pub async fn turn(
         let lanes = lanes.entry(collection.to_owned()).or_default();
         Arc::clone(lanes.entry(lane).or_default())
     };
-    // A time-out looks at the lock first, so a node that was frozen refuses nothing for that.
+    // `timeout` polls the lock first, so a freeze of this node does not by itself cause a rejection.
     let mut newest = tokio::time::timeout(PATIENCE, newest.lock_owned())
         .await
         .map_err(|_| refused("what was sent earlier is still being applied"))?;
@@ -69,7 +70,7 @@ pub async fn turn(
     Ok(Some(newest))
 }
 
-/// The collection is deleted.
+/// Drops the state of a deleted collection.
 pub fn forget(collection: &str) {
     LANES.lock().remove(collection);
 }

@@ -1,4 +1,4 @@
-//! How far this node is with the last transfer of each shard that it has begun as the source. A shard is sent to one node at a time.
+//! Tracks the latest outgoing transfer of each shard. A node sends a shard to only one target at a time.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -16,25 +16,25 @@ pub enum Progress {
 static TRANSFERS: LazyLock<Mutex<HashMap<(CollectionId, ShardId), Progress>>> =
     LazyLock::new(Mutex::default);
 
-/// The start of a transfer is applied. The task of any earlier one has ended by then.
+/// Records that the start of a transfer is applied. The task of any earlier transfer has ended by then.
 pub fn begin(collection: &str, shard: ShardId) {
     let shard = (collection.to_owned(), shard);
     TRANSFERS.lock().insert(shard, Progress::Sending);
 }
 
-/// Its task has sent everything.
+/// Records that the transfer has sent all data.
 pub fn complete(collection: &str, shard: ShardId) {
     if let Some(progress) = TRANSFERS.lock().get_mut(&(collection.to_owned(), shard)) {
         *progress = Progress::Complete;
     }
 }
 
-/// A snapshot of Raft's state does not say whether a transfer that it lists is the one of before.
+/// Called for a Raft snapshot, which does not show whether a listed transfer has been restarted in the meantime.
 pub fn forget_all() {
     TRANSFERS.lock().clear();
 }
 
-/// `None` if this node cannot know.
+/// Returns `None` if the progress is unknown, as after a restart or a Raft snapshot.
 pub fn progress(collection: &str, shard: ShardId) -> Option<Progress> {
     let shard = (collection.to_owned(), shard);
     TRANSFERS.lock().get(&shard).copied()

@@ -1,8 +1,8 @@
-//! How far this node has followed Raft, and how it says so with each write that it sends to another node.
+//! Tracks this node's applied Raft index and attaches it to each write that it sends to another node.
 //!
-//! A node that was frozen or cut off takes writes again before it has read what was decided meanwhile. The holders
-//! of a shard can only notice that if the sender says which Raft entry it has applied. It numbers what it sends as well, for
-//! a request that was given up may still arrive. Old nodes say nothing.
+//! A node that was frozen or partitioned accepts writes again before it has caught up with Raft. Replicas can detect
+//! that only from the sender's applied index. Requests are also numbered, because an abandoned request may still
+//! arrive. Unpatched nodes send none of these headers.
 
 use std::future::Future;
 use std::sync::LazyLock;
@@ -14,16 +14,16 @@ use tokio::task::futures::TaskLocalFuture;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{GrpcMethod, Request};
 
-/// Where a request says it.
+/// The header with the sender's applied Raft index.
 pub const HEADER: &str = "x-raft-applied";
 
-/// Where a request says its [`Number`], as `stream-count`.
+/// The header with the request's [`Number`], as `stream-count`.
 pub const NUMBER_HEADER: &str = "x-request-number";
 
-/// Where a request of an ordered write carries its [`Order`].
+/// The header with the [`Order`] of an ordered write.
 pub const ORDER_HEADER: &str = "x-write-order";
 
-/// The methods of `PointsInternal` that change nothing. One that is not known here counts as a write.
+/// The read-only methods of `PointsInternal`. Unknown methods count as writes.
 const READS: [&str; 7] = [
     "CoreSearchBatch",
     "Count",
@@ -34,17 +34,17 @@ const READS: [&str; 7] = [
     "Scroll",
 ];
 
-/// The entry that is being applied: what changes now, changes because of it.
+/// The entry that is being applied. State changes are attributed to it.
 static APPLYING: AtomicU64 = AtomicU64::new(0);
 
-/// The last entry that is applied as a whole.
+/// The last fully applied entry.
 static APPLIED: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
 
 static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
 
 static SENT: AtomicU64 = AtomicU64::new(0);
 
-/// The place of a request in a stream. A process has two: its own requests, and its forwards, which go beside them.
+/// A request's position in a stream. A process has two concurrent streams: its own requests and forwarded writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Number {
     pub stream: u64,
@@ -56,7 +56,7 @@ pub struct Number {
 pub struct Term {
     /// A Raft entry after which that process holds the first replica.
     pub entry: u64,
-    /// Tells apart the terms of one entry, which all belong to one peer.
+    /// Distinguishes the terms of one entry, which all belong to one peer.
     pub round: u64,
 }
 
@@ -103,10 +103,10 @@ impl Order {
     }
 }
 
-/// What the headers of a request say. Old nodes say nothing.
+/// The fencing headers of a request. All fields are `None` if the sender is unpatched.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sender {
-    /// The last entry that it had applied.
+    /// The sender's applied Raft index.
     pub applied: Option<u64>,
     pub number: Option<Number>,
     pub order: Option<Order>,
@@ -163,11 +163,11 @@ pub fn applied() -> watch::Receiver<u64> {
     APPLIED.subscribe()
 }
 
-/// Waits until the entry that is being applied is applied: who has seen its effects may say so.
+/// Waits until the current entry is fully applied, so that requests sent after seeing its effects carry its index.
 pub async fn settled() {
     let entry = applying();
     let mut applied = applied();
-    // It cannot fail: the other end is a static.
+    // This cannot fail, because the channel's sender is a static.
     let _applied = applied.wait_for(|applied| *applied >= entry).await;
 }
 
@@ -178,7 +178,7 @@ pub async fn reach(entry: u64, timeout: Duration) -> bool {
     tokio::time::timeout(timeout, reached).await.is_ok()
 }
 
-/// Says in a request that changes a shard on another node how far this one has followed Raft.
+/// Adds the fencing headers to a request that modifies a shard on another node.
 pub fn sign(request: &mut Request<()>) {
     let changes = request
         .extensions()
@@ -205,7 +205,7 @@ pub fn sign(request: &mut Request<()>) {
     }
 }
 
-/// Sends what the source of a transfer forwards.
+/// Marks `request` as a write that a transfer's source forwards to its target.
 pub fn forward<F: Future>(request: F) -> TaskLocalFuture<(), F> {
     FORWARD.scope((), request)
 }
@@ -220,12 +220,12 @@ pub fn order() -> Option<Order> {
     ORDER.try_with(|order| *order).ok()
 }
 
-/// Answers a request so that [`sender`] knows what its headers said.
+/// Runs a request handler in a scope in which [`sender()`] returns the request's headers.
 pub fn answer<F: Future>(sender: Sender, answer: F) -> TaskLocalFuture<Sender, F> {
     SENDER.scope(sender, answer)
 }
 
-/// What the sender of the current request has said.
+/// The fencing headers of the current request.
 pub fn sender() -> Sender {
     SENDER.try_with(|sender| *sender).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Lets the answers to other nodes know how far the sender had followed Raft.
+//! Makes the sender's fencing headers available to the handlers of internal gRPC requests.
 
 use std::task::{Context, Poll};
 

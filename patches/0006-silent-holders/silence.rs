@@ -1,8 +1,7 @@
-//! Tells a peer that is frozen, cut off or gone from one that is only slow.
+//! Distinguishes a frozen, partitioned or dead peer from one that is merely slow.
 //!
-//! Owns when a peer counts as silent: it has left a question, which costs it nothing to answer, unanswered for as long
-//! as any call waits for that answer, and nobody else had success with it either. Must not judge a peer by the time that this
-//! process did not live through itself.
+//! A peer is unresponsive ("silent") when a cheap health check times out and no other call on the connection has
+//! succeeded in that time. Time during which this process was itself frozen does not count.
 
 use std::time::Duration;
 
@@ -15,29 +14,29 @@ use super::{CHANNEL_TTL, TransportChannelPool};
 use crate::grpc::qdrant::HealthCheckRequest;
 use crate::grpc::qdrant::qdrant_client::QdrantClient;
 
-/// How long a call may last before its peer is asked. Most are over by then.
+/// How long a call runs before the first health check. Most calls finish sooner.
 const UNASKED: Duration = Duration::from_millis(300);
 
-/// How long a peer may owe an answer: what every attempt of every call allows it.
+/// The health check timeout, the same as upstream's for each attempt of a call.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The pause after an answer.
+/// The interval between successful health checks.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Time is counted in such steps.
+/// Elapsed time is measured in steps of this length.
 const STEP: Duration = Duration::from_millis(100);
 
-/// A step that lasted longer than this was not waited for but slept through.
+/// A step that takes longer than this means that the process was frozen.
 const ASLEEP: Duration = Duration::from_millis(500);
 
 impl TransportChannelPool {
-    /// Goes on while the peer at `uri` answers anything, and gives the error of a call to it when it is silent.
+    /// Resolves to an error status once the peer at `uri` is unresponsive, and stays pending while it responds.
     ///
-    /// To be raced with a call. Where no connection can be had it waits: that is for the call itself to find out.
+    /// Race it against a call. It also stays pending without a connection, because the call reports that itself.
     pub async fn silence(&self, uri: &Uri) -> Status {
         sleep(UNASKED).await;
         loop {
-            // Not part of the peer's time: this can wait for connections to other peers.
+            // Outside the timeout, because this can wait for connections to other peers.
             let Some(Ok(channel)) = self.get_pooled_channel(uri).await else {
                 sleep(STEP).await;
                 continue;
@@ -58,7 +57,7 @@ impl TransportChannelPool {
                     if unheard < PATIENCE {
                         continue;
                     }
-                    // As after any failed attempt: a connection that was cut is slow to come back, a new one is not.
+                    // As after any failed attempt: reconnecting is faster than waiting for the connection to recover.
                     if unheard > CHANNEL_TTL {
                         self.drop_channel(uri, channel).await;
                     }
@@ -72,10 +71,10 @@ impl TransportChannelPool {
     }
 }
 
-/// Ends when this process has been awake for `time` without a break.
+/// Completes when this process has run for `time` without being frozen.
 ///
-/// One that was frozen itself, or got no processor, finds its time-outs over before it has read the answers that were there
-/// all the while.
+/// In a process that was frozen or starved of CPU, a plain timeout would expire before the process reads responses that
+/// have already arrived.
 async fn awake(time: Duration) {
     let mut left = time;
     while !left.is_zero() {
@@ -106,7 +105,7 @@ mod tests {
     use crate::grpc::qdrant::HealthCheckReply;
     use crate::grpc::qdrant::qdrant_server::{Qdrant, QdrantServer};
 
-    /// A peer that answers so many questions and then none, and counts them all.
+    /// A peer that responds to the first `answers` health checks and then hangs. It counts all checks.
     #[derive(Clone)]
     struct Peer {
         answers: usize,
@@ -130,7 +129,7 @@ mod tests {
         format!("http://{of}").parse().unwrap()
     }
 
-    /// Its address, and how often it was asked.
+    /// Starts a peer, and returns its address and its counter of health checks.
     async fn peer(answers: usize) -> (Uri, Arc<AtomicUsize>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = uri(listener.local_addr().unwrap());
@@ -148,7 +147,7 @@ mod tests {
         (uri, asked)
     }
 
-    /// One connection, so that all that is asked and answered goes through it.
+    /// A pool with a single connection, so that all calls share it.
     async fn pool_with(uri: &Uri) -> TransportChannelPool {
         let pool =
             TransportChannelPool::new(DEFAULT_GRPC_TIMEOUT, DEFAULT_CONNECT_TIMEOUT, 1, None, None);
@@ -171,7 +170,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_frozen_peer_is_silent_in_less_than_three_seconds() {
-        // The kernel takes connections for a process that does not run.
+        // The kernel accepts connections even for a frozen process.
         let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = uri(frozen.local_addr().unwrap());
         let pool = pool_with(&uri).await;
@@ -184,7 +183,7 @@ mod tests {
         let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = uri(frozen.local_addr().unwrap());
         let pool = pool_with(&uri).await;
-        // For more than one question another call has success each moment.
+        // Other calls keep succeeding for longer than one health check timeout.
         let others = async {
             let began = Instant::now();
             while began.elapsed() < 2 * PATIENCE {
@@ -205,7 +204,7 @@ mod tests {
         let frozen = 2 * ASLEEP;
         let began = Instant::now();
         tokio::join!(awake(time), async {
-            // All that this runtime does stands still, as in a frozen process.
+            // Block the whole runtime to simulate a frozen process.
             std::thread::sleep(frozen);
         });
         assert!(began.elapsed() >= frozen + time, "{:?}", began.elapsed());

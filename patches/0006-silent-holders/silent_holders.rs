@@ -1,15 +1,15 @@
-//! A write does not wait for a copy whose node answers nothing.
+//! Keeps a write from waiting for a replica on an unresponsive node.
 //!
-//! Owns that rule and nothing of what follows: the copy failed, and the replica set does with it what it does with any that did.
+//! The replica set then handles the error like any other replica failure.
 
 use crate::operations::types::CollectionResult;
 use crate::shards::remote_shard::RemoteShard;
 
-/// The result of `update`, a write to the copy that `holder` stands for; or an error as soon as its node is silent.
+/// Runs `update`, a write to the replica `holder`, and fails as soon as the replica's node is unresponsive.
 ///
 /// # Cancel safety
 ///
-/// As safe as `update`, which is dropped when the node is silent.
+/// As safe as `update`, which is dropped when the node is unresponsive.
 pub async fn unless_silent<T>(
     holder: &RemoteShard,
     update: impl Future<Output = CollectionResult<T>>,
@@ -17,7 +17,7 @@ pub async fn unless_silent<T>(
     let channels = &holder.channel_service;
     let address = channels.id_to_address.read().get(&holder.peer_id).cloned();
     let Some(address) = address else {
-        // It says so itself.
+        // The update itself reports the unknown address.
         return update.await;
     };
     tokio::select! {

@@ -1,4 +1,4 @@
-// A holder whose node is frozen, as writes see it: through the replica set, so that the hooks are part of it.
+// Tests writes to a replica on a frozen node. They go through the replica set so that the hooks are covered.
 
 use std::net::SocketAddr;
 
@@ -8,10 +8,10 @@ use tokio::time::timeout;
 use super::*;
 use crate::operations::point_ops::PointOperations;
 
-/// What a write may take that finds out that a node is silent. Upstream's own three attempts take more than nine seconds.
+/// The time allowed to detect an unresponsive node. Upstream's three attempts take more than nine seconds.
 const SOON: Duration = Duration::from_secs(4);
 
-/// A replica set of which only the copy on `peer` is Active, at `address`.
+/// A replica set whose only Active replica is on `peer`, at `address`.
 async fn with_one_holder(folder: &TempDir, peer: PeerId, address: SocketAddr) -> ShardReplicaSet {
     let set = new_shard_replica_set(folder).await;
     set.set_replica_state(peer, ReplicaState::Active)
@@ -44,7 +44,7 @@ async fn write(set: &ShardReplicaSet, ordering: WriteOrdering) -> CollectionErro
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_holders_do_not_hold_writes_up() {
-    // The kernel takes connections for a process that does not run.
+    // The kernel accepts connections even for a frozen process.
     let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = frozen.local_addr().unwrap();
     let folder = Builder::new().prefix("silent").tempdir().unwrap();
@@ -54,7 +54,7 @@ async fn silent_holders_do_not_hold_writes_up() {
         write(&set, WriteOrdering::Weak),
         write(&set, WriteOrdering::Medium),
     );
-    // As any other failure of a node: what is not transient would leave the copy Active.
+    // The error must be transient like other node failures, or the replica would stay Active.
     assert!(sent.is_transient(), "{sent}");
     assert!(forwarded.is_transient(), "{forwarded}");
 }

@@ -1,14 +1,14 @@
-//! A node that was frozen or cut off does not take the leader's office from it when it is back.
+//! Keeps a node that returns from a freeze or a partition from deposing the Raft leader.
 //!
-//! Owns which of Raft's options say so, and that nobody else learns our term by them.
+//! Enables `pre_vote`, and identifies the Raft messages that must be dropped.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{Config, Raft, Storage};
 
-/// `config`, with which a node asks whether it would be elected before it calls an election.
+/// Returns `config` with `pre_vote`, so that a node checks whether it could win before it starts an election.
 ///
-/// Not with `check_quorum`: nodes that have it ignore the calls of others while they hear a leader. One that does not have
-/// these options, as in a rollout, would go on calling, deaf to that leader, whose term is lower than its own.
+/// `check_quorum` stays off: nodes with it ignore vote requests while they have a leader. During a rolling update, an
+/// unpatched node would then campaign forever and ignore the leader, whose term is lower than its own.
 pub fn kept(config: Config) -> Config {
     Config {
         pre_vote: true,
@@ -16,23 +16,23 @@ pub fn kept(config: Config) -> Config {
     }
 }
 
-/// The terms of two clusters of one service are so many bits apart: the entrypoint sees to that.
+/// The entrypoint ensures that the terms of successive clusters of one service differ above this many low bits.
 const CLUSTER_BITS: u32 = 32;
 
-/// Whether `message` is of a peer that is none of ours, and of the terms of an earlier cluster: there is no answer to it.
+/// Whether `message` comes from an unknown peer with a term of an earlier cluster. Such a message must get no reply.
 ///
-/// Without the option above nobody answers the past. With it the sender is told the present term, so that it can follow. The
-/// peers of a former cluster must not: a survivor that was made the first of a new one is safe from them only by its term.
+/// With `pre_vote`, a node replies to a stale message with its current term. Peers of a former cluster must not learn
+/// that term: it is all that protects a survivor that has bootstrapped a new cluster from them.
 pub fn is_of_a_former_cluster<T: Storage>(raft: &Raft<T>, message: &Message) -> bool {
-    // What a peer proposes has no term. A leader of our own that we have not heard of yet has to learn our term.
+    // Proposals have no term. A leader of this cluster that this node does not know yet must learn our term.
     let earlier = message.term > 0 && message.term >> CLUSTER_BITS < raft.term >> CLUSTER_BITS;
     earlier && raft.prs().get(message.from).is_none()
 }
 
 /// Whether `message` is a snapshot from before the one that this node has requested.
 ///
-/// While a request is open, the library loads any snapshot and discards the log after it. The leader may have counted those
-/// entries as stored here, and its next heartbeat would make the library panic.
+/// While a request is open, the library loads any snapshot and discards the log after it. The leader may have counted
+/// those entries as stored here, and its next heartbeat would make the library panic.
 pub fn is_an_outdated_snapshot<T: Storage>(raft: &Raft<T>, message: &Message) -> bool {
     message.get_msg_type() == MessageType::MsgSnapshot
         && message.get_snapshot().get_metadata().index < raft.pending_request_snapshot
@@ -40,8 +40,8 @@ pub fn is_an_outdated_snapshot<T: Storage>(raft: &Raft<T>, message: &Message) ->
 
 /// Whether `message` appends entries that do not follow the index which it names.
 ///
-/// Qdrant has the library batch appends, and it adds any entries to an append that has none yet. The follower would confirm
-/// entries that it lacks. The leader sends them again, as after any lost message.
+/// Qdrant has the library batch appends, and it adds any entries to an append that has none yet. The follower would
+/// confirm entries that it lacks. The leader sends them again, as after any lost message.
 pub fn is_a_broken_append(message: &Message) -> bool {
     let first = message.entries.first();
     message.get_msg_type() == MessageType::MsgAppend && first.is_some_and(|first| first.index != message.index + 1)
@@ -69,7 +69,7 @@ mod tests {
         Node::new(&with(config), storage, &log).unwrap()
     }
 
-    /// Does what is due on a node, and gives what it sends.
+    /// Processes a node's ready state and returns its outgoing messages.
     fn settle(node: &mut Node) -> Vec<Message> {
         let mut sent = vec![];
         while node.has_ready() {
@@ -87,7 +87,7 @@ mod tests {
         sent
     }
 
-    /// Delivers until nobody has anything to say. Nothing comes from or to `away`.
+    /// Delivers messages until none are left, dropping those from or to `away`.
     fn talk(nodes: &mut [Node], away: Option<u64>) {
         loop {
             let sent: Vec<_> = nodes.iter_mut().flat_map(settle).collect();
@@ -98,7 +98,7 @@ mod tests {
                 if [message.from, message.to].map(Some).contains(&away) {
                     continue;
                 }
-                // What an old term says may be refused; that is part of the game.
+                // Messages from an old term may be rejected, which is expected.
                 let _refused = nodes[message.to as usize - 1].step(message);
             }
         }
@@ -110,7 +110,7 @@ mod tests {
         leader.map(|node| (node.raft.id, node.raft.term)).unwrap()
     }
 
-    /// Who leads, and in which term, before and after the third node was away while something was decided.
+    /// The leader and its term, before and after the third node is partitioned during a commit.
     fn before_and_after(with: impl Fn(Config) -> Config) -> [(u64, u64); 2] {
         let mut nodes: Vec<_> = (1..=NODES).map(|id| node(id, &with)).collect();
         nodes[0].campaign().unwrap();
@@ -119,12 +119,12 @@ mod tests {
 
         nodes[0].propose(vec![], vec![1]).unwrap();
         talk(&mut nodes, Some(3));
-        // It has heard nobody for longer than any time-out of an election, and says so once it is back.
+        // The third node exceeds its election timeout, and campaigns once it is reconnected.
         for _ in 0..100 {
             nodes[2].tick();
         }
         talk(&mut nodes, None);
-        // Heartbeats, and less than a time-out.
+        // Long enough for heartbeats, but shorter than an election timeout.
         for _ in 0..10 {
             nodes.iter_mut().for_each(|node| {
                 node.tick();
@@ -141,7 +141,7 @@ mod tests {
     fn who_comes_back_does_not_depose_the_leader() {
         let [before, after] = before_and_after(kept);
         assert_eq!(before, after);
-        // Without it nobody leads until the next election.
+        // Without `pre_vote` there is no leader until the next election.
         let [_, after] = before_and_after(|config| config);
         assert_eq!(after, (0, 0));
     }
@@ -227,14 +227,14 @@ mod tests {
             ..Default::default()
         };
 
-        // A member that is behind is told, which is why the others may not even be heard.
+        // A stale member gets the current term in reply, so messages from non-members must be dropped.
         let member = heartbeat(2, 5);
         assert!(!is_of_a_former_cluster(&node.raft, &member));
         node.step(member).unwrap();
         assert_eq!(settle(&mut node)[0].term, 1 << 32);
 
         assert!(is_of_a_former_cluster(&node.raft, &heartbeat(9, 5)));
-        // What was proposed, and a leader of today that this node has not heard of yet.
+        // Proposals pass, and so does a leader of this cluster that this node does not know yet.
         assert!(!is_of_a_former_cluster(&node.raft, &heartbeat(9, 0)));
         node.raft.become_follower((1 << 32) + 7, 0);
         assert!(!is_of_a_former_cluster(&node.raft, &heartbeat(9, 1 << 32)));

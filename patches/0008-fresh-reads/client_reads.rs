@@ -1,4 +1,4 @@
-//! Which requests of clients wait for a proof that this node is not behind, and how Raft is asked for it.
+//! Selects the client requests that wait for a Raft read index, and requests that index from the consensus thread.
 
 use std::task::{Context, Poll};
 
@@ -20,10 +20,10 @@ use tower_layer::Layer;
 use crate::actix::helpers::process_response_error;
 use crate::consensus::Message;
 
-/// What follows `/collections/{name}/points/` in requests that write.
+/// The path segments after `/collections/{name}/points/` that indicate a write.
 const WRITING_PATHS: [&str; 4] = ["batch", "delete", "payload", "vectors"];
 
-/// What the methods of the service `Points` that write begin with.
+/// The name prefixes of the write methods of the gRPC service `Points`.
 const WRITING_VERBS: [&str; 7] = [
     "Clear",
     "Create",
@@ -34,7 +34,7 @@ const WRITING_VERBS: [&str; 7] = [
     "Upsert",
 ];
 
-/// Puts questions to Raft whenever reads wait, as if they had come from another node. To be called once, in a cluster.
+/// Starts the task that requests a read index whenever reads are waiting. Call it once, in cluster mode only.
 pub fn start(runtime: &Handle, consensus: &Sender<Message>) {
     if !fresh_reads::switch_on() {
         return;
@@ -50,7 +50,7 @@ pub fn start(runtime: &Handle, consensus: &Sender<Message>) {
     }));
 }
 
-/// A message without a sender is the node's own.
+/// Raft treats a message without a sender as local.
 fn read_index(question: Vec<u8>) -> RaftMessage {
     RaftMessage {
         msg_type: MessageType::MsgReadIndex as i32,
@@ -62,7 +62,7 @@ fn read_index(question: Vec<u8>) -> RaftMessage {
     }
 }
 
-/// Whether a message belongs to a proof, for which somebody waits. Only questions put something into heartbeats.
+/// Whether a message is part of a read index request. Only those requests add a context to heartbeats.
 pub fn is_for_a_proof(message: &Message) -> bool {
     let Message::FromPeer(message) = message else {
         return false;
@@ -78,8 +78,8 @@ pub fn is_for_a_proof(message: &Message) -> bool {
     ) || heartbeat && !message.context.is_empty()
 }
 
-/// Whether a request reads points from the cluster. What asks for the copy of this node alone does not, and one that is
-/// not known here does.
+/// Whether a request reads points from the cluster. Reads of one local replica do not count; unknown point endpoints
+/// do.
 fn reads_points(method: &str, path: &str) -> bool {
     let path: Vec<&str> = path.split('/').collect();
     match (method, path.as_slice()) {
@@ -109,7 +109,7 @@ pub async fn rest(
     next.call(request).await
 }
 
-/// The gRPC API's middleware, if reads are to wait.
+/// The gRPC API's middleware, if fresh reads are enabled.
 pub fn grpc() -> Option<ReadLayer> {
     fresh_reads::is_on().then_some(ReadLayer)
 }

@@ -1,8 +1,8 @@
-//! Proof by Raft that this node is not behind: for reads of clients, and for writes that no other node could refuse.
+//! Confirms through Raft that this node is up to date, for client reads and for writes that no other node can reject.
 //!
-//! A node that was frozen or cut off goes by what it knew before, until it has read what was decided meanwhile. With
-//! `QDRANT_FRESH_READS` it first asks Raft how far the log is (a read index, which the leader has confirmed by a
-//! majority), and applies that much. An answer is good for everybody who was waiting when its question was put.
+//! A node that was frozen or partitioned acts on stale state until it has caught up. With `QDRANT_FRESH_READS` it first
+//! requests a read index, which the leader confirms with a majority, and applies the log up to that index. One response
+//! serves all callers that were waiting when the request was sent.
 
 use std::ffi::OsStr;
 use std::future::Future;
@@ -19,40 +19,41 @@ use crate::operations::types::{CollectionError, CollectionResult};
 
 const VARIABLE: &str = "QDRANT_FRESH_READS";
 
-/// How long whoever wants a proof waits for it. Raft may have to elect a leader first.
+/// How long a caller waits for the confirmation. Raft may have to elect a leader first.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a question may be without an answer until it is put again. It is dropped in silence by a node that knows
-/// no leader, and by one that is no longer the leader: both are put right by a heartbeat, of which there are five a second.
+/// How long to wait before repeating a read index request. A node that knows no leader, or is no longer the leader,
+/// drops it silently. The next heartbeat fixes both cases, and there are five per second.
 const ANSWER: Duration = Duration::from_millis(200);
 
 static ON: AtomicBool = AtomicBool::new(false);
 
 static PROOFS: LazyLock<Proofs> = LazyLock::new(Proofs::new);
 
-/// Whether the variable asks for proofs. To be called in a cluster only: a node alone is never behind.
+/// Enables fresh reads if the variable is set, and returns whether it is. Call it only in cluster mode: a single node
+/// is never behind.
 pub fn switch_on() -> bool {
     let on = std::env::var_os(VARIABLE).is_some_and(|value| means_yes(&value));
     ON.store(on, Ordering::Relaxed);
     on
 }
 
-/// Whoever writes anything but a clear no relies on it.
+/// Any value but an explicit "off" enables the feature, because a user who sets the variable relies on it.
 fn means_yes(value: &OsStr) -> bool {
     !["", "0", "false"]
         .iter()
         .any(|no| value.eq_ignore_ascii_case(no))
 }
 
-/// Whether reads wait for a proof.
+/// Whether fresh reads are enabled.
 pub fn is_on() -> bool {
     ON.load(Ordering::Relaxed)
 }
 
-/// Waits until this node has applied all that was decided before this call. At once when that is not asked for.
+/// Waits until this node has applied everything committed before this call. Returns immediately if disabled.
 ///
 /// # Errors
-/// Raft does not answer: this node does not reach a majority, or there is no leader.
+/// Raft does not respond in time: this node cannot reach a majority, or there is no leader.
 pub async fn prove() -> CollectionResult<()> {
     if !is_on() {
         return Ok(());
@@ -67,30 +68,30 @@ pub async fn prove() -> CollectionResult<()> {
     )))
 }
 
-/// Puts a question to Raft whenever somebody waits for a proof, for as long as `ask` takes it.
+/// Requests a read index through `ask` whenever a caller is waiting, until `ask` returns `false`.
 pub async fn put_questions<Taken: Future<Output = bool>>(ask: impl Fn(Vec<u8>) -> Taken) {
     PROOFS.put_questions(ask).await;
 }
 
-/// Raft's answer to a question, which may be another node's: everything that was decided before it is in the log up to
-/// the entry `index`.
+/// Handles Raft's response to a read index request, which may be another node's. Everything committed before that
+/// request is at or below `index`.
 pub fn answer(question: &[u8], index: u64) {
     PROOFS.answer(question, index);
 }
 
 #[derive(Clone, Copy, Default)]
 struct Proof {
-    /// It is good for the first so many who have asked.
+    /// The highest caller number that this read index covers.
     good_for: u64,
-    /// The Raft entry that they have to see applied.
+    /// The Raft entry that must be applied before those callers continue.
     index: u64,
 }
 
 struct Proofs {
-    /// How many have asked since this process began.
+    /// The number of callers since this process started.
     asked: watch::Sender<u64>,
     proof: watch::Sender<Proof>,
-    /// Tells our questions from those of other nodes, and of an earlier process on this one.
+    /// Distinguishes our requests from those of other nodes and of earlier processes on this node.
     process: Uuid,
 }
 
@@ -224,7 +225,7 @@ mod tests {
                 () = &mut asking => None,
                 question = questions.recv() => question,
             };
-            // What another process was told is no proof for this one.
+            // A response that another process receives does not release this reader.
             Proofs::new().answer(&question.unwrap(), 0);
             assert!(poll!(&mut reader).is_pending());
         }

@@ -1,21 +1,21 @@
-//! A copy that comes back gets what it missed while writes go on, and stops them for the last few only.
+//! Lets a returning replica catch up while writes continue, so that they are blocked only for the last few updates.
 //!
-//! Owns what is sent before writes are stopped. How it is sent and what follows is upstream's.
+//! This module chooses what to send before writes are blocked. Upstream's code sends it and finishes the transfer.
 
 use std::sync::atomic::Ordering;
 
 use super::Inner;
 use crate::operations::types::CollectionResult;
 
-/// So many updates may be sent while writes are stopped.
+/// The number of updates that may be left to send while writes are blocked.
 const FEW: u64 = 16;
 
 impl Inner {
-    /// Sends updates that the other copy missed until few are left, or hardly fewer than before: then as many are written as it takes.
+    /// Sends missed updates until few are left, or until the backlog stops shrinking because writes arrive too fast.
     ///
     /// # Cancel safety
     ///
-    /// As safe as what it precedes: what was sent may be sent again.
+    /// As safe as the upstream code that follows it: updates that were sent may be sent again.
     pub(super) async fn send_most(&self) -> CollectionResult<()> {
         let mut most = u64::MAX;
         loop {
@@ -27,8 +27,8 @@ impl Inner {
             }
             most = may_be_left(left, updates.reached_end);
 
-            // To be in the log is enough for all but the last one. That one is applied after them, and is waited for now, so
-            // that the next does not wait for all of them.
+            // All but the last update only have to reach the target's write-ahead log. Waiting until the last one is
+            // applied drains the target's queue now, so that the next batch does not wait for it.
             let last = updates.batch.pop();
             self.send_wal_batch(&updates, false).await?;
             updates.batch = last.into_iter().collect();
@@ -37,8 +37,8 @@ impl Inner {
     }
 }
 
-/// How many may be left next time. What was written while a batch went that reached the end of the log has to get less by half
-/// each time, or it would go on for as long as writes do.
+/// The largest backlog that counts as progress in the next iteration. Once a batch reaches the end of the log, the
+/// backlog must halve each time, or the loop would run for as long as writes continue.
 fn may_be_left(left: u64, reached_end: bool) -> u64 {
     if reached_end { left / 2 } else { left - 1 }
 }

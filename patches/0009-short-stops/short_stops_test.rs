@@ -1,4 +1,4 @@
-//! A copy that gets what it missed from a shard that is written to all the while.
+//! Tests that a shard accepts writes while another replica catches up from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::shards::shard_trait::{ShardOperation as _, WaitUntil};
 use crate::shards::transfer::transfer_tasks_pool::TransferTaskProgress;
 use crate::tests::fixtures::{create_collection_config, upsert_operation};
 
-/// More than a connection begins with, less than one update.
+/// More bytes than the connection handshake, but fewer than one update.
 const AN_UPDATE: usize = 300;
 
-/// More updates than may be sent while writes are stopped.
+/// More updates than may be sent while writes are blocked.
 const MISSED: usize = 20;
 
 async fn hears_an_update(mut from: TcpStream) {
@@ -33,7 +33,7 @@ async fn hears_an_update(mut from: TcpStream) {
     let mut bytes = [0; 4096];
     while heard < AN_UPDATE {
         heard += match from.read(&mut bytes).await {
-            // A connection that nobody uses says nothing more.
+            // No update arrives on this connection, so leave it to the other one.
             Ok(0) | Err(_) => std::future::pending().await,
             Ok(more) => more,
         };
@@ -61,7 +61,7 @@ async fn writes_go_on_while_a_copy_gets_what_it_missed() {
     .await
     .unwrap();
 
-    // The other copy takes what it is sent and never answers.
+    // The other replica accepts data and never responds.
     let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let uri = format!("http://{}", other.local_addr().unwrap());
     let channels = ChannelService::default();

@@ -1,7 +1,7 @@
-//! Deletions that wait in a proxy travel with the snapshot of its segment.
+//! Includes a proxy segment's pending deletions in the snapshot of the wrapped segment.
 //!
-//! While a segment is optimized its files do not change: a proxy holds its deletions in memory, and
-//! the write-ahead log keeps them. The stream of a shard has those files and no log.
+//! A segment's files do not change during an optimization: a proxy holds its deletions in memory, and the write-ahead
+//! log persists them. A shard's snapshot stream contains those files but not the log.
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use crate::proxy_segment::ProxySegment;
 
-/// Among the files of the segment. A Qdrant that does not know it leaves it alone.
+/// Stored among the segment's files. An unpatched Qdrant ignores it.
 const FILE: &str = "pending_deletions.json";
 
 /// Each point with the operation that deleted it.
@@ -32,7 +32,7 @@ pub fn archive(
     format: SnapshotFormat,
 ) -> OperationResult<()> {
     let deleted = proxy.get_deleted_points();
-    // In the other format a segment is an archive of its own, and nothing may lie beside it.
+    // In the other format each segment is a nested archive, and no extra files are allowed next to it.
     if deleted.is_empty() || !matches!(format, SnapshotFormat::Streamable) {
         return Ok(());
     }
@@ -52,7 +52,7 @@ pub fn apply(path: &Path) -> OperationResult<()> {
     if !path.is_dir() || !file.try_exists()? {
         return Ok(());
     }
-    // A partial snapshot lacks files of the segment, so that cannot be opened.
+    // A partial snapshot lacks some of the segment's files, so the segment cannot be opened.
     if !path.join(SEGMENT_MANIFEST_FILE_NAME).try_exists()? {
         let deletions: Deletions = serde_json::from_slice(&fs::read(&file)?).map_err(unreadable)?;
         let mut segment = load_segment(path, Uuid::nil(), None, &AtomicBool::new(false))?;

@@ -1,4 +1,4 @@
-//! Refuses the writes of clients while the entrypoint restores everything.
+//! Rejects client writes while the entrypoint restores the cluster after a total loss.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,15 +10,15 @@ use crate::content_manager::errors::StorageError;
 
 const RECORD: &str = "entrypoint.restore";
 
-/// Kept apart from the key map, whose lock is held while Raft's state is written to disk.
+/// Cached outside the cluster metadata, whose lock is held while the Raft state is written to disk.
 static CLOSED: AtomicBool = AtomicBool::new(false);
 
-/// Takes note of a whole key map.
+/// Updates the flag from the complete cluster metadata.
 pub fn read_all(keys: &HashMap<String, Value>) {
     read(RECORD, keys.get(RECORD).unwrap_or(&Value::Null));
 }
 
-/// Takes note of one change of it.
+/// Updates the flag from one changed metadata key.
 pub fn read(key: &str, value: &Value) {
     if key == RECORD {
         let finished = value.get("finished").and_then(Value::as_bool);
@@ -26,7 +26,7 @@ pub fn read(key: &str, value: &Value) {
     }
 }
 
-/// Payload indexes pass: the restore makes them itself.
+/// Rejects a write during the restore. Payload index operations pass, because the restore itself creates indexes.
 pub fn admit(operation: &CollectionUpdateOperations) -> Result<(), StorageError> {
     let index = matches!(
         operation,

@@ -1,4 +1,4 @@
-//! The ordering of a client's write that names none.
+//! The default ordering for client writes that do not specify one.
 
 use std::sync::OnceLock;
 
@@ -12,7 +12,7 @@ const VARIABLE: &str = "QDRANT_WRITE_ORDERING";
 
 static DEFAULT: OnceLock<WriteOrdering> = OnceLock::new();
 
-/// Reads the variable, at the start.
+/// Reads `QDRANT_WRITE_ORDERING` at startup.
 pub fn init() -> anyhow::Result<()> {
     let ordering = parse(&std::env::var_os(VARIABLE).unwrap_or_default().to_string_lossy())?;
     DEFAULT.get_or_init(|| ordering);
@@ -44,7 +44,7 @@ impl RestDefault for WriteOrdering {
     }
 }
 
-/// A peer that replicates a write names no ordering either, but it names the shard.
+/// Applies the default to client writes only. A write that a peer replicates also has no ordering, but has a shard id.
 pub fn for_grpc(named: Option<qdrant::WriteOrdering>, internal: InternalUpdateParams) -> Option<qdrant::WriteOrdering> {
     named.or_else(|| internal.shard_id.is_none().then(|| write_ordering_to_proto(WriteOrdering::get())))
 }

@@ -1,7 +1,7 @@
-//! Makes an update by id change every point that exists, also if it names one that does not.
+//! Makes an update by id change every point that exists, even if some of its ids are missing.
 //!
-//! Upstream stops after the batch of 32 with the first missing point. That is another batch on each replica if the ids come out
-//! of a hash map, and on a transfer's target, which does not have all points yet.
+//! Upstream stops after the batch of 32 that contains the first missing point. That batch differs between replicas if
+//! the ids come from a hash map, and on a transfer's target, which does not have all points yet.
 
 use segment::common::operation_error::{OperationError, OperationResult};
 use shard::segment_holder::SegmentHolder;

@@ -18,28 +18,28 @@ use crate::operations::types::{CollectionError, CollectionResult, UpdateResult};
 use crate::shards::shard::PeerId;
 use crate::write_order::{self, ShardOrder};
 
-/// Marks the errors of a first replica, so that the sender does not take them for its own failure to reach it.
+/// Marks the errors of a first replica, so that the sender does not mistake them for a failure to reach it.
 const INCOMPLETE: &str = "The write was not completed on all replicas";
 
 /// How long after the start of a term the writes that it has interrupted may still be on some replicas only.
 const DISPUTE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What became of one attempt to replicate a write.
+/// The state and outcome of one attempt to replicate a write.
 #[derive(Clone, Default)]
 struct Attempt {
     /// An earlier attempt has passed the rate limiter.
     is_retry: bool,
-    /// Why the local replica could not take an earlier attempt. This one goes to the others only.
+    /// Why an earlier attempt failed on the local replica. This attempt goes only to the other replicas.
     local_failure: Option<CollectionError>,
     /// The term is too old for an interrupted write to explain a disagreement about a point.
     dispute_is_final: bool,
     /// Earlier attempts have failed on replicas that answer health checks, so those count as failed now.
     failure_is_final: bool,
-    /// Replicas that did not take the write answer a health check.
+    /// A replica that did not confirm the write has since passed a health check.
     answered_late: Cell<bool>,
     /// The replicas disagree about a point, and the write has to wait.
     disputed: Cell<bool>,
-    /// It was sent to the replicas.
+    /// The write was sent to the replicas.
     sent: Cell<bool>,
     /// A replica did not answer, and may still apply it.
     unanswered: Cell<bool>,
@@ -51,8 +51,8 @@ tokio::task_local! {
     static ATTEMPT: Attempt;
 }
 
-/// The failure that the current attempt reports for the local replica, instead of writing to it. As for any replica, it is
-/// deactivated only if enough others take the write.
+/// The failure that the current attempt reports for the local replica, instead of writing to it. Like any replica, it
+/// is deactivated only if enough others accept the write.
 pub(super) fn local_failure() -> Option<CollectionError> {
     ATTEMPT.try_with(|attempt| attempt.local_failure.clone()).ok()?
 }
@@ -70,7 +70,7 @@ pub(super) fn record(successes: &[(PeerId, UpdateResult)], failures: &[(PeerId, 
     });
 }
 
-/// Whether the request may have failed on its way, so that the peer may or may not have applied it.
+/// Whether the request may have failed in transit, so that the peer may or may not have applied it.
 pub(super) fn may_be_unanswered(error: &CollectionError) -> bool {
     use CollectionError::{Cancelled, ServiceError, Timeout};
     matches!(error, ServiceError { .. } | Timeout { .. } | Cancelled { .. }) && !error.to_string().contains(INCOMPLETE)
@@ -80,7 +80,8 @@ fn is_superseded(error: &CollectionError) -> bool {
     is_again(error) || holders::refused_until(error).is_some()
 }
 
-/// Whether the first replica has applied its rate limit already. A second limit could reject the write on some replicas only.
+/// Whether the first replica has applied its rate limit already. A second limit could reject the write on some replicas
+/// only.
 pub(super) fn is_admitted() -> bool {
     let by_sender = || write_order::term().is_some();
     ATTEMPT.try_with(|attempt| attempt.is_retry).unwrap_or_else(|_| by_sender())
@@ -112,7 +113,8 @@ impl Drop for Unsettled<'_> {
 }
 
 impl ShardReplicaSet {
-    /// Ends the current attempt before replicas are deactivated for a missing point, unless they are a minority for good.
+    /// Ends the current attempt before replicas are deactivated for a missing point, unless they are a minority and no
+    /// interrupted write can explain the difference.
     ///
     /// # Errors
     /// The point is missing.
@@ -133,8 +135,8 @@ impl ShardReplicaSet {
         if ends.unwrap_or(false) { Err(point.error) } else { Ok(()) }
     }
 
-    /// Ends the current attempt before replicas that did not answer are deactivated, if this node may be at fault. Other
-    /// replicas may have answered just before it was cut off.
+    /// Ends the current attempt before unreachable replicas are deactivated, if this node may be at fault. Other
+    /// replicas may have responded just before it was partitioned.
     ///
     /// # Errors
     /// The failure of another replica. The write is retried.
@@ -158,8 +160,8 @@ impl ShardReplicaSet {
         Ok(())
     }
 
-    /// Applies a write on all replicas, after the earlier writes to its points. `forwarded_at` is the Raft entry that the
-    /// forwarding node had applied.
+    /// Applies a write on all replicas, after the earlier writes to its points. `forwarded_at` is the Raft entry that
+    /// the forwarding node had applied.
     ///
     /// # Errors
     /// A refusal ([`holders::refused_until`]) if another replica is the first now; otherwise the write has failed.
@@ -241,7 +243,7 @@ impl ShardReplicaSet {
                 local_failure = Some(error);
                 continue;
             }
-            // A process that was frozen has not used its time.
+            // Always allow two retries: the deadline may have passed while this process was frozen.
             let timed_out = Instant::now() >= give_up_at && retries > 1;
             if timed_out || !(superseded || unanswered && error.is_transient()) {
                 return Err(error);
@@ -286,7 +288,7 @@ impl ShardReplicaSet {
     }
 
     async fn update_all(&self, write: &Write) -> CollectionResult<UpdateResult> {
-        // Timeouts travel as whole seconds.
+        // Timeouts are sent as whole seconds, so round up.
         let left = write.deadline().saturating_duration_since(Instant::now());
         let timeout = write.timeout.map(|_| Duration::from_secs_f64(left.as_secs_f64().ceil().max(1.0)));
         let hardware = write.hardware.clone();

@@ -1,4 +1,4 @@
-//! Takes a write from another peer.
+//! Handles a write from another peer.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::shards::shard::ShardId;
 use crate::shards::shard_trait::WaitUntil;
 
 impl Collection {
-    /// Like `update_from_peer`, but this node's quota does not reject an ordered write: it concerns only the local replica.
+    /// Like `update_from_peer`, but this node's quota does not reject an ordered write: it concerns only the local
+    /// replica.
     ///
     /// # Cancel safety
     ///

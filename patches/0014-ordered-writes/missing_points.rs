@@ -1,12 +1,13 @@
 //! Decides what it means when a write finds a point on some replicas only.
 //!
-//! Upstream deactivates the replicas that report it missing. But when the first replica changes, an upsert or a deletion is on
-//! some replicas until its sender has repeated it. Also, a transfer's target can still hold a point that is deleted.
+//! Upstream deactivates the replicas that report it missing. But when the first replica changes, an upsert or a
+//! deletion is on some replicas until its sender has repeated it. Also, a transfer's target can still hold a point that
+//! is deleted.
 
 use crate::operations::types::{CollectionError, UpdateResult, UpdateStatus};
 use crate::shards::shard::PeerId;
 
-/// A write that has succeeded on some replicas, while others that count miss one of its points.
+/// A write that succeeded on some replicas, while other up-to-date replicas lack one of its points.
 pub(super) struct MissingPoint {
     pub error: CollectionError,
     found_on: usize,
@@ -14,7 +15,7 @@ pub(super) struct MissingPoint {
 }
 
 impl MissingPoint {
-    /// `counts` says whether a peer's replica has every acknowledged write.
+    /// `counts` returns whether a peer's replica has every acknowledged write.
     pub fn among(
         successes: &[(PeerId, UpdateResult)],
         failures: &[(PeerId, CollectionError)],
@@ -30,7 +31,7 @@ impl MissingPoint {
         })
     }
 
-    /// Whether the replicas that count disagree, so that another write to the point may be incomplete.
+    /// Whether the up-to-date replicas disagree, which means that another write to the point may be incomplete.
     pub fn is_disputed(&self) -> bool {
         self.found_on > 0
     }
@@ -47,7 +48,7 @@ mod tests {
 
     const TRANSFER_TARGET: PeerId = 9;
 
-    /// Whether it is disputed, and whether the majority misses the point.
+    /// Returns whether the point is disputed, and whether the majority lacks it.
     fn verdict(found_on: &[PeerId], missing_on: &[PeerId]) -> Option<(bool, bool)> {
         let completed = UpdateResult {
             operation_id: None,

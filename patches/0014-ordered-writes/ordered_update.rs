@@ -1,6 +1,7 @@
-//! Takes a client's write to the first replica of its shard, and to the next one if that fails.
+//! Routes a client's write to the first replica of its shard, and fails over to the next one.
 //!
-//! The first replica is the Active one on the peer with the highest id, as for upstream's `medium`. Only Raft changes it.
+//! The first replica is the Active one on the peer with the highest id, as for upstream's `medium`. Only Raft changes
+//! it.
 
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ impl ShardReplicaSet {
         let sender = raft_position::sender();
         if let (Some(Order::Forwarded(ticket)), Some(applied)) = (sender.order, sender.applied) {
             if self.first_replica() != Some(self.this_peer_id()) {
-                // If it stays behind, it refuses below.
+                // If this node does not catch up, `replicate_in_order` rejects the write.
                 raft_position::reach(applied, CATCH_UP).await;
             }
             let replicated = self.replicate_in_order(&order, &write, Some(applied));
@@ -104,7 +105,7 @@ impl ShardReplicaSet {
             } else {
                 return Err(error);
             }
-            // A process that was frozen has not used its time.
+            // Always allow two retries: the deadline may have passed while this process was frozen.
             let timed_out = write.received.elapsed() >= RETRY_FOR && retries > 1;
             if timed_out || since != holders::since(&self.collection_id, self.shard_id) {
                 return Err(CollectionError::service_error(format!(
@@ -132,8 +133,8 @@ impl ShardReplicaSet {
         unless_silent(&remote, raft_position::with_order(Order::Forwarded(ticket), forward)).await
     }
 
-    /// Proposes an unreachable first replica as Dead, under the condition of an unordered write: as many other replicas
-    /// answer as a write needs. A node that is cut off itself deactivates none.
+    /// Proposes an unreachable first replica as Dead, on the same condition as an unordered write: enough other
+    /// replicas for the write consistency factor are reachable. A node that is itself partitioned proposes nothing.
     async fn fail_over(&self, first: PeerId, applied: u64, error: &CollectionError) {
         let replicas = self.peers();
         let factor = self.collection_config.read().await.params.write_consistency_factor;

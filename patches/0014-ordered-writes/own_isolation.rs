@@ -1,6 +1,7 @@
-//! Tells a replica that has failed from one that this node could not reach because it was cut off itself.
+//! Distinguishes a failed replica from one that is unreachable because this node is partitioned.
 //!
-//! A failure report is repeated until Raft takes it. One from a cut-off node would deactivate a healthy replica on its return.
+//! A failure report is repeated until Raft commits it, so a report from a partitioned node would deactivate a healthy
+//! replica when that node returns.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use super::ShardReplicaSet;
 use crate::shards::remote_shard::RemoteShard;
 use crate::shards::shard::PeerId;
 
-/// How long a health check may take of a peer that has not failed.
+/// The health check timeout for a peer that has not failed.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// The same of a peer that has just failed. It adds to every failover.
+/// The health check timeout for a peer that has just failed. It adds to the duration of every failover.
 const LAST_CHECK: Duration = Duration::from_millis(200);
 
 impl ShardReplicaSet {
@@ -34,14 +35,14 @@ impl ShardReplicaSet {
         checks.filter(|answers| std::future::ready(*answers)).take(needed).count().await == needed
     }
 
-    /// Whether no majority of the peers answers. Raft could not take a report of this node then.
+    /// Whether this node cannot reach a majority of the peers. Raft could not commit its failure reports then.
     pub(super) async fn is_cut_off(&self) -> bool {
         let peers: Vec<PeerId> = self.channel_service.id_to_address.read().keys().copied().collect();
         let majority = peers.len() / 2 + 1;
         !self.reaches(peers, majority).await
     }
 
-    /// Whether one of these failed peers answers now: this node may just have returned.
+    /// Whether one of these failed peers is reachable now, as when this node has just returned from a partition.
     pub(super) async fn one_is_back(&self, failed: Vec<PeerId>) -> bool {
         let checks = failed.into_iter().map(|peer| self.answers(peer, LAST_CHECK));
         join_all(checks).await.contains(&true)

@@ -1,7 +1,7 @@
 //! Makes writes that touch the same point wait for each other, in the order of arrival.
 //!
-//! Writes to different points commute, so replicas may apply them in any order and they run concurrently. A write by filter
-//! can touch any point and runs alone.
+//! Writes to different points commute, so replicas may apply them in any order and they run concurrently. A write by
+//! filter can touch any point and runs alone.
 
 use std::collections::HashMap;
 use std::sync::Arc;

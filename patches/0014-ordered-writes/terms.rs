@@ -1,7 +1,7 @@
 //! Keeps a write of an earlier term from reaching a replica after a write of a later one.
 //!
-//! Point locks order the writes of one term. A request that outlives its lock, because the first replica has changed or has
-//! stopped waiting for it, belongs to an earlier term.
+//! Point locks order the writes of one term. A request that outlives its lock, because the first replica has changed or
+//! has stopped waiting for it, belongs to an earlier term.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -19,7 +19,7 @@ pub struct Terms {
 #[derive(Default)]
 struct Latest {
     term: Term,
-    /// This process orders writes in it.
+    /// Whether this process orders the writes of this term.
     own: bool,
     /// When this process began it.
     began: Option<Instant>,
@@ -65,7 +65,7 @@ impl Terms {
         Ok(latest.term)
     }
 
-    /// Ends a term of this process, so that the next write cuts off its requests that are still in flight.
+    /// Ends a term of this process, so that the next write fences off its requests that are still in flight.
     pub fn end(&self, term: Term) {
         let mut latest = self.latest.lock();
         if latest.term == term {

@@ -16,7 +16,7 @@ static SERIAL: AtomicU64 = AtomicU64::new(0);
 #[derive(Default)]
 pub struct OpenWrites(Mutex<BTreeSet<u64>>);
 
-/// One of them, until it is dropped.
+/// Guard that keeps one write in [`OpenWrites`].
 pub struct OpenWrite<'a> {
     all: &'a OpenWrites,
     serial: u64,
@@ -64,7 +64,7 @@ impl ForwardedWrites {
     /// Runs `write`, unless an earlier request with this ticket has succeeded.
     ///
     /// # Errors
-    /// Those of `write`, or its sender no longer waits for it.
+    /// `write` fails, or its sender no longer waits for it.
     pub async fn once(
         &self,
         ticket: Ticket,

@@ -1,4 +1,4 @@
-//! What each node keeps in memory to give the writes of a shard one order, and the checks that its replica makes.
+//! The in-memory state with which each node orders the writes of a shard, and the checks on its local replica.
 
 #[path = "write_order_point_locks.rs"]
 pub mod point_locks;
@@ -45,7 +45,7 @@ pub fn of(collection: &str, shard: ShardId) -> Arc<ShardOrder> {
     Arc::clone(shards.entry(collection.to_owned()).or_default().entry(shard).or_default())
 }
 
-/// The collection is deleted.
+/// Drops the state of a deleted collection.
 pub fn forget(collection: &str) {
     SHARDS.write().remove(collection);
 }
